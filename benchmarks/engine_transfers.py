@@ -124,7 +124,7 @@ def prepare(holders: int, senders: int, count: int) -> Workload:
 def measure_noria(workload: Workload, sync: bool) -> dict[str, Phases]:
     """Median phases of each kind of block."""
     from noria._core import Engine, Transaction, decode_transactions
-    from noria.chain.production import dev_attributes
+    from noria.execution.dev_mining import dev_attributes
 
     with tempfile.TemporaryDirectory(prefix="noria-engine-", dir=".") as folder:
         engine = Engine(str(Path(folder) / "store"), workload.spec.engine_json(), sync=sync)

@@ -33,7 +33,7 @@ from benchmarks.kernels.build import UNITS
 from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
-from noria.chain.own_work import OwnWork, own_unit
+from noria.chain.work_archive import WorkArchive, archived_unit
 from noria.cli.network import node_status
 from noria.execution.parameters import DEVNET
 from noria.node.devnet.layout import Network, NodeEntry
@@ -149,7 +149,7 @@ def bookkeeping(folder: Path, program: ProgramId, inputs: Sequence[bytes], outpu
 
     key = PrivateKey(b"\x01" * 32)
     miner, root = Address(key.address), Hash32(b"\x07" * 32)
-    work = OwnWork(folder)
+    work = WorkArchive(folder)
     receipts_seconds = batches_seconds = 0.0
     for start in range(0, len(inputs) - BATCH + 1, BATCH):
         part = inputs[start : start + BATCH]
@@ -165,7 +165,7 @@ def bookkeeping(folder: Path, program: ProgramId, inputs: Sequence[bytes], outpu
             receipts.append(receipt)
         middle = time.process_time()
         batch = build_batch(receipts)
-        work.keep(batch, [own_unit(program, data, FUEL) for data in part], [(data,) for data in part])
+        work.keep(batch, [archived_unit(program, data, FUEL) for data in part], [(data,) for data in part])
         Account.sign_transaction(
             {
                 "type": 2, "chainId": 1, "nonce": start, "to": "0x" + "00" * 20, "value": 0, "gas": 10**6,

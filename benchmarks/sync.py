@@ -28,11 +28,11 @@ from typing import Final
 from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
 from noria._core import Engine
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.recovery import open_chain
-from noria.chain.service import Chain
 from noria.chain.unit_runner import PoolRunner
 from noria.execution.accounts import dev_accounts
+from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
 from noria.network.config import TransportConfig
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
@@ -78,13 +78,13 @@ def wall_after(folder: Path) -> Callable[[], float]:
 
 
 @asynccontextmanager
-async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[ChainService, Transport]]:
+async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[ConsensusChain, Transport]]:
     """A node without a miner, on real time and with durable stores."""
     wall, spec = wall_after(made), ChainSpec.load(made / "chain.json")
     module = own / "spin.wasm"
     module.write_bytes(SPIN)
     engine = Engine(str(own / "engine"), spec.engine_json())
-    execution = Chain(engine, spec, automine=False, clock=wall)
+    execution = ExecutionChain(engine, spec, automine=False, clock=wall)
     await execution.start()
     pool = WorkerPool(1, cache=own / "compiled")
     runner = PoolRunner(pool, {PROGRAM: module}, cache=own / "compiled")

@@ -10,20 +10,20 @@ from pathlib import Path
 from typing import Any
 
 from noria._core import Engine, Sandbox
-from noria.chain.chain_service import ChainService
-from noria.chain.findings import Finding
+from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.genesis_work import GenesisBatch
-from noria.chain.hearsay import Hearsay
-from noria.chain.miner import Miner, first_unsigned
-from noria.chain.own_journal import OwnJournal
-from noria.chain.own_work import OwnWork, own_unit
+from noria.chain.operation_pool import OperationPool
 from noria.chain.recovery import open_chain
-from noria.chain.service import Chain
+from noria.chain.slashing_protection import SlashingProtection
+from noria.chain.validation_outcome import ValidationOutcome
+from noria.chain.validator_duties import ValidatorDuties, first_unsigned
+from noria.chain.work_archive import WorkArchive, archived_unit
 from noria.consensus.blocks import Block, decode_block, make_block
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import Accepted
 from noria.execution.accounts import dev_accounts
+from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState
 from noria.execution.genesis import GenesisMiner, origin_root, possession_message
 from noria.execution.parameters import DEVNET, ChainParameters
@@ -110,7 +110,7 @@ def genesis_batch(
                 weight=outcome.fuel,
             )
         )
-    units = tuple(own_unit(PROGRAM, data, limit) for data in inputs)
+    units = tuple(archived_unit(PROGRAM, data, limit) for data in inputs)
     return GenesisBatch(build_batch(receipts), units, tuple(inputs))
 
 
@@ -213,16 +213,16 @@ class Network:
 class Node:
     """A node without a network: what it says reaches the others as function calls."""
 
-    chain: ChainService
-    hearsay: Hearsay
-    miner: Miner | None
+    chain: ConsensusChain
+    operations: OperationPool
+    miner: ValidatorDuties | None
 
     def __init__(self, network: Network, number: int, mines: bool, name: str = "", lag: float = 0.0) -> None:
         self.network, self.number, self.mines, self.lag = network, number, mines, lag
         self.folder = network.folder / (name or f"node{number}")
         self.running = False
         self.said: list[tuple[str, bytes]] = []
-        self.findings: list[Finding] = []
+        self.findings: list[ValidationOutcome] = []
         self.mute = False
         self.wrap: Callable[[Engine], Any] = lambda engine: engine
         self.ready: Callable[[], object] = lambda: None
@@ -236,7 +236,7 @@ class Node:
         network = self.network
         self.folder.mkdir(exist_ok=True)
         self.engine = self.wrap(Engine(str(self.folder / "engine"), network.spec.engine_json(), sync=False))
-        self.execution = Chain(self.engine, network.spec, automine=False, clock=self.wall)
+        self.execution = ExecutionChain(self.engine, network.spec, automine=False, clock=self.wall)
         await self.execution.start()
         self.chain = await open_chain(
             self.execution,
@@ -246,26 +246,26 @@ class Node:
             scheme=network.scheme,
             durable=False,
         )
-        self.hearsay = Hearsay(self.chain)
-        self.hearsay.mouth = self
-        self.chain.wanted = self.fetch
+        self.operations = OperationPool(self.chain)
+        self.operations.publisher = self
+        self.chain.request_missing_block = self.fetch
         self.miner = None
         await self.chain.start()
         if self.mines:
-            self.work = OwnWork(self.folder / "work", durable=False)
+            self.work = WorkArchive(self.folder / "work", durable=False)
             batch = network.batches[self.number]
             if not self.work.roots():
                 batch.keep(self.work)
-            self.journal = OwnJournal(
+            self.journal = SlashingProtection(
                 self.folder / "journal",
                 self.chain.rules.genesis_root,
                 address(self.number),
                 new_from=first_unsigned(self.chain),
             )
             self.ready()
-            self.miner = Miner(
+            self.miner = ValidatorDuties(
                 self.chain,
-                self.hearsay,
+                self.operations,
                 address(self.number),
                 network.signer(self.number),
                 self.journal,
@@ -288,16 +288,16 @@ class Node:
 
     # ------------------------------------------------------------ what it says, and what it is asked
 
-    def say_block(self, data: bytes) -> None:
+    def publish_block(self, data: bytes) -> None:
         self._say("block", data)
 
-    def say_vote(self, data: bytes) -> None:
+    def publish_vote(self, data: bytes) -> None:
         self._say("vote", data)
 
-    def say_evidence(self, data: bytes) -> None:
+    def publish_evidence(self, data: bytes) -> None:
         self._say("evidence", data)
 
-    def say_alarm(self, data: bytes) -> None:
+    def publish_alarm(self, data: bytes) -> None:
         self._say("alarm", data)
 
     def _say(self, kind: str, data: bytes) -> None:
@@ -313,12 +313,12 @@ class Node:
         await asyncio.sleep(self.network.delay)
         if not self.running:
             return
-        chain, hearsay = self.chain, self.hearsay
+        chain, operations = self.chain, self.operations
         judge = {
-            "block": chain.judge,
-            "vote": hearsay.judge_vote,
-            "evidence": hearsay.judge_evidence,
-            "alarm": hearsay.judge_alarm,
+            "block": chain.process_gossip_block,
+            "vote": operations.process_gossip_vote,
+            "evidence": operations.process_gossip_evidence,
+            "alarm": operations.process_gossip_alarm,
         }[kind]
         finding = await judge(data, str(source.number))
         self.findings.append(finding)
@@ -333,7 +333,9 @@ class Node:
         for other in self.network.others(self):
             body = other.chain.block_by_root(root)
             if body is not None and self.running:
-                await self.chain.take(encode_sent_block(SentBlock(body.block, body.input)), str(other.number))
+                await self.chain.import_block(
+                    encode_sent_block(SentBlock(body.block, body.input)), str(other.number)
+                )
                 return
 
     async def catch_up(self, other: Node) -> None:
@@ -348,7 +350,7 @@ class Node:
             if other.chain.block_by_root(root) is None:
                 # It has left this chain meanwhile: take the one that it has now.
                 return await self.catch_up(other)
-            await self.chain.take(sent(other, root), str(other.number))
+            await self.chain.import_block(sent(other, root), str(other.number))
         return None
 
     def _spawn(self, work: Any) -> None:

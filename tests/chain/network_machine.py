@@ -56,7 +56,7 @@ class Witness:
                 self._node.failure = self._node.failure or error
                 raise
 
-    def settled(self, root: bytes, state: CheckState) -> None:
+    def certificate_checked(self, root: bytes, state: CheckState) -> None:
         pass
 
     def finalised(self, final: KnownBlock) -> None:

@@ -27,7 +27,7 @@ from hypothesis.stateful import initialize, invariant, precondition, rule
 
 from noria._core import keccak256
 from noria.chain.block_tree import KnownBlock
-from noria.chain.import_queue import Arrival
+from noria.chain.import_queue import ReceivedBlock
 from noria.chain.recovery import open_chain
 from noria.cli.registration import unbond_call, withdraw_call
 from noria.consensus.blocks import Block, decode_block
@@ -100,7 +100,7 @@ def read(contracts: ConsensusState, number: int) -> dict[str, object]:
         "randomness": (contracts.randomness, contracts.prev_randao(number)),
         "finality": (contracts.justified, contracts.finalised, contracts.open_tallies),
         "votes": contracts.voting_history,
-        "sleep": (contracts.asleep, contracts.fallen_asleep),
+        "sleep": (contracts.inactive, contracts.newly_inactive),
         "roots": [contracts.snapshot_root(number) for number in range(epoch + 2)],
     }
 
@@ -371,7 +371,7 @@ class Histories(NetworkMachine):
         state = state_of(node)
         event(f"late miners: {len(state.miners) > MINERS}")
         event(f"slashed: {any(miner.slashed_epoch is not None for miner in state.miners.values())}")
-        event(f"asleep: {bool(state.asleep)}")
+        event(f"asleep: {bool(state.inactive)}")
 
     async def live_it_again(self) -> None:
         node = self.dice.choice(self.nodes)
@@ -380,7 +380,7 @@ class Histories(NetworkMachine):
         stranger = Node(self.network, 0, False, "stranger")
         await stranger.start()
         for root in self.branches_first(set(line)):
-            finding = await stranger.chain.take(self.made[root].data, "history")
+            finding = await stranger.chain.import_block(self.made[root].data, "history")
             assert isinstance(finding, Accepted), (finding, self.made[root].state.slot)
             known = stranger.chain.tree.get(root)
             assert known is not None
@@ -424,9 +424,9 @@ class Histories(NetworkMachine):
         while line:
             count = self.dice.randint(1, 5)
             several, line = line[:count], line[count:]
-            arrivals = [reader.chain.arrival(self.made[root].data, "peer") for root in several]
-            assert all(isinstance(arrival, Arrival) for arrival in arrivals)
-            assert await reader.chain.take_line(arrivals) == len(several)  # type: ignore[arg-type]
+            arrivals = [reader.chain.decode_block(self.made[root].data, "peer") for root in several]
+            assert all(isinstance(arrival, ReceivedBlock) for arrival in arrivals)
+            assert await reader.chain.import_segment(arrivals) == len(several)  # type: ignore[arg-type]
             for known in map(reader.chain.tree.get, several):
                 # Some may be below what is final by now.
                 if known is not None:

@@ -162,7 +162,7 @@ class Kills(NetworkMachine):
     @invariant()
     def nobody_says_what_costs_its_bond(self) -> None:
         assert self.offences == []
-        assert not any(len(node.hearsay.evidence) for node in self.nodes if node.running)
+        assert not any(len(node.operations.evidence) for node in self.nodes if node.running)
 
     def end(self) -> None:
         self.do(self._end())

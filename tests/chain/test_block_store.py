@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from noria.chain import block_store, chain_service, recovery
+from noria.chain import block_store, recovery
+from noria.chain import consensus_chain as chain_service
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.votes import Checkpoint

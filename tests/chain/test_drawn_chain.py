@@ -8,7 +8,7 @@ from pathlib import Path
 from eth_account import Account
 
 from noria.chain.certificates import CheckState
-from noria.chain.findings import Ignored, Known
+from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus.validity import Accepted
 from noria.execution.accounts import dev_accounts
 from noria.execution.consensus_state import ConsensusState, TallyState
@@ -192,15 +192,15 @@ def test_blocks_that_come_in_any_order_and_twice_lead_to_the_same_head(tmp_path:
         await network.run_to(40)
         genesis_root = late.chain.rules.genesis_root
         blocks = [sent(network.nodes[0], block.root(genesis_root)) for block in chain_of(network.nodes[0])]
-        late.chain.wanted = lambda root, source: None
-        waiting = [asyncio.ensure_future(late.chain.take(data, "peer")) for data in reversed(blocks)]
+        late.chain.request_missing_block = lambda root, source: None
+        waiting = [asyncio.ensure_future(late.chain.import_block(data, "peer")) for data in reversed(blocks)]
         await asyncio.sleep(0.01)
-        again = await late.chain.take(blocks[0], "other")
+        again = await late.chain.import_block(blocks[0], "other")
         findings = await asyncio.gather(*waiting)
         assert late.chain.head.root == network.nodes[0].chain.head.root
-        assert all(isinstance(finding, Accepted | Known) for finding in [*findings, again])
+        assert all(isinstance(finding, Accepted | AlreadyKnown) for finding in [*findings, again])
         assert late.chain.status.waiting == 0
-        assert isinstance(await late.chain.take(blocks[-1], "third"), Known)
+        assert isinstance(await late.chain.import_block(blocks[-1], "third"), AlreadyKnown)
         await network.stop()
 
     run_virtually(story())
@@ -233,10 +233,12 @@ def test_what_is_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
         old = chain_of(node)[0]
         data = sent(node, old.root(node.chain.rules.genesis_root))
         await network.run_until(lambda: node.chain.tree.final.epoch >= 2)
-        assert isinstance(await node.chain.judge(data, "peer"), Known)
+        assert isinstance(await node.chain.process_gossip_block(data, "peer"), AlreadyKnown)
         changed = bytearray(data)
         changed[-1] ^= 1
-        assert isinstance(await node.chain.judge(bytes(changed), "peer"), Known | Ignored)
+        assert isinstance(
+            await node.chain.process_gossip_block(bytes(changed), "peer"), AlreadyKnown | Ignored
+        )
         await network.stop()
 
     run_virtually(story())
@@ -257,7 +259,7 @@ def test_states_that_share_closed_tallies_say_what_those_say_that_do_not(tmp_pat
                 alone = ConsensusState(node.engine, known.payload_hash, leak)
                 with_others = ConsensusState(node.engine, known.payload_hash, leak, shared)
                 assert with_others.voting_history == alone.voting_history
-                assert with_others.fallen_asleep == alone.fallen_asleep
+                assert with_others.newly_inactive == alone.newly_inactive
                 checked += len(alone.voting_history)
         assert checked > 20
         assert shared

@@ -11,12 +11,20 @@ from typing import Any, cast
 import pytest
 
 from noria._core import trie_root
-from noria.chain import chain_service, under_way
-from noria.chain.chain_service import COPIES_TAKEN
-from noria.chain.findings import Finding, Ignored, Known
-from noria.chain.import_queue import BLOCKS_MAX, COPIES_MAX, PER_SOURCE_MAX, Arrival, ImportQueue, Missing
+from noria.chain import consensus_chain as chain_service
+from noria.chain import under_way
+from noria.chain.consensus_chain import COPIES_TAKEN
+from noria.chain.import_queue import (
+    BLOCKS_MAX,
+    COPIES_MAX,
+    PER_SOURCE_MAX,
+    ImportQueue,
+    Missing,
+    ReceivedBlock,
+)
 from noria.chain.payload_body import check_body
-from noria.chain.under_way import UnderWay
+from noria.chain.under_way import InFlightBlocks
+from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block
 from noria.consensus.validity import Accepted, PayloadBodyMismatch, Rejected
@@ -46,9 +54,9 @@ async def observer_of(folder: Path, slot: int, kept: int = 3) -> tuple[Node, lis
     for node in network.nodes:
         node.mute = True
     fresh = await network.add(0, mines=False, name="observer")
-    fresh.chain.wanted = lambda root, source: None
+    fresh.chain.request_missing_block = lambda root, source: None
     for data in blocks[:-kept]:
-        assert isinstance(await fresh.chain.take(data, "honest"), Accepted)
+        assert isinstance(await fresh.chain.import_block(data, "honest"), Accepted)
     return fresh, blocks[-kept:]
 
 
@@ -89,11 +97,11 @@ def test_a_body_that_is_not_the_headers_does_not_lock_out_the_true_one(tmp_path:
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
         forged = with_body(decode_block(true.block), [b"\x02\xc0", b"\x02\xc1\x80"])
-        finding = await node.chain.take(encode_sent_block(SentBlock(forged, true.input)), "liar")
+        finding = await node.chain.import_block(encode_sent_block(SentBlock(forged, true.input)), "liar")
         assert isinstance(finding, Rejected)
         assert finding.kind == "PayloadBodyMismatch"
         assert not finding.remember
-        assert isinstance(await node.chain.take(data, "honest"), Accepted)
+        assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
     run_virtually(story())
@@ -106,10 +114,12 @@ def test_a_body_with_something_at_its_end_goes_no_further(tmp_path: Path, more: 
         true = decode_sent_block(data, PARAMETERS)
         block = decode_block(true.block)
         forged = with_body(block, [*body_of(block.payload), *more])
-        finding = await node.chain.judge(encode_sent_block(SentBlock(forged, true.input)), "liar")
+        finding = await node.chain.process_gossip_block(
+            encode_sent_block(SentBlock(forged, true.input)), "liar"
+        )
         assert isinstance(finding, Rejected)
         assert (finding.kind, finding.remember) == ("PayloadBodyMismatch", False)
-        assert isinstance(await node.chain.take(data, "honest"), Accepted)
+        assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
     run_virtually(story())
@@ -139,12 +149,12 @@ def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> Non
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
         forged = changed(decode_block(true.block), signature=BlsSignature(b"\x01" * 96))
-        finding = await node.chain.judge(
+        finding = await node.chain.process_gossip_block(
             encode_sent_block(SentBlock(encode_block(forged), true.input)), "liar"
         )
         assert isinstance(finding, Rejected)
         assert finding.kind == "WrongSignature"
-        assert isinstance(await node.chain.take(data, "honest"), Accepted)
+        assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
     run_virtually(story())
@@ -158,27 +168,31 @@ def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
         for data in late:
             true = decode_sent_block(data, PARAMETERS)
             if true.input is None:
-                finding = await node.chain.judge(encode_sent_block(SentBlock(true.block, b"more")), "liar")
+                finding = await node.chain.process_gossip_block(
+                    encode_sent_block(SentBlock(true.block, b"more")), "liar"
+                )
                 assert isinstance(finding, Rejected)
                 assert finding.kind == "WrongInputSent"
             else:
                 tried += 1
-                finding = await node.chain.judge(encode_sent_block(SentBlock(true.block, b"other")), "liar")
+                finding = await node.chain.process_gossip_block(
+                    encode_sent_block(SentBlock(true.block, b"other")), "liar"
+                )
                 assert isinstance(finding, Rejected)
                 assert finding.kind == "WrongInputSent"
                 asked: list[Hash32] = []
-                node.chain.wanted = lambda root, source, asked=asked: asked.append(root)  # type: ignore[misc]
+                node.chain.request_missing_block = lambda root, source, asked=asked: asked.append(root)  # type: ignore[misc]
                 bare = asyncio.ensure_future(
-                    node.chain.judge(encode_sent_block(SentBlock(true.block, None)), "liar")
+                    node.chain.process_gossip_block(encode_sent_block(SentBlock(true.block, None)), "liar")
                 )
                 await asyncio.sleep(0.01)
                 assert asked == [decode_block(true.block).root(node.chain.rules.genesis_root)]
                 assert node.chain.status.waiting == 1
-                assert isinstance(await node.chain.take(data, "honest"), Accepted)
-                assert isinstance(await bare, Known)
+                assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
+                assert isinstance(await bare, AlreadyKnown)
                 assert node.chain.status.waiting == 0
                 continue
-            assert isinstance(await node.chain.take(data, "honest"), Accepted)
+            assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         assert tried
         await network.stop()
 
@@ -192,17 +206,17 @@ def test_a_proposer_that_lies_about_its_state_is_remembered(tmp_path: Path) -> N
         false = with_header(node, decode_block(true.block), STATE_ROOT, b"\x42" * 32)
         message = encode_sent_block(SentBlock(encode_block(false), true.input))
         # It may be passed on, for all that can be seen without executing it; then it is found out.
-        finding = await node.chain.take(message, "liar")
+        finding = await node.chain.import_block(message, "liar")
         assert isinstance(finding, Rejected)
         assert finding.kind == "PayloadRejected"
         assert "state-root" in finding.message
-        again = await node.chain.judge(message, "other")
+        again = await node.chain.process_gossip_block(message, "other")
         assert isinstance(again, Rejected)
         assert again.kind == "InvalidAncestor"
-        assert isinstance(await node.chain.take(data, "honest"), Accepted)
-        assert isinstance(await node.chain.take(next_data, "honest"), Accepted)
+        assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
+        assert isinstance(await node.chain.import_block(next_data, "honest"), Accepted)
         # The proposer has signed two blocks for its slot.
-        assert len(node.hearsay.evidence) == 1
+        assert len(node.operations.evidence) == 1
         await node.network.stop()
 
     run_virtually(story())
@@ -219,10 +233,10 @@ def test_a_root_that_is_forgotten_by_what_follows_it_is_still_a_reason(
         block = decode_block(true.block)
         false = with_header(node, block, STATE_ROOT, b"\x42" * 32)
         sent_false = encode_sent_block(SentBlock(encode_block(false), true.input))
-        assert isinstance(await node.chain.take(sent_false, "liar"), Rejected)
+        assert isinstance(await node.chain.import_block(sent_false, "liar"), Rejected)
         parent = false.root(node.chain.rules.genesis_root)
         child = changed(block, header=dataclasses.replace(block.header, parent_root=parent))
-        finding = await node.chain.judge(
+        finding = await node.chain.process_gossip_block(
             encode_sent_block(SentBlock(encode_block(child), true.input)), "liar"
         )
         assert isinstance(finding, Rejected)
@@ -239,7 +253,9 @@ def test_of_one_slot_and_proposer_so_many_blocks_are_taken_whoever_asks_for_them
         block = decode_block(true.block)
 
         async def judge(it: Block) -> object:
-            return await node.chain.judge(encode_sent_block(SentBlock(encode_block(it), true.input)), "liar")
+            return await node.chain.process_gossip_block(
+                encode_sent_block(SentBlock(encode_block(it), true.input)), "liar"
+            )
 
         found = []
         for number in range(COPIES_TAKEN + 5):
@@ -275,10 +291,10 @@ def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_
         monkeypatch.setattr(node.chain.importer, "check", slow)
         share = under_way.BLOCKS_MAX // under_way.SHARE
 
-        def judge(number: int, source: str) -> asyncio.Future[Finding]:
+        def judge(number: int, source: str) -> asyncio.Future[ValidationOutcome]:
             copy = signed(block, BlsSignature(number.to_bytes(96, "big")))
             sent_copy = encode_sent_block(SentBlock(encode_block(copy), true.input))
-            return asyncio.ensure_future(node.chain.judge(sent_copy, source))
+            return asyncio.ensure_future(node.chain.process_gossip_block(sent_copy, source))
 
         greedy = [judge(number, "greedy") for number in range(share + 10)]
         modest = judge(share + 10, "modest")
@@ -294,7 +310,7 @@ def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_
         assert {cast(Rejected, finding).kind for finding in found} == {"WrongSignature"}
         assert len(node.chain._watched) == 0
         # What was left aside is as welcome as ever.
-        assert isinstance(await node.chain.judge(data, "greedy"), Accepted)
+        assert isinstance(await node.chain.process_gossip_block(data, "greedy"), Accepted)
         await node.network.stop()
 
     run_virtually(story())
@@ -314,15 +330,17 @@ def test_any_change_of_a_block_is_judged_by_name_and_the_true_one_still_accepted
                 data[chance.randrange(len(data))] ^= chance.randrange(1, 256)
             if chance.random() < 0.2:
                 del data[chance.randrange(len(data)) :]
-            task = asyncio.ensure_future(node.chain.judge(bytes(data), f"liar {chance.randrange(9)}"))
+            task = asyncio.ensure_future(
+                node.chain.process_gossip_block(bytes(data), f"liar {chance.randrange(9)}")
+            )
             await asyncio.sleep(0.001)
             if task.done():
-                assert isinstance(task.result(), Rejected | Ignored | Known)
+                assert isinstance(task.result(), Rejected | Ignored | AlreadyKnown)
             else:
                 task.cancel()
         assert node.chain.head.root == head
         for data_true in late:
-            assert isinstance(await node.chain.take(data_true, "honest"), Accepted | Known)
+            assert isinstance(await node.chain.import_block(data_true, "honest"), Accepted | AlreadyKnown)
         assert node.chain.status.waiting <= 150
         await asyncio.sleep(70)
         assert node.chain.status.waiting == 0
@@ -334,12 +352,12 @@ def test_any_change_of_a_block_is_judged_by_name_and_the_true_one_still_accepted
 # ---------------------------------------------------------------- the queue
 
 
-def arrival(block: Block, source: str, salt: bytes = b"", parent: Hash32 | None = None) -> Arrival:
+def arrival(block: Block, source: str, salt: bytes = b"", parent: Hash32 | None = None) -> ReceivedBlock:
     header = block.header
     if parent is not None:
         header = dataclasses.replace(header, parent_root=parent)
     moved = dataclasses.replace(block, header=header)
-    return Arrival(moved, Hash32((salt + bytes(32))[:32]), salt + b"data", None, source)
+    return ReceivedBlock(moved, Hash32((salt + bytes(32))[:32]), salt + b"data", None, source)
 
 
 @pytest.fixture
@@ -360,7 +378,7 @@ def test_the_queue_is_bounded_per_root_per_source_and_in_all(block: Block) -> No
     queue = ImportQueue()
     copies = [arrival(block, f"peer {i}", b"same") for i in range(COPIES_MAX + 1)]
     copies = [
-        Arrival(copy.block, copy.root, copy.data + bytes([i]), None, copy.source)
+        ReceivedBlock(copy.block, copy.root, copy.data + bytes([i]), None, copy.source)
         for i, copy in enumerate(copies)
     ]
     for copy in copies[:-1]:
@@ -405,10 +423,10 @@ def test_what_is_under_way_is_bounded_per_sender_and_in_all(
 ) -> None:
     monkeypatch.setattr(under_way, "BLOCKS_MAX", 8)
     monkeypatch.setattr(under_way, "BYTES_MAX", 100)
-    counted = UnderWay()
+    counted = InFlightBlocks()
 
-    def large(size: int, source: str) -> Arrival:
-        return Arrival(block, Hash32(bytes(32)), bytes(size), None, source)
+    def large(size: int, source: str) -> ReceivedBlock:
+        return ReceivedBlock(block, Hash32(bytes(32)), bytes(size), None, source)
 
     # The first of a sender has room wherever there is any; then a quarter is one sender's.
     assert counted.has_room(large(100, "a"))

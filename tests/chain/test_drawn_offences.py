@@ -9,11 +9,11 @@ import pytest
 
 from noria._core import BlockAttributes
 from noria.chain.certificates import CheckState
-from noria.chain.findings import Ignored, Known
-from noria.chain.slot_start import finality_with, slot_start, snapshot_of
+from noria.chain.system_call import finality_with, slot_start, snapshot_of
+from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, encode_block, make_block, signed
-from noria.consensus.fork_choice import line
+from noria.consensus.fork_choice import ancestors
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.validity import Accepted, Rejected
@@ -95,9 +95,11 @@ def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
         node = network.nodes[0]
         block = chain_of(node)[-1]
         guilty = block.header.proposer
-        finding = await node.chain.judge(travelling(node, another_block(node, block), block), "peer")
+        finding = await node.chain.process_gossip_block(
+            travelling(node, another_block(node, block), block), "peer"
+        )
         assert isinstance(finding, Accepted)
-        assert len(node.hearsay.evidence) == 1
+        assert len(node.operations.evidence) == 1
         await network.run_to(40)
         assert agree(network)
         found = state_of(network.nodes[3]).miners[guilty]
@@ -112,7 +114,7 @@ def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
         assert max(made) <= punished
         await network.run_to(100)
         assert min(node.chain.tree.final.epoch for node in network.nodes) >= 4
-        assert not len(node.hearsay.evidence)
+        assert not len(node.operations.evidence)
         await network.stop()
 
     run_virtually(story())
@@ -128,9 +130,9 @@ def test_two_votes_for_one_epoch_cost_the_bond(tmp_path: Path) -> None:
         source = node.chain.head.state.finality.tallies[-1].source
         vote = Vote(source, Checkpoint(2, Hash32(b"\x11" * 32)))
         forged = SignedVote(vote, guilty, FakeKey(3).sign(vote_message(rules.genesis_root, vote)))
-        finding = await node.hearsay.judge_vote(encode_signed_vote(forged), "peer")
+        finding = await node.operations.process_gossip_vote(encode_signed_vote(forged), "peer")
         assert isinstance(finding, Ignored)
-        assert len(node.hearsay.evidence) == 1
+        assert len(node.operations.evidence) == 1
         await network.run_to(50)
         assert state_of(network.nodes[2]).miners[guilty].bond_wei == 0
         assert agree(network)
@@ -146,22 +148,23 @@ def test_votes_of_strangers_forgeries_and_old_ones_are_not_kept(tmp_path: Path) 
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         await network.run_to(34)
-        hearsay, rules = network.nodes[0].hearsay, network.nodes[0].chain.rules
+        operations, rules = network.nodes[0].operations, network.nodes[0].chain.rules
         tally = network.nodes[0].chain.head.state.finality.tallies[-1]
         signature = FakeKey(7).sign(vote_message(rules.genesis_root, tally.vote))
         stranger = SignedVote(tally.vote, address(7), signature)
-        assert isinstance(await hearsay.judge_vote(encode_signed_vote(stranger)), Ignored)
+        assert isinstance(await operations.process_gossip_vote(encode_signed_vote(stranger)), Ignored)
         # A vote that nobody has cast: of one that is known already, no second copy is looked at.
         uncast = Vote(tally.vote.source, Checkpoint(tally.target.epoch, Hash32(b"\x11" * 32)))
         forged = SignedVote(uncast, address(1), signature)
-        assert isinstance(await hearsay.judge_vote(encode_signed_vote(forged)), Rejected)
+        assert isinstance(await operations.process_gossip_vote(encode_signed_vote(forged)), Rejected)
         old = Vote(Checkpoint(5, tally.target.root), Checkpoint(9, tally.target.root))
         assert isinstance(
-            await hearsay.judge_vote(encode_signed_vote(SignedVote(old, address(1), signature))), Ignored
+            await operations.process_gossip_vote(encode_signed_vote(SignedVote(old, address(1), signature))),
+            Ignored,
         )
-        assert isinstance(await hearsay.judge_vote(b"\xc0"), Rejected)
-        assert isinstance(await hearsay.judge_evidence(b"\xc0"), Rejected)
-        assert isinstance(await hearsay.judge_alarm(b"\xc0"), Rejected)
+        assert isinstance(await operations.process_gossip_vote(b"\xc0"), Rejected)
+        assert isinstance(await operations.process_gossip_evidence(b"\xc0"), Rejected)
+        assert isinstance(await operations.process_gossip_alarm(b"\xc0"), Rejected)
         await network.stop()
 
     run_virtually(story())
@@ -220,18 +223,18 @@ def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
         if is_right:
             # It computes wrongly itself, once.
             network.machine.broken.add("wasmtime")
-        doubted: set[Hash32] = set()
+        suspect: set[Hash32] = set()
         for slot in range(100):
             await network.run_to(slot)
-            now = {root for root in chain.tree.nodes if chain.checker.state(root) is CheckState.DOUBTED}
-            assert now - {chain.tree.final.root} == chain.doubted
-            doubted |= now
-            if doubted:
+            now = {root for root in chain.tree.nodes if chain.checker.state(root) is CheckState.SUSPECT}
+            assert now - {chain.tree.final.root} == chain.suspect
+            suspect |= now
+            if suspect:
                 network.machine.broken.clear()
-            own = {node.root for node in line(chain.tree.nodes, chain.head.root)}
-            assert not own & chain.doubted, slot
-        assert doubted
-        states = {chain.certificate_state(root) for root in doubted}
+            own = {node.root for node in ancestors(chain.tree.nodes, chain.head.root)}
+            assert not own & chain.suspect, slot
+        assert suspect
+        states = {chain.certificate_state(root) for root in suspect}
         assert states == {CheckState.UNDECIDED if is_right else CheckState.REFUTED}
         if is_right:
             # It was the machine's fault: it is back among the others.
@@ -259,16 +262,16 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
         assert checker.state(root) is CheckState.NOT_DRAWN
         signature = FakeKey(2).sign(alarm_message(rules.genesis_root, root))
         alarm = encode_alarm(Alarm(root, address(2), signature))
-        assert isinstance(await careless.hearsay.judge_alarm(alarm), Accepted)
-        assert isinstance(await careless.hearsay.judge_alarm(alarm), Known | Ignored)
+        assert isinstance(await careless.operations.process_gossip_alarm(alarm), Accepted)
+        assert isinstance(await careless.operations.process_gossip_alarm(alarm), AlreadyKnown | Ignored)
         await network.run_until(lambda: checker.state(root) is CheckState.RIGHT, 10)
         # It was false: whoever raised it is not listened to for a while.
         second = Alarm(other, address(2), FakeKey(2).sign(alarm_message(rules.genesis_root, other)))
-        finding = await careless.hearsay.judge_alarm(encode_alarm(second))
+        finding = await careless.operations.process_gossip_alarm(encode_alarm(second))
         assert isinstance(finding, Ignored)
         assert "false alarm" in finding.reason
         forged = Alarm(other, address(1), second.signature)
-        assert isinstance(await careless.hearsay.judge_alarm(encode_alarm(forged)), Rejected)
+        assert isinstance(await careless.operations.process_gossip_alarm(encode_alarm(forged)), Rejected)
         await network.stop()
 
     run_virtually(story())
@@ -301,8 +304,8 @@ def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final
             await network.run_to(slot)
             refuted |= observer.chain.refuted
             # As long as it is not final, what follows a lie is not the observer's head.
-            line = {block.root(observer.chain.rules.genesis_root) for block in chain_of(observer)}
-            assert not line & observer.chain.refuted, slot
+            ancestors = {block.root(observer.chain.rules.genesis_root) for block in chain_of(observer)}
+            assert not ancestors & observer.chain.refuted, slot
         lies = [b for b in chain_of(network.nodes[0]) if b.header.proposer == address(3) and b.certificate]
         assert lies
         assert min(node.chain.tree.final.epoch for node in network.nodes[:4]) >= 5

@@ -14,8 +14,8 @@ import pytest
 from noria.chain.block_store import BlockStore, BlockStoreError, BlockStoreForeign
 from noria.chain.block_tree import BlockTree, KnownBlock
 from noria.chain.certificates import CheckState
-from noria.chain.chain_service import ChainService
-from noria.chain.miner import NOT_LEVEL, first_unsigned
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.validator_duties import NOT_LEVEL, first_unsigned
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slashing import slashable
@@ -45,7 +45,7 @@ def test_a_restarted_node_knows_what_it_knew(tmp_path: Path, slot: int) -> None:
         assert len(heads(network)) == 1
         assert agree(network)
         assert node.chain.tree.final.epoch == network.nodes[0].chain.tree.final.epoch
-        assert not any(len(other.hearsay.evidence) for other in network.nodes)
+        assert not any(len(other.operations.evidence) for other in network.nodes)
         await network.stop()
 
     run_virtually(story())
@@ -110,18 +110,18 @@ def test_a_lost_engine_is_made_again_without_the_whole_chain_in_memory(
         shutil.rmtree(node.folder / "engine")
         held: list[int] = []
         restored: list[Hash32] = []
-        add, start = BlockTree.add, ChainService.start
+        add, start = BlockTree.add, ConsensusChain.start
 
         def counted(tree: BlockTree, block: Block, state: BlockState) -> KnownBlock:
             held.append(len(tree.nodes))
             return add(tree, block, state)
 
-        async def seen(chain: ChainService) -> None:
+        async def seen(chain: ConsensusChain) -> None:
             restored.extend(known.root for known in chain.restored)
             await start(chain)
 
         monkeypatch.setattr(BlockTree, "add", counted)
-        monkeypatch.setattr(ChainService, "start", seen)
+        monkeypatch.setattr(ConsensusChain, "start", seen)
         await node.start()
         assert len(held) >= count > 60
         assert max(held) < 3 * DEVNET.epoch_slots
@@ -143,7 +143,7 @@ def test_replay_from_genesis_reaches_the_same_state_at_every_block(tmp_path: Pat
         fresh = await network.add(0, mines=False, name="fresh")
         for block in blocks:
             root = block.root(first.chain.rules.genesis_root)
-            assert isinstance(await fresh.chain.take(sent(first, root), "first"), Accepted)
+            assert isinstance(await fresh.chain.import_block(sent(first, root), "first"), Accepted)
             known = fresh.chain.tree.get(root)
             assert known is not None
             assert known.state.payload.state_root == fresh.execution.head.state_root
@@ -252,7 +252,7 @@ def test_a_new_journal_lets_an_epoch_pass_before_it_votes(tmp_path: Path) -> Non
         assert node.miner.status.votes == 0
         await network.run_to(62)
         assert node.miner.status.votes == 1
-        assert not any(len(other.hearsay.evidence) for other in network.nodes)
+        assert not any(len(other.operations.evidence) for other in network.nodes)
         await network.stop()
 
     run_virtually(story())

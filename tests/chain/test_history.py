@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from noria._core import Engine, decode_transactions
-from noria.chain.production import dev_attributes
-from noria.chain.service import Chain
 from noria.execution.accounts import DevAccount
+from noria.execution.chain import ExecutionChain
+from noria.execution.dev_mining import dev_attributes
 from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import block_start_calls
 from tests.chain.conftest import MakeChain
@@ -20,7 +20,9 @@ from tests.chain.transfers import GWEI, authorization_transaction, transfer
 class History:
     """A chain, a rival engine on which other branches grow, and dice."""
 
-    def __init__(self, chain: Chain, rival: Engine, keys: list[DevAccount], dice: random.Random) -> None:
+    def __init__(
+        self, chain: ExecutionChain, rival: Engine, keys: list[DevAccount], dice: random.Random
+    ) -> None:
         self.chain = chain
         self.rival = rival
         self.keys = keys

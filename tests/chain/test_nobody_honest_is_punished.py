@@ -19,9 +19,9 @@ from hypothesis.stateful import initialize, invariant, precondition, rule
 
 from noria._core import BlockAttributes
 from noria.chain.block_tree import BlockView, KnownBlock
-from noria.chain.offences import accused
-from noria.chain.own_work import OwnWorkError
-from noria.chain.slot_start import finality_with, slot_start, snapshot_of
+from noria.chain.slasher import accused
+from noria.chain.system_call import finality_with, slot_start, snapshot_of
+from noria.chain.work_archive import WorkArchiveError
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, encode_block
 from noria.consensus.certificate import CertificateError
@@ -311,17 +311,17 @@ class Accusations(NetworkMachine):
     @rule(seed=st.integers(0, 2**32 - 1))
     def it_will_accuse_in_its_next_blocks(self, seed: int) -> None:
         evidence, guilty = self.charge(Random(seed))
-        pool = self.adversary.hearsay.evidence
+        pool = self.adversary.operations.evidence
         pool.select = lambda *about: (evidence, guilty)  # type: ignore[method-assign]
 
     @rule()
     def it_makes_true_blocks_again(self) -> None:
-        vars(self.adversary.hearsay.evidence).pop("select", None)
-        vars(self.adversary.hearsay.votes).pop("select", None)
+        vars(self.adversary.operations.evidence).pop("select", None)
+        vars(self.adversary.operations.votes).pop("select", None)
 
     @rule()
     def it_leaves_out_what_others_have_voted(self) -> None:
-        votes = self.adversary.hearsay.votes
+        votes = self.adversary.operations.votes
         votes.select = lambda *about: ()  # type: ignore[method-assign]
 
     def charge(self, dice: Random) -> tuple[tuple[Evidence, ...], tuple[Address, ...]]:
@@ -366,7 +366,7 @@ class Accusations(NetworkMachine):
         assert view is not None
         try:
             return miner._plan(view, slot) is not None
-        except (NotYet, CertificateError, OwnWorkError):
+        except (NotYet, CertificateError, WorkArchiveError):
             return False
 
     def forged(
@@ -456,11 +456,11 @@ class Accusations(NetworkMachine):
             view = node.chain.tree.view(node.chain.head.root)
             assert view is not None
             self.look_at(node, view)
-            _, guilty = node.hearsay.evidence.select(
+            _, guilty = node.operations.evidence.select(
                 FAST, FAKE, self.genesis_root, view.state, self.slot // EPOCH + 1
             )
             assert THE_HONEST.isdisjoint(guilty)
-            assert THE_HONEST.isdisjoint(node.hearsay._alarm_record.ignored)
+            assert THE_HONEST.isdisjoint(node.operations._alarm_record.ignored)
         assert self.punished == []
 
     @invariant()

@@ -14,9 +14,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.chain.genesis_work import UnusableWork, run_genesis_work
-from noria.chain.own_journal import JournalDamaged, JournalError, JournalForeign, OwnJournal
-from noria.chain.own_work import BatchDamaged, BatchMissing, InputMissing, OwnWork
+from noria.chain.slashing_protection import (
+    SigningRecordDamaged,
+    SigningRecordForeign,
+    SlashingProtection,
+    SlashingProtectionError,
+)
 from noria.chain.verify_budget import HORIZON_SECONDS, VerifyBudget
+from noria.chain.work_archive import ArchivedInputMissing, BatchDamaged, BatchMissing, WorkArchive
 from noria.consensus.certificate import check_input
 from noria.consensus.votes import Checkpoint, SignedVote, Vote
 from noria.consensus.voting import WouldBeSlashable
@@ -36,8 +41,8 @@ def vote(source: int, target: int, root: bytes = b"\x03") -> SignedVote:
     )
 
 
-def journal(folder: Path) -> OwnJournal:
-    return OwnJournal(folder / "journal", ROOT, MINER)
+def journal(folder: Path) -> SlashingProtection:
+    return SlashingProtection(folder / "journal", ROOT, MINER)
 
 
 def test_a_journal_remembers_across_restarts(tmp_path: Path) -> None:
@@ -82,17 +87,17 @@ def test_no_journal_lets_anything_slashable_through(
 
 def test_another_miners_journal_and_a_damaged_one_are_refused(tmp_path: Path) -> None:
     journal(tmp_path).propose(1)
-    with pytest.raises(JournalForeign, match="use another folder"):
-        OwnJournal(tmp_path / "journal", ROOT, Address(b"\x09" * 20))
-    with pytest.raises(JournalForeign):
-        OwnJournal(tmp_path / "journal", Hash32(b"\x09" * 32), MINER)
+    with pytest.raises(SigningRecordForeign, match="use another folder"):
+        SlashingProtection(tmp_path / "journal", ROOT, Address(b"\x09" * 20))
+    with pytest.raises(SigningRecordForeign):
+        SlashingProtection(tmp_path / "journal", Hash32(b"\x09" * 32), MINER)
     data = (tmp_path / "journal").read_bytes()
     for at in range(len(data)):
         (tmp_path / "journal").write_bytes(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :])
-        with pytest.raises((JournalDamaged, JournalForeign)):
+        with pytest.raises((SigningRecordDamaged, SigningRecordForeign)):
             journal(tmp_path)
     (tmp_path / "journal").write_bytes(data[:-1])
-    with pytest.raises(JournalDamaged, match="miss an epoch"):
+    with pytest.raises(SigningRecordDamaged, match="miss an epoch"):
         journal(tmp_path)
 
 
@@ -100,7 +105,7 @@ def test_a_journal_that_cannot_be_written_signs_nothing(tmp_path: Path) -> None:
     book = journal(tmp_path)
     (tmp_path / "journal").unlink()
     tmp_path.rmdir()
-    with pytest.raises(JournalError, match="nothing is signed"):
+    with pytest.raises(SlashingProtectionError, match="nothing is signed"):
         book.propose(5)
     assert book.record.proposed_slot == 0
 
@@ -153,10 +158,10 @@ def test_genesis_work_is_run_kept_and_shown(tmp_path: Path) -> None:
     entry = made.entry
     assert entry.count == 5
     assert entry.weight == entry.fuel == sum(receipt.fuel for receipt in made.batch.receipts) > 5000
-    work = OwnWork(tmp_path / "work", durable=False)
+    work = WorkArchive(tmp_path / "work", durable=False)
     made.keep(work)
     assert work.roots() == [entry.root]
-    work = OwnWork(tmp_path / "work", durable=False)
+    work = WorkArchive(tmp_path / "work", durable=False)
     seen = set()
     for offset in range(0, entry.weight, max(1, entry.weight // 50)):
         certificate, data = work.certificate(entry.root, offset)
@@ -170,7 +175,7 @@ def test_genesis_work_is_run_kept_and_shown(tmp_path: Path) -> None:
     path = next((tmp_path / "work" / "batches").glob("*.batch"))
     path.write_bytes(path.read_bytes()[:-1])
     with pytest.raises(BatchDamaged):
-        OwnWork(tmp_path / "work", durable=False).certificate(entry.root, 0)
+        WorkArchive(tmp_path / "work", durable=False).certificate(entry.root, 0)
     work.forget(entry.root)
     assert work.roots() == []
     with pytest.raises(BatchMissing, match="are lost"):
@@ -184,16 +189,16 @@ def test_an_input_that_is_gone_or_damaged_is_missed_by_name(tmp_path: Path) -> N
         made = run_genesis_work(
             pool, source, [turns(10)], miner=MINER, origin=ROOT, parameters=DEVNET, fuel_limit=10**6
         )
-    work = OwnWork(tmp_path / "work", durable=False)
+    work = WorkArchive(tmp_path / "work", durable=False)
     made.keep(work)
     path = next((tmp_path / "work" / "batches").glob("*.inputs"))
     data = path.read_bytes()
     for damaged in (b"", data[:-1], bytes([data[0] ^ 1]) + data[1:]):
         path.write_bytes(damaged)
-        with pytest.raises(InputMissing, match="is damaged"):
+        with pytest.raises(ArchivedInputMissing, match="is damaged"):
             work.certificate(made.entry.root, 0)
     path.unlink()
-    with pytest.raises(InputMissing, match="are lost"):
+    with pytest.raises(ArchivedInputMissing, match="are lost"):
         work.certificate(made.entry.root, 0)
 
 
@@ -204,17 +209,17 @@ def test_what_inputs_share_is_kept_once_and_what_weighs_nothing_not_at_all(tmp_p
         made = run_genesis_work(
             pool, source, inputs, miner=MINER, origin=ROOT, parameters=DEVNET, fuel_limit=10**6
         )
-    work = OwnWork(tmp_path / "work", durable=False)
+    work = WorkArchive(tmp_path / "work", durable=False)
     parts = [(data[:3], data[3:]) for data in inputs]
     work.keep(made.batch, made.units, parts)
     path = next((tmp_path / "work" / "batches").glob("*.inputs"))
     assert path.stat().st_size == sum(map(len, {part for each in parts for part in each}))
-    again = OwnWork(tmp_path / "work", durable=False)
+    again = WorkArchive(tmp_path / "work", durable=False)
     assert again.has(made.entry.root)
     assert {again.certificate(made.entry.root, x)[1] for x in range(0, made.entry.weight, 7)} == set(inputs)
     work.keep(made.batch, made.units, [(), *((data,) for data in inputs[1:])])
-    fresh = OwnWork(tmp_path / "work", durable=False)
-    with pytest.raises(InputMissing):
+    fresh = WorkArchive(tmp_path / "work", durable=False)
+    with pytest.raises(ArchivedInputMissing):
         fresh.certificate(made.entry.root, 0)
     assert fresh.certificate(made.entry.root, made.entry.weight - 1)[1] == inputs[-1]
 

@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from noria.cli.job_run import summary
-from noria.market.requester.evidence import SignedReceipt
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.reasons import JobView, PlaceView
+from noria.market.requester.status import AssignmentView, JobView
+from noria.market.requester.verified_result import SignedReceipt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, ZERO_HASH, Hash32, Wei
@@ -48,7 +48,7 @@ def run(
 
 
 def view(**changes: object) -> JobView:
-    place = PlaceView(
+    assignment = AssignmentView(
         k=0,
         miner=checksum_address(MINER.address),
         price="1000000",
@@ -71,7 +71,7 @@ def view(**changes: object) -> JobView:
         "units": 10,
         "done": 3,
         "fuel": 10**11,
-        "places": (place,),
+        "places": (assignment,),
     }
     return JobView(**values | changes)  # type: ignore[arg-type]
 
@@ -173,7 +173,7 @@ def test_a_job_that_an_earlier_release_has_noted_is_shown(
     [
         (view(state="new", balance=str(NOR), units=0), "send it money"),
         (view(state="assigning", problem="nobody"), "No miner was drawn that asks for at most"),
-        (view(places=()), "raise max_price"),
+        (view(assignments=()), "raise max_price"),
     ],
 )
 def test_what_holds_a_job_up_is_said(journal: JobJournal, run: Run, found: JobView, words: str) -> None:
@@ -193,14 +193,14 @@ def test_a_job_that_was_left_is_said_to_be(journal: JobJournal, run: Run) -> Non
 
 
 def test_an_opening_that_was_left_may_still_come(journal: JobJournal, run: Run) -> None:
-    opening = view(state="opening", opened_block=0, places=(), units=1, done=0)
+    opening = view(state="opening", opened_block=0, assignments=(), units=1, done=0)
     row = add(journal, None, "opening", opening)
     journal.note_opening(row, nonce=3, block=9)
     done = run("explain")
     assert done.returncode == 0, done
     assert "it may still come" in done.stdout
     assert "it may still come" in summary(opening)
-    assert "nothing was spent" in summary(view(state="closed", places=(), units=1, done=0))
+    assert "nothing was spent" in summary(view(state="closed", assignments=(), units=1, done=0))
 
 
 def test_a_job_is_cancelled_by_the_process_that_works_on_it(journal: JobJournal, path: Path) -> None:

@@ -165,7 +165,7 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     assert job["state"] in ("closing", "closed")
     shown = told(run("job", "show", "1", "--json"))
     assert shown["chain"]["state"] in ("closing", "ended")
-    assert sum(place["units"] for place in shown["places"]) == 10
+    assert sum(assignment["units"] for assignment in shown["places"]) == 10
     assert "saw bad" in run("job", "logs").stdout
     assert len(run("job", "receipts").stdout.splitlines()) == 10
     assert "Job 1 is" in run("job", "explain").stdout

@@ -8,11 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cli.mine_report import Standing, Teller, changes, count_of, per_core_hour, short_money
-from noria.market.miner.earnings import PlaceEarnings, Totals
+from noria.market.miner.earnings import AssignmentEarnings, Totals
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import NOR, Wei
 
-PLACE = PlaceEarnings(
+ASSIGNMENT = AssignmentEarnings(
     job=7,
     k=2,
     state="open",
@@ -30,8 +30,10 @@ PLACE = PlaceEarnings(
 TOTALS = Totals(jobs=1, fuel=0, earned=Wei(0), paid=Wei(0), credited=0, gas=Wei(0))
 
 
-def standing(*places: PlaceEarnings, blocks: int = 0) -> Standing:
-    return Standing({(place.job, place.k): place for place in places}, TOTALS, blocks, 0)
+def standing(*assignments: AssignmentEarnings, blocks: int = 0) -> Standing:
+    return Standing(
+        {(assignment.job, assignment.k): assignment for assignment in assignments}, TOTALS, blocks, 0
+    )
 
 
 def names(before: Standing, after: Standing) -> list[str]:
@@ -39,8 +41,10 @@ def names(before: Standing, after: Standing) -> list[str]:
 
 
 def test_the_life_of_a_job_is_told_step_by_step() -> None:
-    nothing, drawn = standing(), standing(PLACE)
-    worked = replace(PLACE, receipts=3, fuel=10**9, earned=Wei(NOR), committed=Wei(NOR), paid=Wei(NOR // 2))
+    nothing, drawn = standing(), standing(ASSIGNMENT)
+    worked = replace(
+        ASSIGNMENT, receipts=3, fuel=10**9, earned=Wei(NOR), committed=Wei(NOR), paid=Wei(NOR // 2)
+    )
     paid = replace(worked, paid=Wei(NOR), credited=5)
     over = replace(paid, state="ended")
     assert names(nothing, drawn) == ["job"]
@@ -53,8 +57,8 @@ def test_the_life_of_a_job_is_told_step_by_step() -> None:
 
 
 def test_what_a_reorganisation_takes_back_is_not_told_as_earned() -> None:
-    before = replace(PLACE, committed=Wei(NOR), paid=Wei(NOR))
-    after = replace(PLACE, committed=Wei(0), paid=Wei(0), state="gone")
+    before = replace(ASSIGNMENT, committed=Wei(NOR), paid=Wei(NOR))
+    after = replace(ASSIGNMENT, committed=Wei(0), paid=Wei(0), state="gone")
     assert names(standing(before), standing(after)) == ["gone"]
     assert names(standing(before), standing()) == []
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from noria.client.receipt_files import JobReceipt
-from noria.market.requester.evidence import Settled, SignedReceipt
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.market.typed_data import seal
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
@@ -41,7 +41,7 @@ def signed(miner: PrivateKey, k: int) -> SignedReceipt:
 
 @pytest.fixture
 def receipt(tmp_path: Path) -> Path:
-    settled = Settled(
+    settled = VerifiedResult(
         unit_id=unit_id(PROGRAM, INPUT, 10**9),
         program=PROGRAM,
         input_id=INPUT,

@@ -9,11 +9,11 @@ from typing import Any, cast
 import pytest
 
 from noria import Executor
-from noria.client import session
+from noria.client import job_thread as session
 from noria.client.chain_setup import Connected
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
-from noria.market.requester.sampling import PoolRuns
+from noria.market.requester.local_execution import PoolExecution
 from noria.network.peers import PeerId
 from noria.primitives.types import NOR, Address, Hash32, Wei
 from noria.work.folders import compiled_folder
@@ -78,7 +78,7 @@ class World:
     """Miners of one program, a chain that pins it unless told otherwise, and what is needed to reach them."""
 
     def __init__(self, ways: list[Ways], money: int, program: ProgramSource, is_pinned: bool) -> None:
-        self.runs = PoolRuns(program, compiled_folder(), workers=2)
+        self.runs = PoolExecution(program, compiled_folder(), workers=2)
         self.miners = []
         for number, way in enumerate(ways):
             way.run = way.run or self.runs.run
@@ -104,7 +104,9 @@ class World:
 
     def units(self) -> int:
         """Units that miners hold now."""
-        return sum(len(place.units) for miner in self.miners for place in miner.places.values())
+        return sum(
+            len(assignment.units) for miner in self.miners for assignment in miner.assignments.values()
+        )
 
 
 @contextmanager

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from noria import Executor
-from noria.client import session
+from noria.client import job_thread as session
 from noria.client.errors import OutOfFuel
+from noria.client.job_thread import BudgetRunsOut
 from noria.client.network_executor import UnitsWithoutWeight
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt_file
-from noria.client.session import BudgetRunsOut
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent, NotFunded
 from noria.market.requester.journal import JobJournal
 from noria.primitives.types import NOR
@@ -300,7 +300,7 @@ def test_liars_are_banned_and_remembered(monkeypatch: pytest.MonkeyPatch, tmp_pa
             assert list(first.map(tasks.multiply, range(12), range(12), chunksize=1)) == [
                 n * n for n in range(12)
             ]
-            states = [place.state for place in first.stats().places]
+            states = [assignment.state for assignment in first.stats().places]
             assert states == ["ready", "banned", "ready"]
         journal = JobJournal(tmp_path / "jobs.sqlite")
         [ban] = journal.bans(made.domain.genesis_root).values()

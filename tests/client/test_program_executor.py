@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 
 from noria import ProgramExecutor
+from noria.client.base_executor import BaseExecutor, UnitsWithoutWeight
 from noria.client.chain_setup import ProgramUnknown
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
-from noria.client.job_front import JobFront, UnitsWithoutWeight
 from noria.client.network_futures import NetworkFuture
 from noria.client.programs import ProgramTooLarge, given_program
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import Wallet
 from noria.market.messages import BLOB_BYTES_MAX, INLINE_BYTES_MAX
-from noria.market.requester.sampling import PoolRuns
+from noria.market.requester.local_execution import PoolExecution
 from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.workers import InputTooLarge, InvalidProgram, ProgramSource
 from tests.client.network_world import UNIT_FUEL_MAX, World, world
@@ -67,8 +67,8 @@ def test_a_program_is_brought_once_to_each_miner_and_run(opened: Opened, tmp_pat
         assert all(replica.receipt.weight == 0 for replica in future.receipt.settled.replicas)
         assert future.cost == 2 * future.fuel * PRICE
         future.receipt.save(tmp_path / "receipt.json")
-        places = [place for miner in made.miners for place in miner.places.values()]
-        assert [bytes(place.blobs[program.program]) for place in places] == [ECHO] * 2
+        assignments = [assignment for miner in made.miners for assignment in miner.assignments.values()]
+        assert [bytes(assignment.blobs[program.program]) for assignment in assignments] == [ECHO] * 2
     checked = verify_receipt_file(tmp_path / "receipt.json")
     assert (checked.program, checked.function) == (program_id(ECHO), "program.wasm")
     assert all(replica.is_sealed for replica in checked.replicas)
@@ -84,17 +84,17 @@ def test_a_pinned_program_is_not_brought_and_carries_weight(opened: Opened, name
             future = program.submit_input(b"input")
             assert future.result(PATIENCE) == b"input"
             assert {each.receipt.weight for each in future.receipt.settled.replicas} == {future.fuel}
-        assert not any(place.blobs for miner in made.miners for place in miner.places.values())
+        assert not any(assignment.blobs for miner in made.miners for assignment in miner.assignments.values())
 
 
 @pytest.fixture
 def uninformed(monkeypatch: pytest.MonkeyPatch) -> None:
     """This machine does not try the first unit: miners find out what it needs."""
 
-    async def is_ready(_: PoolRuns) -> bool:
+    async def is_ready(_: PoolExecution) -> bool:
         return False
 
-    monkeypatch.setattr(PoolRuns, "is_ready", is_ready)
+    monkeypatch.setattr(PoolExecution, "is_ready", is_ready)
 
 
 @pytest.mark.usefixtures("uninformed")
@@ -114,13 +114,13 @@ def test_one_is_told_once_that_a_program_carries_no_weight(opened: Opened) -> No
 
 
 @pytest.mark.usefixtures("uninformed")
-@pytest.mark.filterwarnings("ignore::noria.client.job_front.UnitsWithoutWeight")
+@pytest.mark.filterwarnings("ignore::noria.client.base_executor.UnitsWithoutWeight")
 def test_a_call_that_is_stopped_between_two_attempts_is_not_made_again(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[NetworkFuture[bytes]] = []
     stopped: list[bool] = []
-    monkeypatch.setattr(JobFront, "_warn_of_long_calls", lambda _, __: stopped.append(calls[0].stop()))
+    monkeypatch.setattr(BaseExecutor, "_warn_of_long_calls", lambda _, __: stopped.append(calls[0].stop()))
     with opened(ENDLESS), ProgramExecutor(ENDLESS, wallet=Wallet(key_of(4_711)), progress=False) as program:
         calls.append(program.submit_input(b""))
         with pytest.raises(CancelledError):
@@ -135,7 +135,7 @@ def test_a_miner_that_has_lost_the_program_is_brought_it_again(opened: Opened) -
         for miner in made.miners:
             miner.forget()
         assert program.submit_input(b"two").result(PATIENCE) == b"two"
-        assert [place.state for place in program.stats().places] == ["ready", "ready"]
+        assert [assignment.state for assignment in program.stats().places] == ["ready", "ready"]
 
 
 def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
@@ -145,10 +145,10 @@ def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
         with executor(ECHO) as program:
             assert list(program.map_inputs([b"1", b"2"])) == [b"1", b"2"]
             deadline = time.monotonic() + PATIENCE
-            while (place := program.stats().places[1]).state != "closed":
+            while (assignment := program.stats().places[1]).state != "closed":
                 assert time.monotonic() < deadline
                 program.submit_input(b"more").result(PATIENCE)
-            assert place.reason.startswith("program")
+            assert assignment.reason.startswith("program")
 
 
 def test_long_inputs_travel_by_themselves(opened: Opened) -> None:
@@ -166,7 +166,7 @@ def test_liars_are_found_by_replicas_and_own_runs(opened: Opened) -> None:
     ways = [Ways(workers=1), Ways(workers=1, lie=flip_a_bit), Ways(workers=1)]
     with opened(ECHO, ways=ways), executor(ECHO) as program:
         assert list(program.map_inputs([b"%d" % n for n in range(12)])) == [b"%d" % n for n in range(12)]
-        assert [place.state for place in program.stats().places] == ["ready", "banned", "ready"]
+        assert [assignment.state for assignment in program.stats().places] == ["ready", "banned", "ready"]
 
 
 def test_own_runs_find_a_liar_who_is_alone(opened: Opened) -> None:

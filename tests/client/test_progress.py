@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from noria.client import progress
-from noria.client.progress import ProgressBar, Snapshot, is_wanted
+from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.work.workers import Loading
 
 PATIENCE = 30.0
@@ -24,9 +24,9 @@ class Work:
     """Snapshots that a test changes."""
 
     def __init__(self, total: int) -> None:
-        self.snapshot = Snapshot(0, total, 0, None)
+        self.snapshot = ProgressState(0, total, 0, None)
 
-    def __call__(self) -> Snapshot:
+    def __call__(self) -> ProgressState:
         return self.snapshot
 
 
@@ -54,9 +54,9 @@ def test_calls_and_fuel_are_shown_until_all_are_done() -> None:
     bar = ProgressBar(work, console)
     bar.start()
     bar.start()
-    work.snapshot = Snapshot(3, 4, 12_300_000_000, None)
+    work.snapshot = ProgressState(3, 4, 12_300_000_000, None)
     until(lambda: "3/4, 12.3 G fuel" in written.getvalue())
-    work.snapshot = Snapshot(4, 4, 16_000_000_000, None)
+    work.snapshot = ProgressState(4, 4, 16_000_000_000, None)
     until(lambda: not is_shown())
     assert "4/4, 16 G fuel" in written.getvalue()
     assert written.getvalue().endswith("\x1b[?25h"), "the cursor is back"
@@ -70,9 +70,9 @@ def test_later_calls_get_a_bar_of_their_own() -> None:
     bar = ProgressBar(work, console)
     bar.start()
     until(lambda: "0/1" in written.getvalue())
-    work.snapshot = Snapshot(1, 1, 5, None)
+    work.snapshot = ProgressState(1, 1, 5, None)
     until(lambda: not is_shown())
-    work.snapshot = Snapshot(1, 3, 5, None)
+    work.snapshot = ProgressState(1, 3, 5, None)
     bar.start()
     until(lambda: "0/2, 0 fuel" in written.getvalue())
     bar.stop()
@@ -92,9 +92,9 @@ def test_the_first_compilation_is_shown() -> None:
         ("compiling", "compiling the runtime, once"),
         ("waiting", "another process"),
     ):
-        work.snapshot = Snapshot(0, 1, 0, Loading(stage, 4500, 10_000))
+        work.snapshot = ProgressState(0, 1, 0, Loading(stage, 4500, 10_000))
         until(lambda words=words: words in written.getvalue())  # type: ignore[misc]
-    work.snapshot = Snapshot(1, 1, 7, None)
+    work.snapshot = ProgressState(1, 1, 7, None)
     until(lambda: not is_shown())
     assert "45 %" in written.getvalue()
 
@@ -104,7 +104,7 @@ def test_what_is_over_soon_is_not_shown() -> None:
     work = Work(1)
     bar = ProgressBar(work, console)
     bar.start()
-    work.snapshot = Snapshot(1, 1, 5, None)
+    work.snapshot = ProgressState(1, 1, 5, None)
     bar.stop()
     assert written.getvalue() == ""
 

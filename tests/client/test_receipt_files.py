@@ -15,8 +15,8 @@ from noria.client.receipt_files import (
     verify_receipt,
     verify_receipt_file,
 )
-from noria.market.requester.checks import receipt_seal
-from noria.market.requester.evidence import Proven, Settled, SignedReceipt
+from noria.market.requester.claim_checks import receipt_seal
+from noria.market.requester.verified_result import Proven, SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Wei
 from noria.work.batches import build_batch
@@ -59,7 +59,7 @@ def signed(k: int) -> SignedReceipt:
 
 
 def data() -> bytes:
-    settled = Settled(
+    settled = VerifiedResult(
         unit_id=UNIT,
         program=PROGRAM,
         input_id=INPUT,

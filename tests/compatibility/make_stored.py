@@ -29,11 +29,13 @@ from unittest.mock import patch
 from noria.cli.endpoint import Endpoint
 from noria.cli.errors import CommandError
 from noria.cli.mine_folder import MineFolder, Settings
-from noria.market.miner.entries import (
+from noria.market.miner.interval_set import IntervalSet
+from noria.market.miner.journal import open_journal
+from noria.market.miner.journal_records import (
+    AssignmentRecord,
     BatchRecord,
-    PlaceRecord,
     ReceiptRecord,
-    begin_place,
+    begin_assignment,
     keep_allow,
     keep_income,
     keep_sums,
@@ -41,8 +43,6 @@ from noria.market.miner.entries import (
     release,
     take,
 )
-from noria.market.miner.journal import open_journal
-from noria.market.miner.numbers import NumberSet
 from noria.market.requester.journal import JobJournal
 from noria.primitives.types import Hash32
 from noria.work.functions import capture
@@ -168,11 +168,11 @@ def make_journals(folder: Path) -> None:
 async def make_miner_journal(path: Path) -> None:
     """Write two places: one with approved and open receipts, one that is over."""
     journal = await open_journal(path, CHAIN, MINERS[0])
-    spent = NumberSet()
+    spent = IntervalSet()
     for number in (0, 1, 2, 5):
         spent.add(number)
     for number, state in ((1, "open"), (2, "ended")):
-        place = PlaceRecord(
+        place = AssignmentRecord(
             id=number,
             job=10 + number,
             k=1,
@@ -196,7 +196,10 @@ async def make_miner_journal(path: Path) -> None:
             seen=6,
         )
         await journal.write(
-            begin_place(place), keep_allow(number, 2**70, b"a" * 65), keep_sums(place), keep_income(place)
+            begin_assignment(place),
+            keep_allow(number, 2**70, b"a" * 65),
+            keep_sums(place),
+            keep_income(place),
         )
     receipts = [
         ReceiptRecord(

@@ -17,9 +17,9 @@ from typing import Any, Final, cast
 
 from noria._core import Engine
 from noria.chain.block_store import BlockStore
-from noria.chain.own_journal import OwnJournal
-from noria.chain.own_work import OwnWork
 from noria.chain.rules import chain_rules
+from noria.chain.slashing_protection import SlashingProtection
+from noria.chain.work_archive import WorkArchive
 from noria.cli.mine_folder import MineFolder
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import open_wallet
@@ -144,12 +144,15 @@ def state(stored: Path) -> Any:
         for number in range(1, count + 1):
             job = await contracts.read_job(access, number)
             assert job is not None
-            places = await contracts.read_places(access, number)
+            assignments = await contracts.read_assignments(access, number)
             jobs[str(number)] = {
                 "state": job.state.name,
                 "requester": job.requester.hex(),
                 "free": job.free,
-                "places": [[place.miner.hex(), place.committed, place.next_index] for place in places],
+                "places": [
+                    [assignment.miner.hex(), assignment.committed, assignment.next_index]
+                    for assignment in assignments
+                ],
             }
         terms = [await contracts.read_miner_terms(access, miner.address) for miner in spec.miners]
         return {"jobs": jobs, "bonds": [each.bond for each in terms if each is not None]}
@@ -193,7 +196,7 @@ def blocks(stored: Path) -> Any:
 def signing_journal(stored: Path) -> Any:
     """What the miner has signed: it must sign nothing that contradicts it."""
     miner = load_network(stored / NETWORK).nodes[0].address
-    journal = OwnJournal(
+    journal = SlashingProtection(
         node_folder(stored).journal, _genesis_root(stored), Address(bytes.fromhex(miner.removeprefix("0x")))
     )
     vote = journal.last_vote
@@ -222,7 +225,7 @@ def _miner_journal(path: Path, genesis_root: Hash32, miner: bytes) -> Any:
     async def read(path: Path) -> dict[str, Any]:
         journal = await open_journal(path, genesis_root, miner)
         try:
-            places = await journal.places(limit=100)
+            assignments = await journal.assignments(limit=100)
             return {
                 "totals": await journal.totals(),
                 "places": [
@@ -230,21 +233,21 @@ def _miner_journal(path: Path, genesis_root: Hash32, miner: bytes) -> Any:
                         *(each.job, each.k, each.state, each.price, each.earned, each.paid, each.next_index),
                         *(each.allow_total, each.allow_signature.hex(), each.spent.encode().hex()),
                     ]
-                    for each in places
+                    for each in assignments
                 ],
                 "receipts": [
                     [receipt.index, receipt.unit.hex(), receipt.fuel, receipt.signature.hex()]
-                    for each in places
+                    for each in assignments
                     for receipt in await journal.receipts(each.id, 0, 100)
                 ],
                 "results": [
                     [receipt.index, (receipt.output or b"").hex(), receipt.log.hex(), receipt.nonce.hex()]
-                    for each in places
+                    for each in assignments
                     for receipt in await journal.untaken(each.id)
                 ],
                 "batches": [
                     [batch.root.hex(), batch.first_index, batch.count, batch.approval.hex(), batch.fixed]
-                    for each in places
+                    for each in assignments
                     for batch in await journal.batches(each.id)
                 ],
             }
@@ -269,7 +272,7 @@ def blobs(stored: Path) -> Any:
 def credited_work(stored: Path) -> Any:
     """The batches that the miner's blocks show, each with a proof of its first unit."""
     with tempfile.TemporaryDirectory() as folder:
-        work = OwnWork(Path(shutil.copytree(node_folder(stored).work, Path(folder) / "work")))
+        work = WorkArchive(Path(shutil.copytree(node_folder(stored).work, Path(folder) / "work")))
         shown = {}
         for root in sorted(work.roots()):
             certificate, data = work.certificate(root, 0)

@@ -20,7 +20,7 @@ from noria.consensus.alarms import (
 )
 from noria.consensus.blocks import Block
 from noria.consensus.finality import Tally, enter_epoch
-from noria.consensus.fork_choice import BlockNode, choose_head, descends, final_checkpoint, line
+from noria.consensus.fork_choice import BlockNode, ancestors, choose_head, descends, final_checkpoint
 from noria.consensus.headers import SignedHeader
 from noria.consensus.slashing import (
     AttributedVote,
@@ -47,7 +47,7 @@ from noria.consensus.votes import (
 )
 from noria.consensus.voting import (
     Cast,
-    OwnRecord,
+    SigningRecord,
     Wait,
     WouldBeSlashable,
     decide_vote,
@@ -89,7 +89,7 @@ class Node:
         self.links: dict[Hash32, Link] = {genesis.block.root: genesis}
         self.tree: dict[Hash32, BlockNode] = {genesis.block.root: genesis.node}
         self.final = Checkpoint(0, genesis.block.root)
-        self.record = OwnRecord()
+        self.record = SigningRecord()
         self.refuted: set[Hash32] = set()
         self.right: set[Hash32] = set()
         # Lost by a stop.
@@ -310,15 +310,15 @@ class Node:
             )
         self._choose()
 
-    def _run_unit(self, root: Hash32, alarmist: Address | None = None) -> None:
+    def _run_unit(self, root: Hash32, alarm_signer: Address | None = None) -> None:
         if root not in self.unchecked:
             return
         self.unchecked.discard(root)
         block = self.links[root].envelope
         assert block is not None
         assert block.certificate is not None
-        if self.honest and alarmist is not None:
-            self.simulation.alarm_runs.append((self.number, alarmist, self._epoch))
+        if self.honest and alarm_signer is not None:
+            self.simulation.alarm_runs.append((self.number, alarm_signer, self._epoch))
         try:
             check_by_running(block.certificate)
         except CertificateRefuted:
@@ -377,7 +377,7 @@ class Node:
         if head != self.head:
             if self.honest and self.head in self.tree and self.head not in self.refuted:
                 depth = 0
-                for node in line(self.tree, self.head):
+                for node in ancestors(self.tree, self.head):
                     if descends(self.tree, head, node.root):
                         break
                     depth += 1

@@ -24,7 +24,7 @@ from noria.consensus.fork_choice import descends
 from noria.consensus.parameters import DEVNET, ChainParameters
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slashing import Evidence, decode_evidence
-from noria.consensus.validity import Accepted, Rejected, check_before_forwarding, judge
+from noria.consensus.validity import Accepted, Rejected, check_before_forwarding, outcome_of
 from noria.consensus.votes import Checkpoint, SignedVote, decode_signed_vote
 from noria.primitives.types import Address, Hash32
 from tests.consensus.world import GENESIS_SECONDS, Link, World, address
@@ -225,7 +225,7 @@ class Simulation:
                 check_before_forwarding(self.world.rules, block, parent, FAR_FUTURE)
                 made.append(self.world.link(parent, block))
 
-            verdict = judge(check)
+            verdict = outcome_of(check)
             assert isinstance(verdict, Accepted | Rejected), verdict
             self._links[key] = made[0] if isinstance(verdict, Accepted) else verdict
             if made:

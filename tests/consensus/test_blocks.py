@@ -27,7 +27,7 @@ from noria.consensus.payloads import (
     read_payload_header,
 )
 from noria.consensus.slashing import ProposalEvidence
-from noria.consensus.wire import FieldTooLong, InvalidMessage, MessageTooLong, WrongShape
+from noria.consensus.wire import EncodingTooLong, FieldTooLong, InvalidMessage, WrongShape
 from noria.execution.system_contracts import block_start_calls
 from noria.primitives import rlp
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, BlsSignature, Hash32
@@ -94,7 +94,7 @@ def test_any_bytes_in_any_field_are_a_block_or_a_named_rejection(field: int, dat
 
 
 def test_the_bounds_of_blocks_are_named() -> None:
-    with pytest.raises(MessageTooLong):
+    with pytest.raises(EncodingTooLong):
         decode_block(bytes(BLOCK_BYTES_MAX + 1))
     with pytest.raises(FieldTooLong, match="payload has"):
         decode_block(encode_block(replace(PLAIN, payload=bytes(PAYLOAD_BYTES_MAX + 1))))

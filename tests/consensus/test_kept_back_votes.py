@@ -11,7 +11,7 @@ from noria.consensus.fork_choice import BlockNode, choose_head, final_checkpoint
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting import OwnRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.test_finality import voters
 
@@ -27,7 +27,7 @@ class Story:
         genesis = genesis_node(Hash32(bytes(32)))
         self.blocks = {genesis.root: genesis}
         self.states: dict[Hash32, FinalityState] = {genesis.root: genesis_finality(genesis.root)}
-        self.records = [OwnRecord() for _ in EVERYBODY]
+        self.records = [SigningRecord() for _ in EVERYBODY]
         self.final = Checkpoint(0, genesis.root)
 
     def grow(self, parent: Hash32, slot: int, vote: Vote | None = None, by: Sequence[int] = ()) -> Hash32:

@@ -18,7 +18,7 @@ from noria.consensus.finality import FinalityState, count_vote, enter_epoch, gen
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slashing import slashable
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting import OwnRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.world import address, bls_key
@@ -49,7 +49,7 @@ class Model:
     byzantine: int
     honest: int
     blocks: list[ModelBlock] = field(default_factory=list)
-    records: dict[int, OwnRecord] = field(default_factory=dict)
+    records: dict[int, SigningRecord] = field(default_factory=dict)
     cast: dict[Vote, int] = field(default_factory=dict)
     signed: dict[int, list[Vote]] = field(default_factory=dict)
 
@@ -80,7 +80,7 @@ class Model:
         if tally is None:
             return False
         try:
-            self.records[voter] = record_vote(self.records.get(voter, OwnRecord()), tally.vote)
+            self.records[voter] = record_vote(self.records.get(voter, SigningRecord()), tally.vote)
         except WouldBeSlashable:
             return False
         self.cast[tally.vote] = self.cast.get(tally.vote, 0) | 1 << voter

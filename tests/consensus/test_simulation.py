@@ -177,7 +177,7 @@ def test_each_lie_of_a_forger_is_rejected_by_name() -> None:
         "WrongSignature",
         "WrongShape",
         "NotCanonical",
-        "MessageTooLong",
+        "EncodingTooLong",
         "VoteError",
         "WrongEvidenceSignature",
         "UnknownKind",
@@ -230,7 +230,7 @@ def test_who_cries_wolf_costs_others_one_run_in_leak_epochs() -> None:
     )
     simulation = run(plan)
     assert_finalising(simulation)
-    assert {alarmist for _, alarmist, _ in simulation.alarm_runs} == simulation.addresses([0])
+    assert {alarm_signer for _, alarm_signer, _ in simulation.alarm_runs} == simulation.addresses([0])
     for node in simulation.honest:
         epochs = [epoch for number, _, epoch in simulation.alarm_runs if number == node.number]
         # It warns of several blocks in every slot. After the time it is listened to again.

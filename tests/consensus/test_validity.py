@@ -36,7 +36,7 @@ from noria.consensus.validity import (
     check_all_evidence,
     check_before_forwarding,
     check_contents,
-    judge,
+    outcome_of,
 )
 from noria.consensus.votes import AggregatedVote, Checkpoint
 from noria.consensus.weight import Snapshot
@@ -100,7 +100,7 @@ def test_a_right_block_passes() -> None:
     assert (after.slot, after.height) == (SLOT, 2)
     assert after.payload == read_payload_header(RIGHT.payload)
     assert after.finality.justified == Checkpoint(1, WORLD.genesis_root)
-    assert judge(lambda: forward(RIGHT)) == Accepted()
+    assert outcome_of(lambda: forward(RIGHT)) == Accepted()
 
 
 def test_a_long_chain_of_right_blocks_passes_and_finalises() -> None:
@@ -188,7 +188,7 @@ def test_each_rule_before_forwarding_is_named(make: Callable[[], Block], error: 
     with pytest.raises(error) as caught:
         forward(block, now=now)
     assert "\n" not in str(caught.value)
-    verdict = judge(lambda: forward(block, now=now))
+    verdict = outcome_of(lambda: forward(block, now=now))
     assert verdict == Rejected(error.__name__, str(caught.value), error is not WrongSignature)
 
 
@@ -197,7 +197,7 @@ def test_an_early_block_is_held_and_not_condemned() -> None:
     with pytest.raises(FromTheFuture, match="starts in 501 ms"):
         forward(RIGHT, now=NOW - 501)
     # Whatever else is wrong with it: nothing is known before its time.
-    verdict = judge(lambda: forward(stranger(), None, NOW - 60_000))
+    verdict = outcome_of(lambda: forward(stranger(), None, NOW - 60_000))
     assert verdict == Postponed("FromTheFuture", f"slot {SLOT} starts in 60000 ms")
 
 
@@ -206,7 +206,7 @@ def test_a_block_without_parent_or_snapshot_waits() -> None:
         forward(RIGHT, None)
     with pytest.raises(SnapshotMissing, match="snapshot of epoch 1"):
         forward(RIGHT, View(missing=(1,)))
-    assert isinstance(judge(lambda: forward(RIGHT, None)), Postponed)
+    assert isinstance(outcome_of(lambda: forward(RIGHT, None)), Postponed)
 
 
 def test_a_proposer_in_jail_is_refused() -> None:
@@ -234,7 +234,7 @@ def test_the_cheapest_fault_is_named_first() -> None:
             signature=BlsSignature(bytes(96)),
         )
         block = made if step < 2 else WORLD.sign(made, MINER)
-        verdict = judge(lambda block=block: forward(block))  # type: ignore[misc]
+        verdict = outcome_of(lambda block=block: forward(block))  # type: ignore[misc]
         assert isinstance(verdict, Rejected)
         order.append(verdict.kind)
     assert order == [
@@ -330,7 +330,7 @@ def test_malformed_bytes_are_rejected_and_not_remembered() -> None:
     def fail() -> None:
         raise WrongShape("block: slot is missing")
 
-    assert judge(fail) == Rejected("WrongShape", "block: slot is missing", False)
+    assert outcome_of(fail) == Rejected("WrongShape", "block: slot is missing", False)
 
 
 def test_defects_are_not_verdicts() -> None:
@@ -338,7 +338,7 @@ def test_defects_are_not_verdicts() -> None:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        judge(fail)
+        outcome_of(fail)
     assert not issubclass(NotYet, InvalidBlock)
 
 

@@ -14,9 +14,9 @@ from noria.consensus.votes import Checkpoint, Vote
 from noria.consensus.voting import (
     RECORD_BYTES_MAX,
     Abstain,
+    AbstainReason,
     Cast,
-    OwnRecord,
-    Reason,
+    SigningRecord,
     Wait,
     WouldBeSlashable,
     decide_vote,
@@ -59,7 +59,7 @@ def decide(
     voter: bool = True,
     refuted: tuple[int, ...] = (),
     unchecked: tuple[int, ...] = (),
-    record: OwnRecord = OwnRecord(),  # noqa: B008  frozen
+    record: SigningRecord = SigningRecord(),  # noqa: B008  frozen
 ) -> Cast | Wait | Abstain:
     return decide_vote(
         DEVNET,
@@ -75,11 +75,11 @@ def decide(
 
 
 def test_the_vote_is_the_tallys_and_is_recorded() -> None:
-    assert decide() == Cast(TALLY.vote, OwnRecord(TALLY.vote, 0, 0))
+    assert decide() == Cast(TALLY.vote, SigningRecord(TALLY.vote, 0, 0))
 
 
 def test_it_is_due_a_quarter_into_the_epoch() -> None:
-    assert decide(19) == Wait(Reason.TOO_EARLY, 20)
+    assert decide(19) == Wait(AbstainReason.TOO_EARLY, 20)
     assert isinstance(decide(20), Cast)
     assert isinstance(decide(31), Cast)
 
@@ -87,7 +87,7 @@ def test_it_is_due_a_quarter_into_the_epoch() -> None:
 def test_epoch_0_has_none() -> None:
     state = genesis_finality(root(0))
     assert due_tally(DEVNET, root(0), 0, state, 0) is None
-    assert decide(5, None) == Abstain(Reason.NO_VOTE_IN_EPOCH_0)
+    assert decide(5, None) == Abstain(AbstainReason.NO_VOTE_IN_EPOCH_0)
 
 
 def test_the_due_tally_is_that_of_the_heads_chain() -> None:
@@ -102,29 +102,29 @@ def test_the_due_tally_is_that_of_the_heads_chain() -> None:
 
 
 def test_who_has_no_vote_abstains() -> None:
-    assert decide(voter=False) == Abstain(Reason.NOT_A_VOTER)
+    assert decide(voter=False) == Abstain(AbstainReason.NOT_A_VOTER)
 
 
 def test_only_a_refuted_ancestor_stops_a_vote() -> None:
-    assert decide(refuted=(1,)) == Abstain(Reason.TARGET_REFUTED)
-    assert decide(refuted=(2,)) == Abstain(Reason.TARGET_REFUTED)
+    assert decide(refuted=(1,)) == Abstain(AbstainReason.TARGET_REFUTED)
+    assert decide(refuted=(2,)) == Abstain(AbstainReason.TARGET_REFUTED)
     assert isinstance(decide(refuted=(3,)), Cast)  # above the target
 
 
 def test_pending_checks_are_waited_for_an_eighth_of_an_epoch() -> None:
-    assert decide(20, unchecked=(2,)) == Wait(Reason.CHECKS_PENDING, 22)
-    assert decide(21, unchecked=(1,)) == Wait(Reason.CHECKS_PENDING, 22)
+    assert decide(20, unchecked=(2,)) == Wait(AbstainReason.CHECKS_PENDING, 22)
+    assert decide(21, unchecked=(1,)) == Wait(AbstainReason.CHECKS_PENDING, 22)
     assert isinstance(decide(22, unchecked=(1, 2)), Cast)
     assert isinstance(decide(20, unchecked=(3,)), Cast)
-    assert decide(22, unchecked=(1,), refuted=(1,)) == Abstain(Reason.TARGET_REFUTED)
+    assert decide(22, unchecked=(1,), refuted=(1,)) == Abstain(AbstainReason.TARGET_REFUTED)
     assert unsettled_ancestors(BLOCKS, FINAL, root(2)) == {root(1), root(2)}
     assert unsettled_ancestors(BLOCKS, Checkpoint(1, root(2)), root(2)) == frozenset()
 
 
 def test_a_slashable_vote_is_not_cast() -> None:
-    assert decide(record=OwnRecord(vote(0, 1, 5))) == Abstain(Reason.WOULD_BE_SLASHABLE)
-    assert decide(record=OwnRecord(vote(0, 9))) == Abstain(Reason.WOULD_BE_SLASHABLE)
-    assert decide(record=OwnRecord(vote(1, 2), 1)) == Abstain(Reason.WOULD_BE_SLASHABLE)
+    assert decide(record=SigningRecord(vote(0, 1, 5))) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
+    assert decide(record=SigningRecord(vote(0, 9))) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
+    assert decide(record=SigningRecord(vote(1, 2), 1)) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
 
 
 def knows(epoch: int) -> dict[Hash32, BlockNode]:
@@ -134,14 +134,14 @@ def knows(epoch: int) -> dict[Hash32, BlockNode]:
 
 
 def test_where_the_record_is_lost_no_source_is_below_one_that_may_have_been_voted_from() -> None:
-    assert without_record(BLOCKS, FINAL, 0) == OwnRecord()
+    assert without_record(BLOCKS, FINAL, 0) == SigningRecord()
     # Nobody has voted from anything but genesis: a network that begins late can vote.
-    assert without_record(BLOCKS, FINAL, 7) == OwnRecord()
-    assert without_record(knows(3), FINAL, 7) == OwnRecord(source_epoch=3)
+    assert without_record(BLOCKS, FINAL, 7) == SigningRecord()
+    assert without_record(knows(3), FINAL, 7) == SigningRecord(source_epoch=3)
     # No vote for a target before epoch 7 can have had a later source.
-    assert without_record(knows(8), FINAL, 7) == OwnRecord(source_epoch=5)
-    assert without_record(knows(8), FINAL, 1) == OwnRecord()
-    assert decide(record=without_record(knows(1), FINAL, 3)) == Abstain(Reason.WOULD_BE_SLASHABLE)
+    assert without_record(knows(8), FINAL, 7) == SigningRecord(source_epoch=5)
+    assert without_record(knows(8), FINAL, 1) == SigningRecord()
+    assert decide(record=without_record(knows(1), FINAL, 3)) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
 
 
 @given(st.integers(0, 6), st.integers(2, 8), st.data())
@@ -162,7 +162,7 @@ def test_whatever_was_signed_before_the_record_was_lost_is_not_contradicted(
 
 
 def test_the_same_vote_may_be_sent_again() -> None:
-    record = OwnRecord(TALLY.vote)
+    record = SigningRecord(TALLY.vote)
     assert decide(record=record) == Cast(TALLY.vote, record)
 
 
@@ -177,13 +177,13 @@ def test_the_same_vote_may_be_sent_again() -> None:
     ],
 )
 def test_votes_that_contradict_the_record_are_refused(first: Vote, second: Vote) -> None:
-    record = record_vote(OwnRecord(), first)
+    record = record_vote(SigningRecord(), first)
     with pytest.raises(WouldBeSlashable):
         record_vote(record, second)
 
 
 def test_one_block_a_slot() -> None:
-    record = record_proposal(OwnRecord(), 7)
+    record = record_proposal(SigningRecord(), 7)
     assert record.proposed_slot == 7
     for slot in (7, 6, 0):
         with pytest.raises(WouldBeSlashable, match="after one for slot 7"):
@@ -197,7 +197,7 @@ def test_one_block_a_slot() -> None:
 )
 def test_what_is_signed_can_never_be_punished(wishes: list[tuple[int, int, int, bool]]) -> None:
     """Invariant 6: whatever is asked, and whether or not a signature was sent before a stop."""
-    record, signed = OwnRecord(), list[Vote]()
+    record, signed = SigningRecord(), list[Vote]()
     for source, ahead, which, sent in wishes:
         wish = vote(source, source + ahead, which)
         try:
@@ -212,30 +212,30 @@ def test_what_is_signed_can_never_be_punished(wishes: list[tuple[int, int, int, 
 
 
 def test_honest_progress_is_never_refused() -> None:
-    record = OwnRecord()
+    record = SigningRecord()
     for source, target in ((0, 1), (0, 2), (2, 3), (3, 4), (3, 6), (3, 7), (7, 8)):
         record = record_vote(record, vote(source, target))
-    assert record == OwnRecord(vote(7, 8), 7)
+    assert record == SigningRecord(vote(7, 8), 7)
 
 
 # ---------------------------------------------------------------- the record as it is kept
 
 RECORDS = [
-    OwnRecord(),
-    OwnRecord(None, 0, 7),
-    OwnRecord(vote(3, 9), 3, 2**64 - 1),
-    OwnRecord(vote(0, 1), 0, 0),
+    SigningRecord(),
+    SigningRecord(None, 0, 7),
+    SigningRecord(vote(3, 9), 3, 2**64 - 1),
+    SigningRecord(vote(0, 1), 0, 0),
 ]
 
 
 @pytest.mark.parametrize("record", RECORDS)
-def test_a_record_is_read_as_written(record: OwnRecord) -> None:
+def test_a_record_is_read_as_written(record: SigningRecord) -> None:
     assert decode_record(encode_record(record)) == record
 
 
 def test_the_largest_record_fits() -> None:
     last = Vote(Checkpoint(2**64 - 2, root(1)), Checkpoint(2**64 - 1, root(2)))
-    record = OwnRecord(last, 2**64 - 2, 2**64 - 1)
+    record = SigningRecord(last, 2**64 - 2, 2**64 - 1)
     assert len(encode_record(record)) <= RECORD_BYTES_MAX
     assert decode_record(encode_record(record)) == record
 
@@ -246,6 +246,6 @@ def test_a_damaged_record_is_named_and_never_guessed(data: bytes) -> None:
 
 
 def test_a_record_that_contradicts_itself_is_refused() -> None:
-    for record in (OwnRecord(vote(3, 9), 2), OwnRecord(None, 1)):
+    for record in (SigningRecord(vote(3, 9), 2), SigningRecord(None, 1)):
         with pytest.raises(FieldOutOfRange, match="is not that of the last vote"):
             decode_record(encode_record(record))

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.consensus.wire import (
+    EncodingTooLong,
     FieldOutOfRange,
     FieldTooLong,
     InvalidMessage,
-    MessageTooLong,
     NotCanonical,
     Reader,
     TooManyItems,
@@ -83,7 +83,7 @@ def fields(*values: RlpItem) -> Reader:
 
 
 def test_each_bound_has_its_error() -> None:
-    with pytest.raises(MessageTooLong, match="message: 3 bytes, at most 2"):
+    with pytest.raises(EncodingTooLong, match="message: 3 bytes, at most 2"):
         Reader.open(rlp.encode([b"ab"])[:3], "message", max_bytes=2)
     with pytest.raises(FieldTooLong, match="a has 3 bytes, 2 are allowed"):
         fields(b"abc").fixed("a", 2)

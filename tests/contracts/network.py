@@ -213,7 +213,7 @@ class Network:
             vrf_proof=BlsSignature(proof),
             snapshot_roots=tuple(roots),
             members=tuple(sets),
-            fallen_asleep=state.fallen_asleep if epoch > before else 0,
+            newly_inactive=state.newly_inactive if epoch > before else 0,
             votes=tuple(votes),
             guilty=tuple(guilty),
         )

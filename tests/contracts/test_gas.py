@@ -71,7 +71,7 @@ def everything(network: Network) -> SlotStart:
     return dataclasses.replace(
         network.start_of(AFTER_GAP, members=EVERYBODY),
         votes=(Ballot(2, THIRD, True), Ballot(3, THIRD, True)),
-        fallen_asleep=EVERYBODY,
+        newly_inactive=EVERYBODY,
         guilty=tuple(address(10 + number) for number in range(GUILTY_MAX)),
     )
 

@@ -57,7 +57,7 @@ def job_of(market: Market, job: int) -> dict[str, Any]:
     return dict(zip(names, market.network.ask(JOB_MARKET, "job(uint256)", types, job), strict=True))
 
 
-def places_of(market: Market, job: int) -> list[tuple[int, int, int, int, int]]:
+def assignments_of(market: Market, job: int) -> list[tuple[int, int, int, int, int]]:
     """Miner's number, price, cap, committed and next index of each place."""
     types = "(address,uint256,uint256,uint256,uint256)[]"
     rows = market.network.ask(JOB_MARKET, "places(uint256)", types, job)
@@ -151,14 +151,14 @@ def test_a_royalty_is_that_of_the_opening(market: Market) -> None:
 UPDATE = "update(bytes,uint256,uint256)"
 
 
-def expected_draws(market: Market, job: int, places: int) -> list[int]:
+def expected_draws(market: Market, job: int, assignments: int) -> list[int]:
     """Whom the rule of the draw names, one try after the other."""
     opened = job_of(market, job)["opened_block"]
     first = market.network.first_block_of_epoch()
     randao = market.network.call(CONSENSUS, "prev_randao(uint256)", max(opened + 1, first)).output
     taken: list[int] = []
     for attempt in range(64):
-        if len(taken) == places:
+        if len(taken) == assignments:
             break
         words = (job, len(taken), attempt)
         seed = keccak256(randao + b"".join(number.to_bytes(32, "big") for number in words))
@@ -175,7 +175,7 @@ def test_the_miners_are_those_that_the_draw_names(market: Market) -> None:
         market.pass_blocks(1)
         drawn = market.assign(job)
         assert drawn == expected_draws(market, job, 3)
-        assert places_of(market, job) == [(miner, PRICE, 100_000, 0, 0) for miner in drawn]
+        assert assignments_of(market, job) == [(miner, PRICE, 100_000, 0, 0) for miner in drawn]
         record = job_of(market, job)
         assert (record["state"], record["places"], record["free"]) == (ASSIGNED, 3, 700_000)
 
@@ -282,7 +282,7 @@ def test_named_miners_are_there_at_once(market: Market) -> None:
     job = market.open(named=[2, 0], replicas=1)
     record = job_of(market, job)
     assert (record["state"], record["directed"], record["places"]) == (ASSIGNED, True, 2)
-    assert places_of(market, job) == [(2, PRICE, 100_000, 0, 0), (0, PRICE, 100_000, 0, 0)]
+    assert assignments_of(market, job) == [(2, PRICE, 100_000, 0, 0), (0, PRICE, 100_000, 0, 0)]
     with pytest.raises(Reverted, match="assigned already"):
         market.assign(job)
     assert record["free"] == 800_000
@@ -327,7 +327,7 @@ def test_a_job_grows_by_a_draw(market: Market) -> None:
     job, drawn = market.running()
     market.request(calls.extend_call(job, 250_000))
     [missing] = set(range(4)) - set(drawn)
-    assert places_of(market, job)[3] == (missing, PRICE, 250_000, 0, 0)
+    assert assignments_of(market, job)[3] == (missing, PRICE, 250_000, 0, 0)
     record = job_of(market, job)
     assert (record["places"], record["free"]) == (4, 450_000)
     # Everybody is there by now.
@@ -342,7 +342,7 @@ def test_a_place_cannot_have_more_than_is_free(market: Market) -> None:
     with pytest.raises(Reverted, match="so much is not free"):
         market.request(calls.raise_cap_call(job, 0, 700_001))
     market.request(calls.raise_cap_call(job, 0, 700_000))
-    assert [place[2] for place in places_of(market, job)] == [800_000, 100_000, 100_000]
+    assert [assignment[2] for assignment in assignments_of(market, job)] == [800_000, 100_000, 100_000]
     with pytest.raises(Reverted, match="no such place"):
         market.request(calls.raise_cap_call(job, 3, 0))
     market.request(calls.top_up_call(job), 77)
@@ -587,7 +587,7 @@ def test_nobody_pays_in_without_a_job(market: Market) -> None:
 
 def test_places_of_no_job_are_none(market: Market) -> None:
     job = market.open()
-    assert places_of(market, job) == places_of(market, 99) == []
+    assert assignments_of(market, job) == assignments_of(market, 99) == []
     types = "(address,uint256,uint256,uint256,uint256)"
     empty = (hexed(bytes(20)), 0, 0, 0, 0)
     assert market.network.ask(JOB_MARKET, "place(uint256,uint256)", types, job, 0) == empty

@@ -60,7 +60,7 @@ class Batch:
 
 
 @dataclass
-class Place:
+class ChainAssignment:
     """A miner's part of a job."""
 
     miner: int
@@ -90,7 +90,7 @@ class Job:
     closed: int = 0
     withdrawn: int = 0
     refunded: int = 0
-    places: list[Place] = field(default_factory=list)
+    assignments: list[ChainAssignment] = field(default_factory=list)
 
     @property
     def price(self) -> int:
@@ -143,10 +143,10 @@ class Trade(RuleBasedStateMachine):
         number = 1 + pick % len(self.jobs)
         return number, self.jobs[number]
 
-    def pick_place(self, pick: int) -> tuple[int, Job, int]:
+    def pick_assignment(self, pick: int) -> tuple[int, Job, int]:
         number, job = self.pick_job(pick)
         # Sometimes one that is not there.
-        return number, job, pick // 7 % max(len(job.places), 1) + (pick % 13 == 12)
+        return number, job, pick // 7 % max(len(job.assignments), 1) + (pick % 13 == 12)
 
     def request(self, sender: int, data: bytes, allowed: bool, value: int = 0) -> Any:
         return self.attempt(lambda: self.market.request(data, value, sender=sender), allowed)
@@ -203,8 +203,12 @@ class Trade(RuleBasedStateMachine):
         allowed = job.state is JobState.OPEN and 2 <= self.next_block - job.opened <= ASSIGN_WITHIN
         events = self.request(sender, calls.assign_call(number), allowed)
         if events is not None:
-            job.places = [Place(number_of(event.miner), job.share) for event in events]
-            assert len({place.miner for place in job.places}) == len(job.places) == job.miners
+            job.assignments = [ChainAssignment(number_of(event.miner), job.share) for event in events]
+            assert (
+                len({assignment.miner for assignment in job.assignments})
+                == len(job.assignments)
+                == job.miners
+            )
             job.state = JobState.ASSIGNED
 
     @precondition(has_jobs)
@@ -215,14 +219,14 @@ class Trade(RuleBasedStateMachine):
         allowed = (
             sender == job.requester
             and job.state is JobState.ASSIGNED
-            and len(job.places) < MINERS
+            and len(job.assignments) < MINERS
             and share <= job.free
         )
         events = self.request(sender, calls.extend_call(number, share), allowed)
         if events is not None:
             job.free -= share
-            job.places.append(Place(number_of(events[0].miner), share))
-            assert len({place.miner for place in job.places}) == len(job.places)
+            job.assignments.append(ChainAssignment(number_of(events[0].miner), share))
+            assert len({assignment.miner for assignment in job.assignments}) == len(job.assignments)
 
     @precondition(has_jobs)
     @rule(pick=picks, sender=somebody, amount=st.integers(0, 500_000))
@@ -237,17 +241,17 @@ class Trade(RuleBasedStateMachine):
     @precondition(has_jobs)
     @rule(pick=picks, sender=somebody, amount=st.integers(0, 500_000))
     def raise_cap(self, pick: int, sender: int | None, amount: int) -> None:
-        number, job, k = self.pick_place(pick)
+        number, job, k = self.pick_assignment(pick)
         sender = job.requester if sender is None else sender
         allowed = (
             sender == job.requester
             and job.state is JobState.ASSIGNED
-            and k < len(job.places)
+            and k < len(job.assignments)
             and amount <= job.free
         )
         if self.request(sender, calls.raise_cap_call(number, k, amount), allowed) is not None:
             job.free -= amount
-            job.places[k].cap += amount
+            job.assignments[k].cap += amount
 
     @precondition(has_jobs)
     @rule(pick=picks, sender=somebody)
@@ -276,7 +280,7 @@ class Trade(RuleBasedStateMachine):
 
     def end(self, job: Job) -> int:
         """What goes back: everything that nobody has committed."""
-        reserved = sum(place.committed for place in job.places)
+        reserved = sum(assignment.committed for assignment in job.assignments)
         job.refunded = job.put_in - reserved
         job.free, job.state = 0, JobState.ENDED
         return job.refunded
@@ -305,28 +309,28 @@ class Trade(RuleBasedStateMachine):
         key: str,
         copied: bool,
     ) -> None:
-        number, job, k = self.pick_place(pick)
-        place = job.places[k] if k < len(job.places) else None
-        miner = sender if sender is not None else place.miner if place else 0
+        number, job, k = self.pick_assignment(pick)
+        assignment = job.assignments[k] if k < len(job.assignments) else None
+        miner = sender if sender is not None else assignment.miner if assignment else 0
         # Just enough, more, or a wei too little.
-        allow = max((place.committed if place else 0) + fuel * job.price + more, 0)
+        allow = max((assignment.committed if assignment else 0) + fuel * job.price + more, 0)
         batch = self.make(fuel, weighs, count, copied)
         signer = {"requester": key_of(job.requester), "miner": key_of(miner)}.get(key, SESSION)
         signature = sign_allow(signer, self.market.domain, number, k + (key == "other place"), allow)
         allowed = (
-            place is not None
-            and place.miner == miner
+            assignment is not None
+            and assignment.miner == miner
             and self.takes_commits(job)
             and key in ("session", "requester")
-            and place.committed + fuel * job.price <= min(allow, place.cap)
+            and assignment.committed + fuel * job.price <= min(allow, assignment.cap)
             and not self.committed_by(miner, batch)
         )
-        if place is not None and key in ("session", "requester"):
-            place.allowed = max(place.allowed, allow)
+        if assignment is not None and key in ("session", "requester"):
+            assignment.allowed = max(assignment.allowed, allow)
         make = lambda: self.market.commit(number, k, miner, batch, allow, allow=signature)  # noqa: E731
         if self.attempt(make, allowed) is not None:
-            assert place is not None
-            self.note(number, k, place, batch, paid=False)
+            assert assignment is not None
+            self.note(number, k, assignment, batch, paid=False)
 
     @precondition(has_jobs)
     @rule(
@@ -338,23 +342,23 @@ class Trade(RuleBasedStateMachine):
         off=st.sampled_from([0, 0, 0, 0, 1]),
     )
     def commit_approved(self, pick: int, fuel: int, weighs: bool, count: int, honest: bool, off: int) -> None:
-        number, job, k = self.pick_place(pick)
-        place = job.places[k] if k < len(job.places) else Place(0, 0)
+        number, job, k = self.pick_assignment(pick)
+        assignment = job.assignments[k] if k < len(job.assignments) else ChainAssignment(0, 0)
         batch = self.make(fuel, weighs, count, copied=False)
-        said = Made(batch.root, fuel, batch.weight, count, place.next_index + off)
-        key = SESSION if honest else key_of(place.miner)
+        said = Made(batch.root, fuel, batch.weight, count, assignment.next_index + off)
+        key = SESSION if honest else key_of(assignment.miner)
         signature = sign_approval(key, self.market.domain, number, k, said)
         allowed = (
-            k < len(job.places)
+            k < len(job.assignments)
             and honest
             and off == 0
             and self.takes_commits(job)
-            and place.committed + fuel * job.price <= place.cap
+            and assignment.committed + fuel * job.price <= assignment.cap
         )
         data = calls.commit_approved_call(number, k, batch, signature)
-        if self.attempt(lambda: self.market.send(place.miner, SETTLEMENT, data), allowed) is not None:
-            place.approved += fuel * job.price
-            self.note(number, k, place, batch, paid=True)
+        if self.attempt(lambda: self.market.send(assignment.miner, SETTLEMENT, data), allowed) is not None:
+            assignment.approved += fuel * job.price
+            self.note(number, k, assignment, batch, paid=True)
 
     def make(self, fuel: int, weighs: bool, count: int, copied: bool) -> Made:
         """A new batch, or one with the root of somebody's."""
@@ -366,13 +370,13 @@ class Trade(RuleBasedStateMachine):
     def committed_by(self, miner: int, made: Made) -> bool:
         return any(batch.miner == miner and batch.made.root == made.root for batch in self.batches)
 
-    def note(self, number: int, k: int, place: Place, made: Made, *, paid: bool) -> None:
+    def note(self, number: int, k: int, assignment: ChainAssignment, made: Made, *, paid: bool) -> None:
         job = self.jobs[number]
-        listed = Made(made.root, made.fuel, made.weight, made.count, place.next_index)
-        batch = Batch(listed, place.miner, number, k, self.market.block)
+        listed = Made(made.root, made.fuel, made.weight, made.count, assignment.next_index)
+        batch = Batch(listed, assignment.miner, number, k, self.market.block)
         self.batches.append(batch)
-        place.next_index += made.count
-        place.committed += made.fuel * job.price
+        assignment.next_index += made.count
+        assignment.committed += made.fuel * job.price
         if paid:
             self.pay(batch)
 
@@ -392,7 +396,7 @@ class Trade(RuleBasedStateMachine):
             for pick in picks
         ]
 
-    def of_one_place(self, batches: list[Batch]) -> bool:
+    def of_one_assignment(self, batches: list[Batch]) -> bool:
         return len({(batch.job, batch.k) for batch in batches}) == 1
 
     def has_batches(self) -> bool:
@@ -405,7 +409,7 @@ class Trade(RuleBasedStateMachine):
         number, k = batches[0].job, batches[0].k
         unpaid = {id(batch): batch for batch in batches if not batch.paid}
         # The requester approves what it likes; a miner's own signature says nothing.
-        allowed = self.of_one_place(batches) and bool(unpaid) and honest
+        allowed = self.of_one_assignment(batches) and bool(unpaid) and honest
         key = SESSION if honest else key_of(batches[0].miner)
         listed = [batch.made for batch in batches]
         make = lambda: self.market.approve(number, k, listed, key=key, sender=sender)  # noqa: E731
@@ -419,7 +423,7 @@ class Trade(RuleBasedStateMachine):
         batches = self.chosen(picks)
         unpaid = {id(batch): batch for batch in batches if not batch.paid}
         due = all(self.next_block >= batch.block + CHALLENGE for batch in unpaid.values())
-        allowed = self.of_one_place(batches) and bool(unpaid) and due
+        allowed = self.of_one_assignment(batches) and bool(unpaid) and due
         listed = [batch.made for batch in batches]
         make = lambda: self.market.finalize(batches[0].job, batches[0].k, listed, sender)  # noqa: E731
         if self.attempt(make, allowed) is not None:
@@ -434,7 +438,7 @@ class Trade(RuleBasedStateMachine):
         new = {id(batch): batch for batch in batches if not batch.credited}
         due = all(self.next_block >= batch.block + CHALLENGE for batch in new.values())
         allowed = (
-            self.of_one_place(batches)
+            self.of_one_assignment(batches)
             and job.public
             and job.replicas >= 2
             and all(batch.paid for batch in batches)
@@ -481,7 +485,8 @@ class Trade(RuleBasedStateMachine):
         for number, job in self.jobs.items():
             rows = self.network.ask(JOB_MARKET, "places(uint256)", types, number)
             assert [(number_of(bytes.fromhex(row[0][2:])), *row[1:]) for row in rows] == [
-                (place.miner, ASK, place.cap, place.committed, place.next_index) for place in job.places
+                (assignment.miner, ASK, assignment.cap, assignment.committed, assignment.next_index)
+                for assignment in job.assignments
             ]
 
     @invariant()
@@ -507,11 +512,11 @@ class Trade(RuleBasedStateMachine):
     def nobody_pays_more_than_was_agreed(self) -> None:
         for number, job in self.jobs.items():
             assert job.withdrawn + job.refunded <= job.put_in
-            committed = sum(place.committed for place in job.places)
+            committed = sum(assignment.committed for assignment in job.assignments)
             assert job.withdrawn <= committed <= job.put_in
-            for k, place in enumerate(job.places):
-                assert place.committed <= place.cap
-                assert place.committed <= place.allowed + place.approved
+            for k, assignment in enumerate(job.assignments):
+                assert assignment.committed <= assignment.cap
+                assert assignment.committed <= assignment.allowed + assignment.approved
                 spans = sorted(
                     (batch.made.first_index, batch.made.first_index + batch.made.count)
                     for batch in self.batches

@@ -86,10 +86,10 @@ def test_a_batch_is_kept_as_it_was_committed(market: Market) -> None:
     )
     market.commit(job, 2, drawn[2], made(2, count=3), 10**19)
     assert batch_of(market, drawn[2], made(2))[2] == 4096
-    place = market.network.ask(
+    assignment = market.network.ask(
         JOB_MARKET, "place(uint256,uint256)", "(address,uint256,uint256,uint256,uint256)", job, 2
     )
-    assert place[3:] == ((FUEL_MAX + 1_000) * PRICE, 4099)
+    assert assignment[3:] == ((FUEL_MAX + 1_000) * PRICE, 4099)
     assert batch_of(market, drawn[0], large) == (0,) * 7 + (False,) * 3
 
 

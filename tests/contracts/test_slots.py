@@ -192,7 +192,7 @@ def test_snapshot_roots_voters_and_sleepers_are_for_an_epochs_first_block(networ
     root = network.snapshot_root(9)
     assert "snapshots are for" in refused(network, snapshot_roots=(root,))
     assert "voters are for" in refused(network, members=(1,))
-    assert "sleepers are for" in refused(network, fallen_asleep=1)
+    assert "sleepers are for" in refused(network, newly_inactive=1)
     assert "not the snapshots up to" in refused(network, slot=EPOCH, snapshot_roots=())
     assert "not the snapshots up to" in refused(network, slot=EPOCH, snapshot_roots=(root, root))
     assert "not the voters of each" in refused(network, slot=EPOCH, members=())
@@ -225,15 +225,15 @@ def vote_in_each_epoch(network: Network, last: int, voters: int, members: int = 
 def test_who_is_silent_for_leak_epochs_falls_asleep(network: Network) -> None:
     vote_in_each_epoch(network, LEAK - 1, 0b0111)
     assert [silent(network, number) for number in range(4)] == [0, 0, 0, LEAK - 1]
-    assert network.state().fallen_asleep == 0
+    assert network.state().newly_inactive == 0
     vote_in_each_epoch(network, LEAK, 0b0111)
     assert silent(network, 3) == LEAK
-    assert network.state().fallen_asleep == 0b1000
+    assert network.state().newly_inactive == 0b1000
     # The next epoch writes it down, and it stays so when the miner is in no voting set any more.
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
-    assert network.state().asleep == 0b1000
+    assert network.state().inactive == 0b1000
     vote_in_each_epoch(network, 3 * LEAK + 5, 0b0111, members=0b0111)
-    assert network.state().asleep == 0b1000
+    assert network.state().inactive == 0b1000
     assert silent(network, 3) == LEAK
 
 
@@ -241,31 +241,31 @@ def test_who_is_not_asked_does_not_fall_asleep(network: Network) -> None:
     vote_in_each_epoch(network, LEAK - 1, 0b0111)
     vote_in_each_epoch(network, LEAK, 0b0111, members=0b0111)
     assert silent(network, 3) == LEAK - 1
-    assert network.state().fallen_asleep == 0
+    assert network.state().newly_inactive == 0
     vote_in_each_epoch(network, 4 * LEAK, 0b0111, members=0b0111)
-    assert network.state().asleep == 0
+    assert network.state().inactive == 0
 
 
 def test_a_sleeper_wakes_when_it_says_so(network: Network) -> None:
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
-    assert network.state().asleep == 0b1000
+    assert network.state().inactive == 0b1000
     network.send(3, MINER_REGISTRY, "wake()")
-    assert network.state().asleep == 0
+    assert network.state().inactive == 0
     assert silent(network, 3) == 0
     assert network.miner(3)["life_epoch"] == LEAK + 1
     # Its silence before does not count again.
     vote_in_each_epoch(network, 2 * LEAK, 0b0111)
     assert silent(network, 3) == LEAK - 1
-    assert network.state().fallen_asleep == 0
+    assert network.state().newly_inactive == 0
     vote_in_each_epoch(network, 2 * LEAK + 1, 0b0111)
-    assert network.state().fallen_asleep == 0b1000
+    assert network.state().newly_inactive == 0b1000
 
 
 def test_a_late_vote_wakes_a_sleeper(network: Network) -> None:
     vote_in_each_epoch(network, LEAK + 1, 0b0011)
-    assert network.state().asleep == 0b1100
+    assert network.state().inactive == 0b1100
     network.extend(votes=[Ballot(LEAK + 1, 0b0100, False)])
-    assert network.state().asleep == 0b1000
+    assert network.state().inactive == 0b1000
 
 
 def test_a_vote_is_a_sign_of_life_of_its_epoch(network: Network) -> None:
@@ -281,18 +281,18 @@ def test_a_newcomer_does_not_inherit_silence(network: Network) -> None:
     vote_in_each_epoch(network, LEAK, 0b0111, members=0b11111)
     network.register(4)
     assert silent(network, 4) == 0
-    assert network.state().fallen_asleep == 0b1000
+    assert network.state().newly_inactive == 0b1000
 
 
 def test_a_place_is_given_on_without_its_owners_sleep(network: Network) -> None:
     network.send(3, MINER_REGISTRY, "unbond(uint256)", 1_000)
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
-    assert network.state().asleep == 0b1000
+    assert network.state().inactive == 0b1000
     vote_in_each_epoch(network, SMALL.unbonding_epochs, 0b0111, members=0b0111)
     network.send(5, MINER_REGISTRY, "withdraw(address)", address(3))
     network.register(5)
     assert network.state().miners[address(5)].index == 3
-    assert network.state().asleep == 0
+    assert network.state().inactive == 0
     assert silent(network, 5) == 0
 
 
@@ -304,7 +304,7 @@ def test_only_the_registry_wakes_miners(network: Network) -> None:
 def test_sleepers_beyond_the_limit_follow_in_the_next_epoch() -> None:
     everybody = (1 << 65_536) - 1
     start = SlotStart(
-        prev_randao=Hash32(bytes(32)), vrf_proof=BlsSignature(bytes(96)), fallen_asleep=everybody
+        prev_randao=Hash32(bytes(32)), vrf_proof=BlsSignature(bytes(96)), newly_inactive=everybody
     )
     words = start.calldata().count(b"\xff" * 32)
     assert words == SLEEPER_WORDS_MAX
@@ -339,14 +339,14 @@ def histories(draw: st.DrawFn) -> list[tuple[int, int, list[tuple[int, int]]]]:
 def test_votes_and_silence_are_as_a_plain_model_says(history: Any, tmp_path_factory: Any) -> None:
     network = Network.start(tmp_path_factory.mktemp("votes"), network_spec())
     tallies: dict[int, tuple[int, int]] = {}
-    asleep = 0
+    inactive = 0
     try:
         network.extend()
         for gap, members, votes in history:
             slot = network.slot + gap
             before, epoch = network.epoch, slot // EPOCH
             if epoch > before:
-                asleep |= sum(
+                inactive |= sum(
                     1 << i
                     for i in range(4)
                     if len(tallies) >= LEAK
@@ -362,12 +362,12 @@ def test_votes_and_silence_are_as_a_plain_model_says(history: Any, tmp_path_fact
                     new = voters & ~tallies[number][1]
                     tallies[number] = (tallies[number][0], tallies[number][1] | voters)
                     if new:
-                        asleep &= ~voters
+                        inactive &= ~voters
             network.extend(slot=slot, members=members, votes=ballots)
             state = network.state()
             found = {t.target.epoch: (t.members, t.voted) for t in state.voting_history}
             assert found == dict(list(tallies.items())[-LEAK:])
-            assert state.asleep == asleep
+            assert state.inactive == inactive
     finally:
         network.engine.close()
 

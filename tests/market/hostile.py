@@ -18,7 +18,7 @@ from noria.market.contracts import (
     decode_event,
     open_call,
     open_directed_call,
-    read_places,
+    read_assignments,
     read_rules,
     refund_call,
 )
@@ -79,7 +79,7 @@ class Requester:
 
     async def open(
         self, share: int, *, miners: int = 2, named: tuple[Address, ...] = (), extra: int = 0
-    ) -> list[HostilePlace]:
+    ) -> list[HostileAssignment]:
         """Open a job and have its miners drawn; return its places."""
         session = PrivateKey.generate()
         common: dict[str, Any] = {
@@ -100,8 +100,8 @@ class Requester:
         if not named:
             await self.blocks(2)
             await self.sender.send_call(JOB_MARKET, assign_call(job))
-        rows = await read_places(self.access, job)
-        return [HostilePlace(self, session, job, row.k, row.miner, row.price) for row in rows]
+        rows = await read_assignments(self.access, job)
+        return [HostileAssignment(self, session, job, row.k, row.miner, row.price) for row in rows]
 
     async def dial(self, address: str) -> PeerId:
         """Connect to a peer, unless that is so."""
@@ -129,7 +129,7 @@ class Requester:
                 await self.access.wait_head(number - 1, 10)
 
 
-class HostilePlace:
+class HostileAssignment:
     """One place of a job of its."""
 
     def __init__(

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from typing import Any
 
 from noria.cli.main import main
-from noria.market.miner.entries import ReceiptRecord
-from noria.market.miner.session import Session
+from noria.market.miner.assignment import Assignment
+from noria.market.miner.journal_records import ReceiptRecord
 from noria.node import market
 from noria.work.ids import blob_id
 from noria.work.receipts import Status
@@ -93,9 +93,9 @@ def lie_about_outcomes(change: Callable[[Outcome], Outcome]) -> None:
 
 def lie_after_the_seal() -> None:
     """Show another result than was sealed, as whoever copies must."""
-    open_units = Session.open
+    open_units = Assignment.open
 
-    def opened(self: Session, numbers: Any) -> None:
+    def opened(self: Assignment, numbers: Any) -> None:
         for number in numbers:
             unit = self.units.get(number)
             if unit is not None and unit.finished is not None and unit.sealed:
@@ -105,14 +105,14 @@ def lie_after_the_seal() -> None:
                 )
             open_units(self, [number])
 
-    Session.open = opened  # type: ignore[method-assign]
+    Assignment.open = opened  # type: ignore[method-assign]
 
 
 def bill_for_nothing() -> None:
     """Give receipts for units that nobody ordered, for all that the allow is worth."""
-    release = Session.release
+    release = Assignment.release
 
-    def released(self: Session) -> list[ReceiptRecord]:
+    def released(self: Assignment) -> list[ReceiptRecord]:
         made = release(self)
         if not made:
             return made
@@ -127,7 +127,7 @@ def bill_for_nothing() -> None:
             made.append(receipt)
         return made
 
-    Session.release = released  # type: ignore[method-assign]
+    Assignment.release = released  # type: ignore[method-assign]
 
 
 if __name__ == "__main__":

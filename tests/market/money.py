@@ -21,10 +21,10 @@ from noria.market.contracts import (
     SettledBatch,
     ToppedUp,
     decode_event,
+    read_assignments,
     read_batch,
     read_job,
     read_owed,
-    read_places,
 )
 from noria.primitives.types import Address
 
@@ -112,7 +112,7 @@ async def _check(access: At, number: int, spec: ChainSpec, others: set[Address])
     events = [event for event in map(decode_event, logs) if event is not None]
     money = Money(number, events)
     spans: dict[tuple[int, int], list[tuple[int, int]]] = defaultdict(list)
-    place_paid: dict[tuple[int, int], int] = defaultdict(int)
+    assignment_paid: dict[tuple[int, int], int] = defaultdict(int)
     roots = set()
     divided = 0
     for event in events:
@@ -134,7 +134,7 @@ async def _check(access: At, number: int, spec: ChainSpec, others: set[Address])
                 assert (event.job, event.k, event.root) not in roots, "a batch was paid twice"
                 roots.add((event.job, event.k, event.root))
                 money.paid[event.job] += event.amount
-                place_paid[event.job, event.k] += event.amount
+                assignment_paid[event.job, event.k] += event.amount
             case Settled():
                 divided += event.miner_wei + event.developer_wei + event.fee
     assert divided == sum(money.paid.values())
@@ -142,20 +142,20 @@ async def _check(access: At, number: int, spec: ChainSpec, others: set[Address])
         job = await read_job(access, job_number)
         assert job is not None
         money.states[job_number] = job.state
-        places = await read_places(access, job_number)
-        caps = sum(place.cap for place in places)
+        assignments = await read_assignments(access, job_number)
+        caps = sum(assignment.cap for assignment in assignments)
         if job.state is JobState.ASSIGNED:
             assert caps + job.free == put_in
         assert caps <= put_in
-        for place in places:
-            at = (job_number, place.k)
-            assert place_paid[at] <= place.committed <= place.cap
+        for assignment in assignments:
+            at = (job_number, assignment.k)
+            assert assignment_paid[at] <= assignment.committed <= assignment.cap
             # Every receipt is in one batch, and none is left out.
             assert [0, *(end for _, end in spans[at])] == [
                 *(first for first, _ in spans[at]),
-                place.next_index,
+                assignment.next_index,
             ]
-            money.committed[job_number] += place.committed
+            money.committed[job_number] += assignment.committed
         assert money.paid[job_number] + money.refunded[job_number] <= put_in
         if job.state is JobState.ENDED:
             assert money.refunded[job_number] == put_in - money.committed[job_number]

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from noria.client.leftovers import Leftover, close_leftovers
+from noria.client.job_recovery import OrphanedJob, close_orphaned_jobs
 from noria.client.rpc_access import RpcAccess
 from noria.client.wallet import Wallet, faucet, open_wallet
 from noria.execution.spec import ChainSpec
@@ -148,14 +148,14 @@ class User:
     def journal(self) -> JobJournal:
         return JobJournal(self.home / "jobs.sqlite")
 
-    def tidy(self, node: NodeEntry) -> list[Leftover]:
+    def tidy(self, node: NodeEntry) -> list[OrphanedJob]:
         """What the user's next program does about jobs that were left behind."""
 
-        async def tidy() -> list[Leftover]:
+        async def tidy() -> list[OrphanedJob]:
             journal = self.journal()
             try:
                 async with RpcAccess(node.rpc_url) as access:
-                    return await close_leftovers(access, self.wallet, journal)
+                    return await close_orphaned_jobs(access, self.wallet, journal)
             finally:
                 journal.close()
 
@@ -206,8 +206,8 @@ class Market:
         """What miners say that a job's released receipts are worth, wei."""
         total = 0
         for node in nodes or self.network.nodes:
-            for place in call(node, "noria_earnings", 1_000)["jobs"]:
-                total += int(place["earnedWei"]) if place["job"] == job else 0
+            for assignment in call(node, "noria_earnings", 1_000)["jobs"]:
+                total += int(assignment["earnedWei"]) if assignment["job"] == job else 0
         return total
 
     def was_taken_back(self, job: int) -> bool:

@@ -19,23 +19,23 @@ from noria.market.contracts import (
     PROGRAM_REGISTRY,
     SETTLEMENT,
     WORK_LEDGER,
+    ChainAssignment,
     ContractSilent,
     JobState,
     MarketRules,
     MinerTerms,
-    Place,
     PublishedProgram,
     SettledBatch,
     batch_price,
     decode_event,
+    read_assignment,
+    read_assignments,
     read_batch,
     read_floor_price,
     read_job,
     read_job_count,
     read_miner_terms,
     read_owed,
-    read_place,
-    read_places,
     read_program,
     read_rules,
     split_price,
@@ -171,8 +171,8 @@ def test_every_event_is_one_that_a_contract_logs() -> None:
     ("contract", "function", "type_"),
     [
         (JOB_MARKET, "job", contracts._JOB),
-        (JOB_MARKET, "place", contracts._PLACE),
-        (JOB_MARKET, "places", contracts._PLACE + "[]"),
+        (JOB_MARKET, "place", contracts._ASSIGNMENT),
+        (JOB_MARKET, "places", contracts._ASSIGNMENT + "[]"),
         (SETTLEMENT, "batch", contracts._BATCH),
         (contracts.MINER_REGISTRY, "miner", contracts._MINER),
     ],
@@ -242,7 +242,7 @@ async def test_a_job_is_read_through_its_life(market: Market, access: EngineAcce
         opened_block=opened,
         closing_block=0,
         miners=3,
-        places=0,
+        assignments=0,
         replicas=2,
         public=True,
         directed=False,
@@ -256,13 +256,13 @@ async def test_a_job_is_read_through_its_life(market: Market, access: EngineAcce
     # Nobody has been drawn.
     assert not job.earns_credit
     assert not job.takes_commits(market.block, CLOSE)
-    assert await read_place(access, number, 0) is None
-    assert await read_places(access, number) == []
+    assert await read_assignment(access, number, 0) is None
+    assert await read_assignments(access, number) == []
     market.pass_blocks(1)
     drawn = market.assign(number)
-    places = await read_places(access, number)
-    assert places == [
-        Place(
+    assignments = await read_assignments(access, number)
+    assert assignments == [
+        ChainAssignment(
             job=1,
             k=k,
             miner=address(miner),
@@ -273,8 +273,8 @@ async def test_a_job_is_read_through_its_life(market: Market, access: EngineAcce
         )
         for k, miner in enumerate(drawn)
     ]
-    assert await read_place(access, number, 2) == places[2]
-    assert await read_place(access, number, 3) is None
+    assert await read_assignment(access, number, 2) == assignments[2]
+    assert await read_assignment(access, number, 3) is None
     market.request(contracts.close_call(number))
     closing = await read_job(access, number)
     assert closing is not None
@@ -368,7 +368,7 @@ async def test_a_chain_without_market_is_named() -> None:
     access = FakeChain()
     for reading in (
         read_job(access, 1),
-        read_places(access, 1),
+        read_assignments(access, 1),
         read_batch(access, address(0), bytes(32)),
         read_miner_terms(access, address(0)),
         read_rules(access),

@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 
 from noria import Executor
-from noria.market.requester import dispatch
 from noria.market.requester import job as job_module
-from noria.market.requester.compare import Verdict
-from noria.market.requester.confidence import wrong_probability
-from noria.market.requester.dispatch import Dispatcher
-from noria.market.requester.place import Place
-from noria.market.requester.place_link import PlaceLink
+from noria.market.requester import scheduler as dispatch
+from noria.market.requester.agreement import Agreement
+from noria.market.requester.assignment_link import AssignmentLink
+from noria.market.requester.assignment_session import AssignmentSession
+from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.settling import Settling
-from noria.market.requester.units import Copy, Key, UnitState
+from noria.market.requester.units import Key, Replica, UnitState
+from noria.market.requester.verification_policy import wrong_probability
 from tests.client.runtime import python_runtime
 from tests.market.client_process import trivial
 from tests.market.processes import LONG_SECONDS, Market, all_end, market_of
@@ -43,7 +43,7 @@ def crowd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
             yield market
 
 
-class Unbanned(Dispatcher):
+class Unbanned(Scheduler):
     """A dispatcher that draws two miners of all for each unit, and sends nobody away."""
 
     source = random.Random(11)
@@ -52,10 +52,12 @@ class Unbanned(Dispatcher):
         """No copies beside: what is measured is a single unit's chance."""
         self.fill()
 
-    def place_banned(self, k: int) -> None:
+    def assignment_banned(self, k: int) -> None:
         """Go on."""
 
-    def _candidates(self, state: UnitState, usable: list[PlaceLink], room: int = 1) -> list[PlaceLink]:
+    def _candidates(
+        self, state: UnitState, usable: list[AssignmentLink], room: int = 1
+    ) -> list[AssignmentLink]:
         found = super()._candidates(state, usable, room)
         return self.source.sample(found, len(found))
 
@@ -66,11 +68,11 @@ class Watched(Settling):
     caught: set[bytes]
     asked: list[list[int]]
 
-    def _accept(self, state: UnitState, verdict: Verdict) -> None:
+    def _accept(self, state: UnitState, verdict: Agreement) -> None:
         type(self).asked.append([copy.k for copy in state.live()])
         super()._accept(state, verdict)
 
-    def compare_late(self, copy: Copy, key: Key, accepted: Key) -> None:
+    def compare_late(self, copy: Replica, key: Key, accepted: Key) -> None:
         if key != accepted:
             type(self).caught.add(bytes(copy.state.unit_id))
         # As if nobody had seen it, so that it is given more to do.
@@ -90,18 +92,20 @@ def test_thirty_percent_of_liars(
         Watched.caught, Watched.asked = set(), []
         patched.setattr(job_module, "Dispatcher", Unbanned)
         patched.setattr(dispatch, "Settling", Watched)
-        patched.setattr(Place, "eagerness", lambda self: 0.0)
+        patched.setattr(AssignmentSession, "eagerness", lambda self: 0.0)
         with Executor("4 NOR", replicas=replicas, sample=sample, miners=10, progress=False) as executor:
             futures: dict[Future[int], int] = {}
             for number in range(units):
                 futures[executor.submit(trivial, number)] = number
             wrong = sum(future.result() != trivial(futures[future]) for future in as_completed(futures))
             job = executor.job.id
-            places = executor.stats().places
+            assignments = executor.stats().places
     assert job is not None
     caught = len(Watched.caught)
     liars = {
-        place.k for place in places if place.miner in {node.address for node in crowd.network.nodes[-3:]}
+        assignment.k
+        for assignment in assignments
+        if assignment.miner in {node.address for node in crowd.network.nodes[-3:]}
     }
     assert len(liars) == 3
     # Who was drawn for each unit is known; by the formula the rest is the sample's chance.
@@ -132,6 +136,6 @@ def test_a_third_of_liars_is_sent_away(crowd: Market) -> None:
     # Until they are known two liars may meet, and agree. Were nobody sent away, one in 15 would be wrong, but
     # for those that are run here, too. It is fewer than half of that.
     assert told["wrong"] < 400 * (3 * 2) / (10 * 9) * 0.8 / 2
-    banned = {place["miner"] for place in told["view"]["places"] if place["state"] == "banned"}
+    banned = {assignment["miner"] for assignment in told["view"]["places"] if assignment["state"] == "banned"}
     assert banned == {node.address for node in crowd.network.nodes[-3:]}
     all_end(crowd, [crowd.job_of(user)])

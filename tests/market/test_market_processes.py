@@ -22,7 +22,7 @@ from noria.node.devnet.processes import signal_node
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.client.runtime import python_runtime
-from tests.market.hostile import HEAVY, HostilePlace, Requester, requester, transport_of
+from tests.market.hostile import HEAVY, HostileAssignment, Requester, requester, transport_of
 from tests.market.money import Money
 from tests.market.processes import Market, market_of
 from tests.node.networks import network_of, wait_for
@@ -85,23 +85,23 @@ async def test_requesters_that_do_not_pay(market: Market) -> None:
 
 async def never_approves(who: Requester) -> None:
     """The miner commits with the allow, and is paid when the time for challenges is over."""
-    [place, *_] = await who.open(NOR // 4)
-    await place.hello()
-    assert (await place.order(6, NOR // 8, rounds=HEAVY)).refused == []
-    await place.has(6)
+    [assignment, *_] = await who.open(NOR // 4)
+    await assignment.hello()
+    assert (await assignment.order(6, NOR // 8, rounds=HEAVY)).refused == []
+    await assignment.has(6)
     async with asyncio.timeout(200):
-        while int((await place.collect(500, flush=True)).paid) < place.received:
+        while int((await assignment.collect(500, flush=True)).paid) < assignment.received:
             await who.blocks(1)
-    await who.close(place.job)
+    await who.close(assignment.job)
 
 
 async def closes_early(who: Requester) -> None:
     """Results are taken and the job is closed: what was released is committed in time."""
-    [place, *_] = await who.open(NOR // 4)
-    await place.hello()
-    await place.order(3, NOR // 8)
-    await place.has(2)
-    await who.close(place.job)
+    [assignment, *_] = await who.open(NOR // 4)
+    await assignment.hello()
+    await assignment.order(3, NOR // 8)
+    await assignment.has(2)
+    await who.close(assignment.job)
 
 
 async def allows_too_much(who: Requester) -> None:
@@ -114,35 +114,35 @@ async def allows_too_much(who: Requester) -> None:
     # Money for two units and a half at each.
     cap = fuel * probe.price * 5 // 2
     await who.close(probe.job)
-    places = await who.open(cap)
-    assert len(places) == 2
-    for place in places:
-        await place.hello()
-        await place.order(12, 100 * NOR)
-    for place in places:
-        await place.has(1)
+    assignments = await who.open(cap)
+    assert len(assignments) == 2
+    for assignment in assignments:
+        await assignment.hello()
+        await assignment.order(12, 100 * NOR)
+    for assignment in assignments:
+        await assignment.has(1)
         async with asyncio.timeout(150):
-            while place.last is None or place.last.running or place.last.queued:
-                await place.collect()
+            while assignment.last is None or assignment.last.running or assignment.last.queued:
+                await assignment.collect()
         # Nothing is released beyond the cap, however much was signed.
-        assert 1 <= len(place.results) < 12
-        assert place.received <= cap < int((await place.collect(0)).needed)
-        await place.order(1, 10**6 * NOR, first=12)
-        await place.collect(300, open=list(range(12)), flush=True)
-        assert place.received <= cap
-    await who.close(places[0].job)
+        assert 1 <= len(assignment.results) < 12
+        assert assignment.received <= cap < int((await assignment.collect(0)).needed)
+        await assignment.order(1, 10**6 * NOR, first=12)
+        await assignment.collect(300, open=list(range(12)), flush=True)
+        assert assignment.received <= cap
+    await who.close(assignments[0].job)
 
 
 async def allows_nothing(who: Requester) -> None:
     """Units are run, results are held; nobody is paid for nothing and nothing is told."""
-    [place, *_] = await who.open(NOR // 4)
-    await place.hello()
-    await place.order(2, 0)
+    [assignment, *_] = await who.open(NOR // 4)
+    await assignment.hello()
+    await assignment.order(2, 0)
     async with asyncio.timeout(150):
-        while (await place.collect(1_000)).held < 2:
+        while (await assignment.collect(1_000)).held < 2:
             pass
-    assert place.results == {}
-    await who.close(place.job)
+    assert assignment.results == {}
+    await who.close(assignment.job)
 
 
 async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
@@ -162,9 +162,9 @@ async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
             except TransportError:
                 break  # It has had enough of this peer.
             assert reason.startswith(("malformed:", "old-version:")), (data, reason)
-    place = HostilePlace(who, who.key, 1, 0, who.key.address, 0)
-    place.peer = await who.dial(node.multiaddress)
-    answer = decode_answer(await who.transport.request(place.peer, who.protocol, encode_message(Ask())))
+    assignment = HostileAssignment(who, who.key, 1, 0, who.key.address, 0)
+    assignment.peer = await who.dial(node.multiaddress)
+    answer = decode_answer(await who.transport.request(assignment.peer, who.protocol, encode_message(Ask())))
     assert isinstance(answer, Quote)
 
 
@@ -182,10 +182,10 @@ def test_a_miner_that_lies(market: Market) -> None:
     program.has_job()
     told = program.finish()
     assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 60)
-    [liar] = [place for place in told["view"]["places"] if place["miner"] == node.address]
+    [liar] = [assignment for assignment in told["view"]["places"] if assignment["miner"] == node.address]
     assert liar["state"] == "banned"
     assert liar["done"] == 0
-    assert [place["state"] for place in told["view"]["places"]].count("banned") == 1
+    assert [assignment["state"] for assignment in told["view"]["places"]].count("banned") == 1
     job = market.job_of(user)
     money = market.wait_money("the job is closing", lambda money: money.states[job] >= JobState.CLOSING)
     # Without approval it can charge what it was allowed ahead, and no more.
@@ -229,9 +229,9 @@ def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
     told = program.finish()
     assert (told["wrong"], told["failed"]) == (0, 0)
     assert told["view"]["done"] == 24
-    for place in told["view"]["places"]:
-        assert place["state"] != "banned", place["reason"]
-        assert int(place["allowed"]) <= int(place["cap"])
+    for assignment in told["view"]["places"]:
+        assert assignment["state"] != "banned", assignment["reason"]
+        assert int(assignment["allowed"]) <= int(assignment["cap"])
 
     # What the killed program left is ended by the user's next one.
     [left] = other.tidy(first)

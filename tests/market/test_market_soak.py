@@ -48,9 +48,9 @@ def test_every_kind_of_lie(market: Market, lie: str) -> None:
     program.has_job()
     told = program.finish(LONG_SECONDS)
     assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 40)
-    [liar] = [place for place in told["view"]["places"] if place["miner"] == node.address]
-    others = [place for place in told["view"]["places"] if place["miner"] != node.address]
-    assert all(place["state"] != "banned" for place in others), others
+    [liar] = [assignment for assignment in told["view"]["places"] if assignment["miner"] == node.address]
+    others = [assignment for assignment in told["view"]["places"] if assignment["miner"] != node.address]
+    assert all(assignment["state"] != "banned" for assignment in others), others
     if lie == "late":
         # That is no lie: its units were run elsewhere.
         assert liar["state"] != "banned"
@@ -100,7 +100,9 @@ def test_jobs_survive_a_partition(market: Market) -> None:
     told = [program.finish(LONG_SECONDS) for program in programs]
     for each in told:
         assert (each["wrong"], each["failed"]) == (0, 0), each
-        assert all(place["state"] != "banned" for place in each["view"]["places"]), each["view"]["places"]
+        assert all(assignment["state"] != "banned" for assignment in each["view"]["places"]), each["view"][
+            "places"
+        ]
     # Jobs opened on the branch that is gone have other numbers. One whose client has ended before the
     # network healed is opened, and paid back, like any other.
     requesters = [user.wallet.address for user in users]
@@ -145,7 +147,9 @@ def test_every_miner_is_killed_at_some_time(market: Market) -> None:
         market.answers(node, 3)
     told = program.finish(LONG_SECONDS)
     assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 160)
-    assert all(place["state"] != "banned" for place in told["view"]["places"]), told["view"]["places"]
+    assert all(assignment["state"] != "banned" for assignment in told["view"]["places"]), told["view"][
+        "places"
+    ]
     all_end(market, [market.job_of(user)])
 
 

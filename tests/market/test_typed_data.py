@@ -29,7 +29,7 @@ from noria.primitives.types import Hash32
 
 hashes = st.binary(min_size=32, max_size=32).map(Hash32)
 jobs = st.integers(0, 2**256 - 1)
-places = st.integers(0, 2**32 - 1)
+assignments = st.integers(0, 2**32 - 1)
 domains = st.builds(Domain, st.integers(0, 2**256 - 1), hashes)
 KEY = PrivateKey(b"\x41" * 32)
 
@@ -83,14 +83,14 @@ def wallet_digest(domain: Domain, name: str, types: list[tuple[str, str]], value
     return bytes(_hash_eip191_message(message))
 
 
-@given(domains, jobs, places, st.integers(0, 2**256 - 1))
+@given(domains, jobs, assignments, st.integers(0, 2**256 - 1))
 def test_an_allow_is_what_wallets_sign(domain: Domain, job: int, k: int, total: int) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("uint256", "total")]
     expected = wallet_digest(domain, "Allow", types, {"job": job, "k": k, "total": total})
     assert allow_digest(domain, job, k, total) == expected
 
 
-@given(domains, jobs, places, batches)
+@given(domains, jobs, assignments, batches)
 def test_an_approval_is_what_wallets_sign(domain: Domain, job: int, k: int, batch: Fields) -> None:
     types = [
         ("uint256", "job"),
@@ -113,7 +113,7 @@ def test_an_approval_is_what_wallets_sign(domain: Domain, job: int, k: int, batc
     assert approval_digest(domain, job, k, batch) == wallet_digest(domain, "Approval", types, values)
 
 
-@given(domains, jobs, places, st.text(max_size=60))
+@given(domains, jobs, assignments, st.text(max_size=60))
 def test_a_session_is_what_wallets_sign(domain: Domain, job: int, k: int, peer: str) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("string", "peer")]
     expected = wallet_digest(domain, "Session", types, {"job": job, "k": k, "peer": peer})

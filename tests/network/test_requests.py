@@ -24,8 +24,8 @@ from noria.network.errors import (
     TransportClosed,
     UnknownName,
 )
-from noria.network.patience import request_patiently
 from noria.network.peers import PeerId
+from noria.network.retry import request_with_retry
 from noria.network.transport import Request, peer_id
 from tests.network.nodes import nodes
 from tests.network.settings import ECHO, SLOW, SMALL, config, connected, eventually, seed, transport, wait
@@ -238,7 +238,7 @@ async def test_requests_of_one_peer_have_so_many_bytes_and_no_more() -> None:
         with pytest.raises(OverBudget, match="more bytes than your budget allows"):
             await client.request(server.peer_id, ECHO, b"x")
         assert server.statistics()["requests_refused"] == 4
-        patient = asyncio.create_task(request_patiently(client, server.peer_id, ECHO, b"patient"))
+        patient = asyncio.create_task(request_with_retry(client, server.peer_id, ECHO, b"patient"))
         await eventually(lambda: server.statistics()["requests_refused"] > 4)
         release.set()
         answers = await wait(asyncio.gather(*asked, return_exceptions=True))
@@ -250,9 +250,9 @@ async def test_requests_of_one_peer_have_so_many_bytes_and_no_more() -> None:
 async def test_patience_has_an_end() -> None:
     async with connected(config(peer_requests=Budget(0.001, 1)), config()) as (server, client):
         server.serve(ECHO, echo)
-        assert await request_patiently(client, server.peer_id, ECHO, b"first") == b"first"
+        assert await request_with_retry(client, server.peer_id, ECHO, b"first") == b"first"
         with pytest.raises(OverBudget, match="more requests than your budget allows"):
-            await request_patiently(client, server.peer_id, ECHO, b"second", pauses_max=2)
+            await request_with_retry(client, server.peer_id, ECHO, b"second", pauses_max=2)
         assert server.statistics()["requests_refused"] == 3
 
 

@@ -17,20 +17,20 @@ from typing import Any, Final
 
 import structlog
 
-from noria.chain.findings import Finding, Ignored
-from noria.chain.miner import Miner
-from noria.chain.own_journal import OwnJournal
-from noria.chain.own_work import OwnWork
+from noria.chain.slashing_protection import SlashingProtection
+from noria.chain.validation_outcome import Ignored, ValidationOutcome
+from noria.chain.validator_duties import ValidatorDuties
+from noria.chain.work_archive import WorkArchive
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block
 from noria.consensus.validity import Postponed, Rejected
 from noria.market.messages import (
     decode_answer,
 )
-from noria.market.miner.deliveries import Deliveries
+from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.journal import open_journal
-from noria.market.miner.keeping import Keeper
 from noria.market.miner.service import MinerService
 from noria.market.miner.units import Signing
+from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
@@ -102,7 +102,7 @@ class Watch:
         """A handler of what nobody has caught."""
         self.failures.append(f"not caught: {context}")
 
-    def judged(self, topic: str, finding: Finding) -> None:
+    def judged(self, topic: str, finding: ValidationOutcome) -> None:
         """Insist on a name for what was found of a message."""
         self.findings[getattr(finding, "kind", type(finding).__name__)] += 1
         named: object
@@ -130,8 +130,8 @@ class WatchedGossip(Gossip):
         super().__init__(*arguments)
         self._watch = watch
 
-    def _judging(self, judge: Callable[[bytes, str], Awaitable[Finding]]) -> Any:
-        async def watched(data: bytes, source: str) -> Finding:
+    def _judging(self, judge: Callable[[bytes, str], Awaitable[ValidationOutcome]]) -> Any:
+        async def watched(data: bytes, source: str) -> ValidationOutcome:
             finding = await judge(data, source)
             self._watch.judged(judge.__name__, finding)
             return finding
@@ -223,7 +223,7 @@ class Honest(Speaker):
         assert isinstance(self.network, Networked)
         self.transport = self.ear = Ear(self.network.memory, self.peer)
         attach(self.network.memory, self.ear)
-        self.gossip = Gossip(self.transport, TOPICS, self.chain, self.hearsay)
+        self.gossip = Gossip(self.transport, TOPICS, self.chain, self.operations)
         self.sync = Sync(self.transport, TOPICS, self.chain)
         self.gossip.start()
         self.sync.start()
@@ -235,12 +235,14 @@ class Honest(Speaker):
             self._mine(number)
 
     def _mine(self, number: int) -> None:
-        work = OwnWork(self.folder / f"work{number}", durable=False)
+        work = WorkArchive(self.folder / f"work{number}", durable=False)
         self.network.batches[number].keep(work)
         root = self.chain.rules.genesis_root
-        journal = OwnJournal(self.folder / f"journal{number}", root, address(number), new_from=(0, 0))
+        journal = SlashingProtection(self.folder / f"journal{number}", root, address(number), new_from=(0, 0))
         key = self.network.signer(number)
-        self.chain.spawn(Miner(self.chain, self.hearsay, address(number), key, journal, work=work).run())
+        self.chain.spawn(
+            ValidatorDuties(self.chain, self.operations, address(number), key, journal, work=work).run()
+        )
 
     async def stop(self) -> None:
         if self.running:
@@ -297,7 +299,7 @@ class House(Speaker):
         files = {program_id(module): self._module(module) for module in (SPIN, ECHO)}
         self.blobs = BlobServer(ProgramFiles(files))
         self.wire.serve(BLOBS.name, self.blobs.answer)
-        self.gossip = WatchedGossip(self.watch, self.wire, TOPICS, self.chain, self.hearsay)
+        self.gossip = WatchedGossip(self.watch, self.wire, TOPICS, self.chain, self.operations)
         self.sync = Sync(self.wire, TOPICS, self.chain)
         self.gossip.start()
         self.sync.start()
@@ -312,11 +314,11 @@ class House(Speaker):
         folder = self.folder / "jobs"
         echo, module = program_id(ECHO), self._module(ECHO)
         self.market_journal = await open_journal(folder / "journal.sqlite", MARKET_ROOT, MINER.address)
-        self.deliveries = Deliveries(
+        self.deliveries = UploadStore(
             folder, quota_bytes=4 << 20, pinned={echo: module}, program_bytes_max=1 << 20, durable=False
         )
         signing = Signing(MARKET_ROOT, MINER, b"secret", WEIGHT)
-        work = OwnWork(folder / "work", durable=False)
+        work = WorkArchive(folder / "work", durable=False)
         access: Any = self.market
         pool: Any = Bench()
         self.service = MinerService(
@@ -326,7 +328,7 @@ class House(Speaker):
             WORK.name,
             journal=self.market_journal,
             deliveries=self.deliveries,
-            keeper=Keeper(self.market_journal, self.deliveries, work, signing),
+            keeper=BatchArchive(self.market_journal, self.deliveries, work, signing),
             pool=pool,
             workers=1,
             signing=signing,

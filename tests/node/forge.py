@@ -14,7 +14,7 @@ from typing import Final
 from eth_account import Account
 
 from noria.chain.block_tree import BlockTree
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block
@@ -191,7 +191,9 @@ class Forge:
         What the honest node has said on a topic lately.
     """
 
-    def __init__(self, chain: ChainService, needy: BlockTree, said: Callable[[str], Sequence[bytes]]) -> None:
+    def __init__(
+        self, chain: ConsensusChain, needy: BlockTree, said: Callable[[str], Sequence[bytes]]
+    ) -> None:
         self._chain, self._needy, self._said = chain, needy, said
         self._key = FakeKey(STOLEN)
 

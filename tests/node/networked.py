@@ -75,7 +75,7 @@ class Speaker(Node):
         await super().start()
         assert isinstance(self.network, Networked)
         self.transport = self.network.memory.connect(self.peer)
-        self.gossip = Gossip(self.transport, TOPICS, self.chain, self.hearsay)
+        self.gossip = Gossip(self.transport, TOPICS, self.chain, self.operations)
         self.sync = Sync(self.transport, TOPICS, self.chain)
         self.gossip.start()
         self.sync.start()

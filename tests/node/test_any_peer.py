@@ -34,22 +34,21 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from noria.chain import (
-    admission,
+    batch_verification,
     block_tree,
     certificates,
-    chain_service,
-    hearsay,
+    consensus_chain,
     import_queue,
-    look_ahead,
-    offences,
-    own_work,
+    operation_pool,
     recovery,
+    slasher,
     under_way,
     vote_pool,
+    work_archive,
 )
 from noria.consensus import alarms
-from noria.execution import kept_answers
-from noria.market.miner import deliveries, journal, numbers, places, session, settling
+from noria.execution import call_cache, transaction_admission
+from noria.market.miner import assignment, assignment_table, interval_set, journal, settlement, upload_store
 from noria.market.miner import service as miner_service
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
@@ -96,7 +95,9 @@ for 10 s."""
 Bound = Callable[[Any, House], int]
 ROOMS: Final = (
     "noria.chain.", "noria.consensus.alarms", "noria.execution.consensus_state", "noria.execution.eviction",
-    "noria.execution.kept_answers", "noria.execution.mempool", "noria.execution.sender_queue",
+    "noria.execution.call_cache", "noria.execution.mempool", "noria.execution.sender_queue",
+    "noria.execution.chain", "noria.execution.transaction_admission", "noria.execution.inclusion_waiters",
+    "noria.execution.writer", "noria.execution.events",
     "noria.market.miner.", "noria.network.", "noria.node.", "noria.primitives.background",
     "noria.primitives.line_budget", "noria.primitives.subscriptions",
 )  # fmt: skip
@@ -120,20 +121,20 @@ def connections_and(more: int, times: int = 1) -> Bound:
 WAITING: Final[Bound] = of(import_queue, "BLOCKS_MAX")
 BOUNDS: Final[Mapping[str, Bound]] = {
     # What comes as a block, and what is known of blocks.
-    "ChainService._watched": lambda owner, house: (
+    "ConsensusChain._watched": lambda owner, house: (
         import_queue.BLOCKS_MAX + under_way.BLOCKS_MAX + sync.MISSING_MAX
     ),
-    "ChainService._tasks": lambda owner, house: (
+    "ConsensusChain._tasks": lambda owner, house: (
         2 * import_queue.BLOCKS_MAX + under_way.BLOCKS_MAX + sync.MISSING_MAX + 8
     ),
-    "ChainService._invalid": of(chain_service, "INVALID_MAX"),
-    "ChainService._seen": of(chain_service, "INVALID_MAX"),
-    "ChainService._seen[]": of(chain_service, "COPIES_TAKEN"),
-    "ChainService.refuted": lambda owner, house: len(house.chain.tree),
-    "ChainService.doubted": lambda owner, house: len(house.chain.tree),
-    "ChainService.listeners": at_most(8),
-    "ChainService.restored": at_most(0),
-    "UnderWay._sources": of(under_way, "BLOCKS_MAX"),
+    "ConsensusChain._invalid": of(consensus_chain, "INVALID_MAX"),
+    "ConsensusChain._seen": of(consensus_chain, "INVALID_MAX"),
+    "ConsensusChain._seen[]": of(consensus_chain, "COPIES_TAKEN"),
+    "ConsensusChain.refuted": lambda owner, house: len(house.chain.tree),
+    "ConsensusChain.suspect": lambda owner, house: len(house.chain.tree),
+    "ConsensusChain.listeners": at_most(8),
+    "ConsensusChain.restored": at_most(0),
+    "InFlightBlocks._sources": of(under_way, "BLOCKS_MAX"),
     "ImportQueue._waiting": WAITING,
     "ImportQueue._by_root": WAITING,
     "ImportQueue._by_root[]": of(import_queue, "COPIES_MAX"),
@@ -145,7 +146,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "BlockTree._views": of(block_tree, "VIEWS_MAX"),
     "BlockTree._snapshots": of(block_tree, "SNAPSHOTS_MAX"),
     "BlockTree._grants": at_most(MINERS),
-    "KnownSignatures._known": of(look_ahead, "KNOWN_MAX"),
+    "KnownSignatures._known": of(batch_verification, "KNOWN_MAX"),
     "CertificateChecker._states": of(certificates, "STATES_MAX"),
     "CertificateChecker._known": of(certificates, "WAITING_MAX"),
     "CertificateChecker._heap": of(certificates, "WAITING_MAX"),
@@ -156,26 +157,28 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "ConsensusState._lines[]": at_most(1 << 20),
     "ConsensusState.miners": at_most(PARAMETERS.miners_max),
     "ContractView._records": at_most(PARAMETERS.miners_max),
-    "KeptAnswers._roots": of(kept_answers, "BLOCKS_MAX"),
-    "KeptAnswers._answers": of(kept_answers, "KEPT_MAX"),
+    "KeptAnswers._roots": of(call_cache, "BLOCKS_MAX"),
+    "KeptAnswers._answers": of(call_cache, "KEPT_MAX"),
     # Votes, evidence, alarms.
     "VotePool._votes": of(vote_pool, "VOTES_MAX"),
     "VotePool._votes[]": at_most(MINERS),
     "VotePool._counting": of(vote_pool, "VOTES_MAX"),
-    "EvidencePool._pool": of(offences, "POOL_MAX"),
+    "EvidencePool._pool": of(slasher, "POOL_MAX"),
     "EvidencePool._about": at_most(MINERS),
-    "OffenceWatch._proposals": of(offences, "PROPOSALS_MAX"),
-    "OffenceWatch._votes": of(offences, "VOTERS_MAX"),
-    "OffenceWatch._votes[]": of(offences, "VOTES_PER_VOTER"),
-    "Hearsay._alarms": of(hearsay, "ALARMS_MAX"),
+    "Slasher._proposals": of(slasher, "PROPOSALS_MAX"),
+    "Slasher._votes": of(slasher, "VOTERS_MAX"),
+    "Slasher._votes[]": of(slasher, "VOTES_PER_VOTER"),
+    "OperationPool._alarms": of(operation_pool, "ALARMS_MAX"),
     "AlarmRecord.outstanding": of(alarms, "ALARMISTS_MAX"),
     "AlarmRecord.ignored": of(alarms, "ALARMISTS_MAX"),
     # Transactions.
-    "Chain._tasks": at_most(3),
-    "Chain._writes": at_most(4),
-    "Admission._jobs": of(admission, "WAITING_MAX"),
-    "Admission._accounts": of(admission, "_CACHE_MAX", more=admission.BATCH),
-    "Waiters._futures": at_most(0),
+    "ExecutionChain._tasks": at_most(3),
+    "ExecutionChain._writes": at_most(4),
+    "TransactionAdmission._jobs": of(transaction_admission, "WAITING_MAX"),
+    "TransactionAdmission._accounts": of(
+        transaction_admission, "_CACHE_MAX", more=transaction_admission.BATCH
+    ),
+    "InclusionWaiters._futures": at_most(0),
     "Mempool._by_hash": lambda owner, house: owner.limits.count,
     "Mempool._senders": lambda owner, house: owner.limits.count,
     "Mempool._departed": lambda owner, house: owner.limits.departures,
@@ -207,42 +210,42 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     # Work for others.
     "MinerService._tasks": at_most(2),
     "MinerService._assigned": of(miner_service, "ASSIGNED_MAX"),
-    "Places._live": of(places, "PLACES_MAX"),
-    "Places._at": of(places, "PLACES_MAX"),
-    "Places._releasing": of(places, "PLACES_MAX"),
-    "Places._tasks": of(places, "PLACES_MAX", times=2),
-    "Workshop._sessions": of(places, "PLACES_MAX"),
-    "Workshop._tasks": lambda owner, house: owner.workers * 2,
-    "Session.units": of(session, "WINDOW"),
-    "Session._queue": of(session, "WINDOW"),
-    "Session._held": of(session, "UNRELEASED_MAX"),
-    "Session.results": lambda owner, house: session.UNTAKEN_MAX + session.WINDOW,
-    "Session.failures": lambda owner, house: session.FAILURES_MAX + session.WINDOW,
-    "Session.offers": of(settling, "OFFERS_MAX"),
-    "Session.unwanted": lambda owner, house: session.UNTAKEN_MAX + session.WINDOW,
-    "Abandoned._seconds": of(session, "UNRELEASED_MAX"),
-    "NumberSet._firsts": of(numbers, "RANGES_MAX"),
-    "NumberSet._lasts": of(numbers, "RANGES_MAX"),
-    "Places._pinned": at_most(1),
-    "Settler._batches": at_most(numbers.RANGES_MAX),
-    "Settler._approvals": at_most(numbers.RANGES_MAX),
-    "Settler._unkept": at_most(numbers.RANGES_MAX),
-    "Settler._done": at_most(numbers.RANGES_MAX),
-    "Settler._not_before": at_most(numbers.RANGES_MAX),
-    "Journal._waiting": of(journal, "WAITING_MAX", more=1_000),
-    "Journal._waiters": of(journal, "WAITING_MAX", more=1_000),
-    "Outputs._places": at_most(JOBS),
-    "_Held.outputs": lambda owner, house: session.UNTAKEN_MAX + session.WINDOW,
-    "Deliveries._here": of(places, "PLACES_MAX"),
-    "Deliveries._here[]": of(deliveries, "BLOBS_MAX"),
-    "Deliveries._here_bytes": of(places, "PLACES_MAX"),
-    "Deliveries._cache": of(deliveries, "CACHE_BLOBS_MAX"),
-    "Deliveries._locks": of(places, "PLACES_MAX"),
-    "Deliveries._sources": of(deliveries, "PROGRAMS_MAX", more=1),
-    "Deliveries._pinned": at_most(1),
-    "Deliveries._refused": of(deliveries, "REFUSED_MAX"),
+    "AssignmentTable._live": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "AssignmentTable._at": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "AssignmentTable._releasing": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "AssignmentTable._tasks": of(assignment_table, "ASSIGNMENTS_MAX", times=2),
+    "UnitScheduler._sessions": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UnitScheduler._tasks": lambda owner, house: owner.workers * 2,
+    "Assignment.units": of(assignment, "WINDOW"),
+    "Assignment._queue": of(assignment, "WINDOW"),
+    "Assignment._held": of(assignment, "UNRELEASED_MAX"),
+    "Assignment.results": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
+    "Assignment.failures": lambda owner, house: assignment.FAILURES_MAX + assignment.WINDOW,
+    "Assignment.offers": of(settlement, "OFFERS_MAX"),
+    "Assignment.unwanted": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
+    "Abandoned._seconds": of(assignment, "UNRELEASED_MAX"),
+    "IntervalSet._firsts": of(interval_set, "RANGES_MAX"),
+    "IntervalSet._lasts": of(interval_set, "RANGES_MAX"),
+    "AssignmentTable._pinned": at_most(1),
+    "Settler._batches": at_most(interval_set.RANGES_MAX),
+    "Settler._approvals": at_most(interval_set.RANGES_MAX),
+    "Settler._unkept": at_most(interval_set.RANGES_MAX),
+    "Settler._done": at_most(interval_set.RANGES_MAX),
+    "Settler._not_before": at_most(interval_set.RANGES_MAX),
+    "MinerJournal._waiting": of(journal, "WAITING_MAX", more=1_000),
+    "MinerJournal._waiters": of(journal, "WAITING_MAX", more=1_000),
+    "Outputs._assignments": at_most(JOBS),
+    "_Held.outputs": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
+    "UploadStore._here": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UploadStore._here[]": of(upload_store, "BLOBS_MAX"),
+    "UploadStore._here_bytes": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UploadStore._cache": of(upload_store, "CACHE_BLOBS_MAX"),
+    "UploadStore._locks": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UploadStore._sources": of(upload_store, "PROGRAMS_MAX", more=1),
+    "UploadStore._pinned": at_most(1),
+    "UploadStore._refused": of(upload_store, "REFUSED_MAX"),
     "ProgramFiles._programs": at_most(2),
-    "OwnWork._held": of(own_work, "_BATCHES_HELD"),
+    "WorkArchive._held": of(work_archive, "_BATCHES_HELD"),
 }
 
 
@@ -255,7 +258,7 @@ def connected_lately(house: House) -> int:
 def blocks_since_final(house: House) -> int:
     """Blocks that may become final: of each slot and miner so many."""
     slots = house.chain.slot - house.chain._final_slot + 2
-    return slots * MINERS * chain_service.COPIES_TAKEN
+    return slots * MINERS * consensus_chain.COPIES_TAKEN
 
 
 def sizes(house: House) -> Iterator[tuple[str, int, int]]:
@@ -263,12 +266,16 @@ def sizes(house: House) -> Iterator[tuple[str, int, int]]:
     chain, execution = house.chain, house.execution
     yield "blocks that wait", chain._queue.size_bytes, import_queue.BYTES_MAX
     yield "blocks that are checked", chain._under_way.size_bytes, under_way.BYTES_MAX
-    yield "transactions to be checked", execution._admission._waiting_bytes, admission.WAITING_BYTES_MAX
+    yield (
+        "transactions to be checked",
+        execution._admission._waiting_bytes,
+        transaction_admission.WAITING_BYTES_MAX,
+    )
     yield "transactions", execution.mempool.size_bytes, execution.mempool.limits.size_bytes
     yield "inputs of certificates", house.chain.checker._known_bytes, certificates.INPUT_BYTES_MAX
-    yield "blobs in memory", house.deliveries._cached_bytes, deliveries.CACHE_BYTES_MAX
-    for live in house.service._places:
-        yield "inputs", live.session._inline_bytes, session.INLINE_QUEUED_MAX
+    yield "blobs in memory", house.deliveries._cached_bytes, upload_store.CACHE_BYTES_MAX
+    for live in house.service._assignments:
+        yield "inputs", live.session._inline_bytes, assignment.INLINE_QUEUED_MAX
 
 
 def containers(*roots: object) -> Iterator[tuple[str, object, int]]:
@@ -317,7 +324,7 @@ def fields(owner: object) -> Iterator[tuple[str, object]]:
 def beyond_bounds(house: House) -> list[str]:
     """Say what is longer than it may be, and what nobody has declared how long it may be."""
     rooms = (
-        house.chain, house.execution, house.hearsay, house.gossip, house.sync, house.exchange, house.bans,
+        house.chain, house.execution, house.operations, house.gossip, house.sync, house.exchange, house.bans,
         house.blobs, house.service,
     )  # fmt: skip
     found = []
@@ -332,25 +339,25 @@ def beyond_bounds(house: House) -> list[str]:
 
 
 SMALL: Final[Mapping[tuple[Any, str], int]] = {
-    (chain_service, "INVALID_MAX"): 2,
+    (consensus_chain, "INVALID_MAX"): 2,
     (import_queue, "BLOCKS_MAX"): 4,
     (import_queue, "PER_SOURCE_MAX"): 3,
     (import_queue, "BYTES_MAX"): 7_000,
     (under_way, "BLOCKS_MAX"): 40,
     (block_tree, "VIEWS_MAX"): 8,
     (block_tree, "SNAPSHOTS_MAX"): 4,
-    (look_ahead, "KNOWN_MAX"): 8,
+    (batch_verification, "KNOWN_MAX"): 8,
     (certificates, "STATES_MAX"): 24,
     (certificates, "WAITING_MAX"): 2,
     (vote_pool, "VOTES_MAX"): 3,
-    (offences, "PROPOSALS_MAX"): 6,
-    (offences, "VOTERS_MAX"): 2,
-    (offences, "VOTES_PER_VOTER"): 2,
-    (offences, "POOL_MAX"): 2,
-    (hearsay, "ALARMS_MAX"): 2,
+    (slasher, "PROPOSALS_MAX"): 6,
+    (slasher, "VOTERS_MAX"): 2,
+    (slasher, "VOTES_PER_VOTER"): 2,
+    (slasher, "POOL_MAX"): 2,
+    (operation_pool, "ALARMS_MAX"): 2,
     (alarms, "ALARMISTS_MAX"): 1,
-    (admission, "WAITING_MAX"): 16,
-    (admission, "_CACHE_MAX"): 2,
+    (transaction_admission, "WAITING_MAX"): 16,
+    (transaction_admission, "_CACHE_MAX"): 2,
     (gossip, "HEARD_MAX"): 3,
     (gossip, "SENDING_MAX"): 16,
     (sync, "MISSING_MAX"): 3,
@@ -358,13 +365,13 @@ SMALL: Final[Mapping[tuple[Any, str], int]] = {
     (peer_exchange, "DIALS_WAITING"): 4,
     (blobs, "FILES_OPEN"): 1,
     (line_budget, "KINDS_MAX"): 4,
-    (kept_answers, "BLOCKS_MAX"): 16,
-    (kept_answers, "KEPT_MAX"): 64,
-    (places, "PLACES_MAX"): 2,
-    (session, "WINDOW"): 6,
-    (session, "UNRELEASED_MAX"): 4,
-    (session, "UNTAKEN_MAX"): 4,
-    (session, "FAILURES_MAX"): 4,
+    (call_cache, "BLOCKS_MAX"): 16,
+    (call_cache, "KEPT_MAX"): 64,
+    (assignment_table, "ASSIGNMENTS_MAX"): 2,
+    (assignment, "WINDOW"): 6,
+    (assignment, "UNRELEASED_MAX"): 4,
+    (assignment, "UNTAKEN_MAX"): 4,
+    (assignment, "FAILURES_MAX"): 4,
 }
 """Bounds that are reached in a few steps."""
 FEW_TRANSACTIONS: Final = {
@@ -694,7 +701,7 @@ def test_every_container_of_the_rooms_is_found() -> None:
 
     pool: Any = TestsOwn()
     pool.strays = {"one": [1, 2], "two": deque([3])}
-    pool.inner = offences.EvidencePool()
+    pool.inner = slasher.EvidencePool()
     found = {name: length for name, _, length in containers(pool)}
     assert found.keys() >= {"VotePool._votes", "VotePool._counting", "EvidencePool._pool"}
     assert found["VotePool.strays"] == 2

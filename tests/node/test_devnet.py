@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from examples.render.scene import Tile, noria
-from noria.chain.own_work import OwnWork
+from noria.chain.work_archive import WorkArchive
 from noria.execution.parameters import DEVNET
 from noria.execution.spec import ChainSpec
 from noria.node.config import load_config
@@ -50,7 +50,7 @@ def test_a_network_is_made_of_work_that_was_run(tmp_path: Path) -> None:
     assert all(batch.count == 3 and batch.fuel > 10**7 for batch in spec.genesis_work)
     for node, batch in zip(network.nodes, spec.genesis_work, strict=True):
         assert running(network, node) is None
-        work = OwnWork(network.node_folder(node) / "work")
+        work = WorkArchive(network.node_folder(node) / "work")
         assert work.roots() == [batch.root]
         certificate, data = work.certificate(batch.root, 0)
         assert certificate.proof.receipt.genesis_root == spec.origin

@@ -11,7 +11,7 @@ from eth_account import Account
 
 from noria.chain import import_queue
 from noria.consensus.blocks import decode_block, encode_block
-from noria.consensus.fork_choice import line
+from noria.consensus.fork_choice import ancestors
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block
 from noria.execution.accounts import dev_accounts
 from noria.network.messages import (
@@ -281,7 +281,7 @@ def test_parts_agree_also_where_nothing_has_been_final_for_long(tmp_path: Path) 
             await network.run_to(slot := slot + 1)
         assert alone.tree.final.epoch == 0
         fork = next(
-            node.height for node in line(alone.tree.nodes, alone.head.root) if node.root in ahead.tree
+            node.height for node in ancestors(alone.tree.nodes, alone.head.root) if node.root in ahead.tree
         )
         assert 128 < fork < alone.head.node.height < ahead.head.node.height - 32
         network.separate()

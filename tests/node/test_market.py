@@ -23,9 +23,9 @@ from noria.market.contracts import (
     close_call,
     decode_event,
     open_call,
+    read_assignment,
+    read_assignments,
     read_batch,
-    read_place,
-    read_places,
 )
 from noria.market.messages import (
     Allow,
@@ -143,8 +143,10 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         assert log.transaction == opened.transaction
         await blocks(access, 2)
         await sender.send_call(JOB_MARKET, assign_call(job))
-        places = await read_places(access, job)
-        assert {place.miner for place in places} == {miner.address for miner in nodes[0].spec.miners}
+        assignments = await read_assignments(access, job)
+        assert {assignment.miner for assignment in assignments} == {
+            miner.address for miner in nodes[0].spec.miners
+        }
 
         transport = await Transport.start(
             secrets.token_bytes(32),
@@ -157,15 +159,15 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
             ),
         )
         stack.push_async_callback(transport.close)
-        clients = [Client(transport, domain, session, job, place.k) for place in places]
+        clients = [Client(transport, domain, session, job, assignment.k) for assignment in assignments]
         units = [
             Unit(n, DEVNET.unit_fuel_max, [BytesPart(data)]) for n, data in enumerate(miner_inputs(7, UNITS))
         ]
-        for client, place in zip(clients, places, strict=True):
-            await client.hello(access, place.miner)
+        for client, assignment in zip(clients, assignments, strict=True):
+            await client.hello(access, assignment.miner)
             total = NOR // 2
-            allow = Allow(str(total), sign_allow(session, domain, job, place.k, total))
-            assert (await client.ask(Order(job, place.k, units, allow))).refused == []
+            allow = Allow(str(total), sign_allow(session, domain, job, assignment.k, total))
+            assert (await client.ask(Order(job, assignment.k, units, allow))).refused == []
             while len(client.results) < UNITS:
                 await client.collect()
         first, second = ({n: (r.output_id, r.fuel) for n, r in c.results.items()} for c in clients)
@@ -177,7 +179,7 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         nodes[1] = await stack.enter_async_context(node_of(network, 1))
         service, name = nodes[1].market, nodes[1].transport.peer_id
         assert service is not None
-        mine = next(place for place in places if place.miner == service.status().miner)
+        mine = next(assignment for assignment in assignments if assignment.miner == service.status().miner)
         async with asyncio.timeout(60), nodes[0].transport.events() as events:
             while name not in {peer.peer for peer in nodes[0].transport.peers()}:
                 await events.get()
@@ -198,14 +200,14 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
             await client.collect(0, approvals=[approval])
         await sender.send_call(JOB_MARKET, close_call(job))
         async with asyncio.timeout(60):
-            for place, root in zip(places, roots, strict=True):
+            for assignment, root in zip(assignments, roots, strict=True):
                 while True:
-                    batch = await read_batch(access, place.miner, root)
+                    batch = await read_batch(access, assignment.miner, root)
                     if batch is not None and batch.credited:
                         break
                     await blocks(access, 1)
                 assert batch.paid
-                found = await read_place(access, job, place.k)
+                found = await read_assignment(access, job, assignment.k)
                 assert found is not None
                 assert found.committed == price
         await check_view(NodeView(nodes[0]), price, roots)
@@ -241,7 +243,7 @@ async def check_view(view: NodeView, price: int, roots: list[bytes]) -> None:
     assert market["problem"] == ""
     ledger = await view.earnings(10)
     assert ledger is not None
-    (place,) = ledger["jobs"]
-    assert place["earnedWei"] == str(price)
-    assert (place["receipts"], ledger["totals"]["jobs"]) == (UNITS, 1)
+    (assignment,) = ledger["jobs"]
+    assert assignment["earnedWei"] == str(price)
+    assert (assignment["receipts"], ledger["totals"]["jobs"]) == (UNITS, 1)
     assert len(roots) == 2

@@ -9,9 +9,9 @@ from typing import Any, cast
 
 import pytest
 
-from noria.chain.chain_service import ChainService
-from noria.chain.findings import Finding, Ignored, Known
-from noria.chain.import_queue import Arrival
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.import_queue import ReceivedBlock
+from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.fork_choice import BlockNode
 from noria.consensus.validity import Accepted, Postponed
 from noria.consensus.votes import Checkpoint
@@ -67,7 +67,7 @@ class Ahead:
 
     async def passed(self, root: Hash32) -> None: ...
 
-    def add(self, arrivals: Sequence[Arrival]) -> None: ...
+    def add(self, arrivals: Sequence[ReceivedBlock]) -> None: ...
 
     def moved(self, root: Hash32) -> None: ...
 
@@ -109,12 +109,12 @@ class Chain:
         node = self.nodes.get(root)
         return None if node is None else SimpleNamespace(node=node, root=root)
 
-    def arrival(self, data: bytes, source: str) -> Arrival:
+    def arrival(self, data: bytes, source: str) -> ReceivedBlock:
         height, parent, word = data.decode().split(maxsplit=2)
         header = SimpleNamespace(parent_root=Hash32(bytes.fromhex(parent)), slot=int(height), word=word)
-        return Arrival(cast(Any, SimpleNamespace(header=header)), root_of(data), data, None, source)
+        return ReceivedBlock(cast(Any, SimpleNamespace(header=header)), root_of(data), data, None, source)
 
-    def add(self, arrival: Arrival) -> None:
+    def add(self, arrival: ReceivedBlock) -> None:
         header: Any = arrival.block.header
         parent = self.nodes.get(header.parent_root)
         height = parent.height + 1 if parent else FINAL
@@ -136,15 +136,15 @@ class Chain:
 
     async def idle(self) -> None: ...
 
-    def look_ahead(self) -> Ahead:
+    def batch_verifier(self) -> Ahead:
         return Ahead()
 
-    async def check(self, arrival: Arrival, time_milliseconds: int) -> Accepted | Postponed:
+    async def check(self, arrival: ReceivedBlock, time_milliseconds: int) -> Accepted | Postponed:
         word = cast(Any, arrival.block.header).word
         missing = {"future": "FromTheFuture", "bare": "InputMissing"}.get(word)
         return Accepted() if missing is None else Postponed(missing, f"{word} block")
 
-    async def take_line(self, blocks: Sequence[Arrival]) -> int:
+    async def import_segment(self, blocks: Sequence[ReceivedBlock]) -> int:
         await asyncio.sleep(0.01)
         for number, arrival in enumerate(blocks):
             parent = arrival.block.header.parent_root
@@ -154,9 +154,9 @@ class Chain:
             self.add(arrival)
         return len(blocks)
 
-    async def take_arrival(self, arrival: Arrival) -> Finding:
+    async def import_received(self, arrival: ReceivedBlock) -> ValidationOutcome:
         if arrival.root in self.nodes:
-            return Known()
+            return AlreadyKnown()
         if isinstance(await self.check(arrival, 0), Postponed):
             await asyncio.sleep(60)
             return Ignored("it waited too long")
@@ -199,7 +199,7 @@ class World:
         self.network = MemoryNetwork(topic_specs(TOPICS, PARAMETERS), protocol_specs(TOPICS, PARAMETERS))
         self.chain, self.peers = chain, list[Peer]()
         self.transport = self.network.connect(OWN)
-        self.sync = Sync(self.transport, TOPICS, cast(ChainService, chain))
+        self.sync = Sync(self.transport, TOPICS, cast(ConsensusChain, chain))
 
     def peer(self, chain: list[bytes], claim: int | None = None) -> Peer:
         self.peers.append(Peer(self.network, f"peer{len(self.peers)}", chain, claim))

@@ -19,7 +19,7 @@ import pytest
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
 
-from noria.chain.miner import MinerStatus
+from noria.chain.validator_duties import MinerStatus
 from noria.network.config import TransportConfig
 from noria.network.messages import PeerStatus, encode_status
 from noria.network.topics import chain_topics, protocol_specs, topic_specs

@@ -12,8 +12,8 @@ from eth_account import Account
 from eth_account.messages import encode_defunct, encode_typed_data
 
 from noria._core import decode_transaction
-from noria.chain.service import Chain
 from noria.execution.accounts import DevAccount
+from noria.execution.chain import ExecutionChain
 from noria.execution.spec import DEV_CHAIN_ID
 from noria.rpc import Backend
 from noria.rpc.methods.dev import MAX_BLOCKS_AT_ONCE
@@ -63,7 +63,7 @@ async def test_accounts(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     ],
 )
 async def test_other_nodes_do_not_have_these(
-    serve: Serve, http: httpx.AsyncClient, chain: Chain, method: str
+    serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain, method: str
 ) -> None:
     async with serve(Backend(chain, "noria/test")) as server:
         rpc = Rpc(server.http_url, http, chain)
@@ -78,7 +78,7 @@ async def test_other_nodes_do_not_have_these(
 # ---------------------------------------------------------------- transactions
 
 
-async def test_completed_transaction(rpc: Rpc, chain: Chain, alice: str, bob: str) -> None:
+async def test_completed_transaction(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
     base_fee = chain.head.next_base_fee()
     receipt = await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x5"}))
     transaction = await rpc("eth_getTransactionByHash", receipt["transactionHash"])
@@ -229,7 +229,7 @@ async def test_bad_typed_data(rpc: Rpc, alice: str, document: Any) -> None:
 # ---------------------------------------------------------------- mining and time
 
 
-async def test_mine(rpc: Rpc, chain: Chain) -> None:
+async def test_mine(rpc: Rpc, chain: ExecutionChain) -> None:
     assert await rpc("evm_mine") == "0x0"
     assert chain.head.number == 1
     await rpc("evm_mine", None)
@@ -239,7 +239,7 @@ async def test_mine(rpc: Rpc, chain: Chain) -> None:
     assert chain.head.number == 7
 
 
-async def test_mine_at_a_time(rpc: Rpc, chain: Chain) -> None:
+async def test_mine_at_a_time(rpc: Rpc, chain: ExecutionChain) -> None:
     later = chain.now + 1_000
     await rpc("evm_mine", later)
     assert chain.head.timestamp == later
@@ -250,7 +250,7 @@ async def test_mine_at_a_time(rpc: Rpc, chain: Chain) -> None:
     assert failure.message.startswith(f"timestamp {later} is not later than the parent block's")
 
 
-async def test_mine_too_many(rpc: Rpc, chain: Chain) -> None:
+async def test_mine_too_many(rpc: Rpc, chain: ExecutionChain) -> None:
     failure = await rpc.failure("evm_mine", {"blocks": MAX_BLOCKS_AT_ONCE + 1})
     assert (
         failure.message
@@ -260,12 +260,12 @@ async def test_mine_too_many(rpc: Rpc, chain: Chain) -> None:
 
 
 @pytest.mark.parametrize("option", ["soon", -1, [], {"blocks": -1}, True, 2**64])
-async def test_bad_mining_options(rpc: Rpc, chain: Chain, option: Any) -> None:
+async def test_bad_mining_options(rpc: Rpc, chain: ExecutionChain, option: Any) -> None:
     assert (await rpc.failure("evm_mine", option)).code == -32602
     assert chain.head.number == 0
 
 
-async def test_increase_time(rpc: Rpc, chain: Chain) -> None:
+async def test_increase_time(rpc: Rpc, chain: ExecutionChain) -> None:
     before = chain.now
     assert await rpc("evm_increaseTime", 1_000) == 1_000
     assert await rpc("evm_increaseTime", "0x3e8") == 2_000
@@ -276,7 +276,7 @@ async def test_increase_time(rpc: Rpc, chain: Chain) -> None:
     assert (await rpc.failure("evm_increaseTime", -1)).code == -32602
 
 
-async def test_next_timestamp(rpc: Rpc, chain: Chain, alice: str, bob: str) -> None:
+async def test_next_timestamp(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
     later = chain.now + 5_000
     assert await rpc("evm_setNextBlockTimestamp", later) is None
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob}))
@@ -288,7 +288,7 @@ async def test_next_timestamp(rpc: Rpc, chain: Chain, alice: str, bob: str) -> N
 # ---------------------------------------------------------------- snapshots
 
 
-async def test_snapshot_and_revert(rpc: Rpc, chain: Chain, alice: str, bob: str) -> None:
+async def test_snapshot_and_revert(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x1"}))
     head, balance = chain.head.hash, await rpc("eth_getBalance", bob, "latest")
     snapshot = await rpc("evm_snapshot")
@@ -306,7 +306,7 @@ async def test_snapshot_and_revert(rpc: Rpc, chain: Chain, alice: str, bob: str)
     assert again["blockNumber"] == "0x2"
 
 
-async def test_snapshots_are_used_up(rpc: Rpc, chain: Chain) -> None:
+async def test_snapshots_are_used_up(rpc: Rpc, chain: ExecutionChain) -> None:
     first = await rpc("evm_snapshot")
     await chain.mine()
     second = await rpc("evm_snapshot")

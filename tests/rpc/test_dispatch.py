@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria._core import InvalidRequest, InvalidTransaction, StoreFull, UnknownBlock
-from noria.chain.errors import ChainStopped, InvalidTimestamp
+from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.rpc.dispatch import Dispatcher
 from noria.rpc.errors import RpcError, reverted

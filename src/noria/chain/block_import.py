@@ -11,11 +11,9 @@ from typing import Any, TypeVar
 from noria import _core
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
 from noria.chain.block_tree import BlockTree, BlockView, KnownBlock
-from noria.chain.import_queue import Arrival
+from noria.chain.import_queue import ReceivedBlock
 from noria.chain.payload_body import check_body
-from noria.chain.service import Chain
-from noria.chain.slot_start import slot_start
-from noria.chain.writer import ChainWriter
+from noria.chain.system_call import slot_start
 from noria.consensus.blocks import Block
 from noria.consensus.certificate import WrongInput, check_input
 from noria.consensus.validity import (
@@ -32,10 +30,12 @@ from noria.consensus.validity import (
     check_all_evidence,
     check_before_forwarding,
     check_contents,
-    judge,
+    outcome_of,
 )
 from noria.consensus.wire import InvalidMessage
 from noria.execution.block_start import SlotStart
+from noria.execution.chain import ExecutionChain
+from noria.execution.writer import ChainWriter
 
 T = TypeVar("T")
 
@@ -60,12 +60,17 @@ class BlockImport:
     """
 
     def __init__(
-        self, rules: ChainRules, tree: BlockTree, store: BlockStore, execution: Chain, threads: Executor
+        self,
+        rules: ChainRules,
+        tree: BlockTree,
+        store: BlockStore,
+        execution: ExecutionChain,
+        threads: Executor,
     ) -> None:
         self._rules, self._tree, self._store = rules, tree, store
         self._execution, self._threads = execution, threads
 
-    async def check(self, arrival: Arrival, time_milliseconds: int) -> Accepted | Rejected | Postponed:
+    async def check(self, arrival: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
         """Run what must hold before a block is passed on."""
         view = self._tree.view(arrival.block.header.parent_root)
 
@@ -73,9 +78,9 @@ class BlockImport:
             check_before_forwarding(self._rules, arrival.block, view, time_milliseconds)
             self._check_copy(arrival)
 
-        return await self.thread(judge, checks)
+        return await self.thread(outcome_of, checks)
 
-    async def run(self, arrival: Arrival) -> KnownBlock:
+    async def run(self, arrival: ReceivedBlock) -> KnownBlock:
         """Run what is left, and store the block.
 
         Raises
@@ -96,7 +101,7 @@ class BlockImport:
             raise _rejection(error) from error
         return await self.keep(block, state, BlockBody(arrival.data, arrival.input))
 
-    async def run_line(self, line: Sequence[Arrival], time_milliseconds: int) -> list[KnownBlock]:
+    async def run_line(self, line: Sequence[ReceivedBlock], time_milliseconds: int) -> list[KnownBlock]:
         """Check and store blocks of which each is the next one's parent, as far as nothing is wrong.
 
         All in one thread, for many at once: none of them is made the head, and who is to blame is left to
@@ -129,7 +134,7 @@ class BlockImport:
         return await self._execution.writing(take)
 
     def _execute_next(
-        self, writer: ChainWriter, arrival: Arrival, time_milliseconds: int
+        self, writer: ChainWriter, arrival: ReceivedBlock, time_milliseconds: int
     ) -> BlockState | None:
         """Check a block and let the engine store it; `None` where anything speaks against it."""
         block = arrival.block
@@ -159,12 +164,12 @@ class BlockImport:
         """Call a function off the event loop."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
 
-    def _check_copy(self, arrival: Arrival) -> None:
+    def _check_copy(self, arrival: ReceivedBlock) -> None:
         """Check what the root does not cover: of each block there is one copy that may go on."""
         check_body(arrival.block.payload)
         self._check_input(arrival)
 
-    def _check_input(self, arrival: Arrival) -> None:
+    def _check_input(self, arrival: ReceivedBlock) -> None:
         certificate = arrival.block.certificate
         if certificate is None:
             if arrival.input is not None:

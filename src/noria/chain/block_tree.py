@@ -9,15 +9,15 @@ from typing import Final
 
 from noria.chain.block_store import BlockStore, StoredBlock
 from noria.chain.contract_view import ContractView
-from noria.chain.slot_start import positions_in
+from noria.chain.system_call import positions_in
 from noria.consensus.blocks import Block
 from noria.consensus.certificate import Certificate
 from noria.consensus.finality import FinalityState
 from noria.consensus.fork_choice import (
     BlockNode,
     UnknownAncestor,
+    ancestors,
     genesis_node,
-    line,
     snapshot_block,
 )
 from noria.consensus.genesis import genesis_states
@@ -206,7 +206,7 @@ class BlockTree:
 
     def dropped_by(self, final: Checkpoint) -> list[Hash32]:
         """Return the blocks that will never be final once a checkpoint is."""
-        stay = self._descendants(final.root) | {node.root for node in line(self.nodes, final.root)}
+        stay = self._descendants(final.root) | {node.root for node in ancestors(self.nodes, final.root)}
         return [root for root in self._blocks if root not in stay]
 
     def finalise(self, final: Checkpoint) -> None:

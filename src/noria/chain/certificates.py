@@ -48,7 +48,7 @@ class CheckState(Enum):
     """This node has not looked at it; others do."""
     WAITING = "waiting"
     CHECKING = "checking"
-    DOUBTED = "doubted"
+    SUSPECT = "doubted"
     """This machine has found another result, which a second engine has not confirmed yet."""
     RIGHT = "right"
     REFUTED = "refuted"
@@ -56,7 +56,7 @@ class CheckState(Enum):
     """This machine could not tell. An alarm lets it try again."""
 
 
-PENDING: Final = (CheckState.WAITING, CheckState.CHECKING, CheckState.DOUBTED)
+PENDING: Final = (CheckState.WAITING, CheckState.CHECKING, CheckState.SUSPECT)
 """What will be settled, unless the block is forgotten or more urgent checks take its place."""
 
 
@@ -96,7 +96,7 @@ class CertificateChecker:
     settled
         Called with a block's root when its state has become `RIGHT`, `REFUTED` or `UNDECIDED`.
     doubted
-        Called with a block's root when it has become `DOUBTED`; `settled` follows.
+        Called with a block's root when it has become `SUSPECT`; `settled` follows.
     draw
         A private random number from 0 to 1, exclusive.
     """
@@ -108,11 +108,11 @@ class CertificateChecker:
         *,
         parameters: ChainParameters,
         settled: Callable[[Hash32, CheckState], None],
-        doubted: Callable[[Hash32], None] = lambda root: None,
+        suspect: Callable[[Hash32], None] = lambda root: None,
         draw: Callable[[], float] = _PRIVATE.random,
     ) -> None:
         self._runner, self._verdicts = runner, verdicts
-        self._settled, self._doubted = settled, doubted
+        self._settled, self._suspect = settled, suspect
         self._parameters, self._draw = parameters, draw
         self._states: OrderedDict[Hash32, CheckState] = OrderedDict()
         self._known: OrderedDict[Hash32, _Check] = OrderedDict()
@@ -221,8 +221,8 @@ class CertificateChecker:
                 self._verdicts.put_verdict(receipt_id(certificate), True, check.slot)
                 return CheckState.RIGHT
             _log.warning("certificate_differs", block=check.root.hex(), reason=str(found))
-            self._set(check.root, CheckState.DOUBTED)
-            self._doubted(check.root)
+            self._set(check.root, CheckState.SUSPECT)
+            self._suspect(check.root)
             begun = self._now()
             try:
                 again = await self._runner.confirm(certificate.program, check.input, certificate.fuel_limit)

@@ -1,67 +1,65 @@
-"""Subscriptions to what happens on the chain.
-
-What a subscriber dropped for slowness has missed it can read from the chain again, which is cheaper than
-remembering it for everybody.
-"""
+"""What a chain of drawn blocks tells: its head as consensus sees it, what is justified and what is final."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
-from noria._core import Header, Transaction
+from noria.consensus.votes import Checkpoint
 from noria.primitives.subscriptions import Subscription, Topic
+from noria.primitives.types import Hash32
 
-HEADS_CAPACITY = 1_024
-"""Head changes kept for a subscriber that does not read."""
-PENDING_CAPACITY = 4_096
-"""Batches of pending transactions kept for a subscriber that does not read."""
+CAPACITY: Final = 1_024
+"""Events kept for a subscriber that does not read."""
 
 
 @dataclass(frozen=True, slots=True)
-class HeadEvent:
-    """The canonical head has moved.
+class NewHead:
+    """The head has moved.
 
     Attributes
     ----------
-    removed
-        Hashes of the blocks that are no longer canonical, newest first; empty unless the chain reorganised.
-    added
-        Headers of the blocks that became canonical, oldest first; the last one is the new head. Empty when
-        the head was set back to an ancestor.
-    head
-        The new head.
+    root, slot, height
+        The new head; height counts blocks since genesis.
+    payload_hash
+        The engine's name for it.
+    depth
+        Blocks of the old head's chain that are not on the new one's: 0 unless the chain reorganised.
     """
 
-    removed: list[bytes]
-    added: list[Header]
-    head: Header
+    root: Hash32
+    slot: int
+    height: int
+    payload_hash: Hash32
+    depth: int
 
 
 @dataclass(frozen=True, slots=True)
-class PendingEvent:
-    """Transactions that became executable in the mempool, in the order in which they did."""
+class NewFinality:
+    """Something has become justified or final on the head's chain."""
 
-    transactions: list[Transaction]
+    justified: Checkpoint
+    finalised: Checkpoint
 
 
-class Events:
-    """What a chain tells: new heads (with reorganisations) and pending transactions."""
+class ConsensusEvents:
+    """Subscriptions to what happens on the chain."""
 
-    __slots__ = ("heads", "pending")
+    __slots__ = ("finality", "heads")
 
     def __init__(self) -> None:
-        self.heads: Topic[HeadEvent] = Topic()
-        self.pending: Topic[PendingEvent] = Topic()
+        self.heads: Topic[NewHead] = Topic()
+        self.finality: Topic[NewFinality] = Topic()
 
-    def subscribe_heads(self, capacity: int = HEADS_CAPACITY) -> Subscription[HeadEvent]:
-        """Subscribe to every change of the canonical head from now on."""
+    def subscribe_heads(self, capacity: int = CAPACITY) -> Subscription[NewHead]:
+        """Subscribe to every change of the head from now on."""
         return self.heads.subscribe(capacity)
 
-    def subscribe_pending(self, capacity: int = PENDING_CAPACITY) -> Subscription[PendingEvent]:
-        """Subscribe to every transaction that becomes executable from now on."""
-        return self.pending.subscribe(capacity)
+    def subscribe_finality(self, capacity: int = CAPACITY) -> Subscription[NewFinality]:
+        """Subscribe to every change of justified and final checkpoint from now on."""
+        return self.finality.subscribe(capacity)
 
     def close(self, reason: str = "chain-stopped") -> None:
         """End every subscription."""
         self.heads.close(reason)
-        self.pending.close(reason)
+        self.finality.close(reason)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.chain.own_work import OwnUnit, OwnWork, own_unit
+from noria.chain.work_archive import ArchivedUnit, WorkArchive, archived_unit
 from noria.execution.genesis import GenesisWork
 from noria.execution.parameters import ChainParameters
 from noria.primitives.types import Address, Hash32
@@ -33,7 +33,7 @@ class GenesisBatch:
     """
 
     batch: Batch
-    units: tuple[OwnUnit, ...]
+    units: tuple[ArchivedUnit, ...]
     inputs: tuple[bytes, ...]
 
     @property
@@ -51,7 +51,7 @@ class GenesisBatch:
             weight=c.weight,
         )
 
-    def keep(self, work: OwnWork) -> None:
+    def keep(self, work: WorkArchive) -> None:
         """Give it to its miner."""
         work.keep(self.batch, self.units, [(data,) for data in self.inputs])
 
@@ -126,5 +126,5 @@ def run_genesis_work(
                 weight=outcome.fuel,
             )
         )
-    units = tuple(own_unit(program.id, data, limit) for data in inputs)
+    units = tuple(archived_unit(program.id, data, limit) for data in inputs)
     return GenesisBatch(build_batch(receipts), units, tuple(inputs))

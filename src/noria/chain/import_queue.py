@@ -33,7 +33,7 @@ class Missing(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Arrival:
+class ReceivedBlock:
     """A block as it came.
 
     Attributes
@@ -69,7 +69,7 @@ class Arrival:
 class Waiting:
     """An arrival that waits, since when and for what."""
 
-    arrival: Arrival
+    arrival: ReceivedBlock
     missing: Missing
     since: float
 
@@ -97,7 +97,7 @@ class ImportQueue:
         """Tell whether a copy of a block waits."""
         return root in self._by_root
 
-    def waits(self, arrival: Arrival) -> bool:
+    def waits(self, arrival: ReceivedBlock) -> bool:
         """Tell whether this very copy waits."""
         return arrival.key in self._waiting
 
@@ -113,7 +113,7 @@ class ImportQueue:
             root = self._waiting[next(iter(keys))].arrival.block.header.parent_root
         return root
 
-    def add(self, arrival: Arrival, missing: Missing, now: float) -> list[Arrival]:
+    def add(self, arrival: ReceivedBlock, missing: Missing, now: float) -> list[ReceivedBlock]:
         """Let an arrival wait; return what had to go to make room, itself included."""
         key = arrival.key
         if key in self._waiting:
@@ -132,11 +132,11 @@ class ImportQueue:
             gone.append(self._remove(next(iter(self._waiting))))
         return gone
 
-    def children(self, parent: Hash32) -> list[Arrival]:
+    def children(self, parent: Hash32) -> list[ReceivedBlock]:
         """Take out what waits for a parent that has come."""
         return [self._remove(key) for key in list(self._children.get(parent, ()))]
 
-    def descendants(self, root: Hash32) -> list[Arrival]:
+    def descendants(self, root: Hash32) -> list[ReceivedBlock]:
         """Take out everything that waits below a block that will never come."""
         found, todo = [], [root]
         while todo:
@@ -145,11 +145,11 @@ class ImportQueue:
                 todo.append(arrival.root)
         return found
 
-    def copies(self, root: Hash32) -> list[Arrival]:
+    def copies(self, root: Hash32) -> list[ReceivedBlock]:
         """Take out all copies of a block."""
         return [self._remove(key) for key in list(self._by_root.get(root, ()))]
 
-    def due(self, slot: int) -> list[Arrival]:
+    def due(self, slot: int) -> list[ReceivedBlock]:
         """Take out what has waited for its slot and may be tried again in this one."""
         keys = [
             key
@@ -160,7 +160,7 @@ class ImportQueue:
         ]
         return [self._remove(key) for key in keys]
 
-    def expire(self, now: float, final_slot: int) -> list[Arrival]:
+    def expire(self, now: float, final_slot: int) -> list[ReceivedBlock]:
         """Take out what has waited too long, or can no longer matter."""
         keys = [
             key
@@ -169,11 +169,11 @@ class ImportQueue:
         ]
         return [self._remove(key) for key in keys]
 
-    def clear(self) -> list[Arrival]:
+    def clear(self) -> list[ReceivedBlock]:
         """Take out everything."""
         return [self._remove(key) for key in list(self._waiting)]
 
-    def _remove(self, key: Hash32) -> Arrival:
+    def _remove(self, key: Hash32) -> ReceivedBlock:
         arrival = self._waiting.pop(key).arrival
         self._bytes -= arrival.size
         _discard(self._by_root, arrival.root, key)

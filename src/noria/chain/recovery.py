@@ -17,11 +17,10 @@ import structlog
 from noria._core import Engine, StoreUnsettled
 from noria.chain.block_store import BlockStore, StoredBlock
 from noria.chain.block_tree import BlockTree
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.contract_view import ContractView
-from noria.chain.import_queue import Arrival
+from noria.chain.import_queue import ReceivedBlock
 from noria.chain.rules import chain_rules
-from noria.chain.service import Chain
 from noria.chain.slot_clock import SlotClock
 from noria.chain.unit_runner import UnitRunner
 from noria.consensus.blocks import decode_block
@@ -29,8 +28,9 @@ from noria.consensus.payloads import read_payload_header
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import InvalidBlock, NotYet
 from noria.consensus.votes import Checkpoint
+from noria.execution.call_cache import KeptAnswers
+from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState, TallyState
-from noria.execution.kept_answers import KeptAnswers
 from noria.execution.spec import ChainSpec
 from noria.primitives.types import Hash32
 
@@ -41,7 +41,7 @@ _log = structlog.get_logger(__name__)
 
 
 async def open_chain(
-    execution: Chain,
+    execution: ExecutionChain,
     path: Path,
     *,
     wall: Callable[[], float],
@@ -49,7 +49,7 @@ async def open_chain(
     scheme: SignatureScheme = BLS,
     draw: Callable[[], float] | None = None,
     durable: bool = True,
-) -> ChainService:
+) -> ConsensusChain:
     """Open the chain of a node; its service is not started yet, and its store is closed by `close_chain`.
 
     Parameters
@@ -90,7 +90,7 @@ async def open_chain(
             contract_views(engine, spec, rules.genesis_root),
         )
         clock = SlotClock(spec.parameters, spec.timestamp, wall)
-        chain = ChainService(rules, tree, store, execution, clock, runner, draw=draw)
+        chain = ConsensusChain(rules, tree, store, execution, clock, runner, draw=draw)
         await _restore(chain)
     except BaseException:
         store.close()
@@ -132,7 +132,7 @@ def open_engine(path: Path, spec: ChainSpec) -> Engine:
         return Engine(str(path), spec.engine_json())
 
 
-async def _restore(chain: ChainService) -> None:
+async def _restore(chain: ConsensusChain) -> None:
     """Fill the tree from the store; execute again what the engine does not have."""
     store, tree, engine = chain.store, chain.tree, chain.execution.engine
     checkpoint: Checkpoint | None = None
@@ -165,7 +165,7 @@ async def _restore(chain: ChainService) -> None:
         _log.warning("blocks_executed_again", count=again)
 
 
-def _restore_one(chain: ChainService, stored: StoredBlock) -> None:
+def _restore_one(chain: ConsensusChain, stored: StoredBlock) -> None:
     body = chain.store.body(stored.root)
     assert body is not None
     block = decode_block(body.block)
@@ -173,12 +173,12 @@ def _restore_one(chain: ChainService, stored: StoredBlock) -> None:
     chain.restored.append(known)
 
 
-async def _execute_again(chain: ChainService, stored: StoredBlock) -> bool:
+async def _execute_again(chain: ConsensusChain, stored: StoredBlock) -> bool:
     body = chain.store.body(stored.root)
     assert body is not None
     block = decode_block(body.block)
     try:
-        known = await chain.importer.run(Arrival(block, stored.root, body.block, body.input, ""))
+        known = await chain.importer.run(ReceivedBlock(block, stored.root, body.block, body.input, ""))
     except (InvalidBlock, NotYet) as error:
         _log.error("stored_block_rejected", block=stored.root.hex(), reason=str(error))
         return False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.chain.import_queue import Arrival
+from noria.chain.import_queue import ReceivedBlock
 
 BLOCKS_MAX: Final = 256
 BYTES_MAX: Final = 64 << 20
@@ -15,7 +15,7 @@ SHARE: Final = 4
 """One sender may take this part of either."""
 
 
-class UnderWay:
+class InFlightBlocks:
     """Counts what is under way."""
 
     def __init__(self) -> None:
@@ -31,22 +31,22 @@ class UnderWay:
         """What they take together."""
         return self._bytes
 
-    def has_room(self, arrival: Arrival) -> bool:
+    def has_room(self, arrival: ReceivedBlock) -> bool:
         """Tell whether one more may be begun; the first of a sender wherever there is room at all."""
         if self._count >= BLOCKS_MAX or self._bytes + arrival.size > BYTES_MAX:
             return False
         count, size = self._sources.get(arrival.source, (0, 0))
         return not count or (count < BLOCKS_MAX // SHARE and size + arrival.size <= BYTES_MAX // SHARE)
 
-    def begin(self, arrival: Arrival) -> None:
+    def begin(self, arrival: ReceivedBlock) -> None:
         """Count one."""
         self._add(arrival, 1)
 
-    def end(self, arrival: Arrival) -> None:
+    def end(self, arrival: ReceivedBlock) -> None:
         """Count one no more."""
         self._add(arrival, -1)
 
-    def _add(self, arrival: Arrival, sign: int) -> None:
+    def _add(self, arrival: ReceivedBlock, sign: int) -> None:
         self._count += sign
         self._bytes += sign * arrival.size
         count, size = self._sources.get(arrival.source, (0, 0))

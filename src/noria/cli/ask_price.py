@@ -44,7 +44,7 @@ async def read_going_prices(access: ChainAccess, miner: Address) -> GoingPrices:
     """
     from noria.cli.quotes import read_miners
     from noria.market.contracts import JobState, read_floor_price, read_job, read_job_count
-    from noria.market.requester.chain import PRICE_FACTOR
+    from noria.market.requester.job_contract import PRICE_FACTOR
 
     last = await read_job_count(access)
     jobs = await asyncio.gather(

@@ -12,7 +12,7 @@ from noria.cli.errors import BadArgument
 from noria.cli.help import examples
 
 if TYPE_CHECKING:
-    from noria.chain.events import HeadEvent
+    from noria.execution.events import HeadEvent
     from noria.node.dev import DevConfig, DevNode
     from noria.rpc.config import RpcConfig
     from noria.rpc.server import RpcServer

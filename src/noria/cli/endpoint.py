@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from urllib.parse import SplitResult
 
 
-class Refused(CommandError):
+class RpcRefused(CommandError):
     """The node answered with a JSON-RPC error.
 
     Attributes
@@ -51,7 +51,7 @@ class Endpoint:
         self._next_id = 1
 
     def call(self, method: str, *params: object) -> Any:
-        """Send one request and return its result; raise `Refused` or `CommandError`."""
+        """Send one request and return its result; raise `RpcRefused` or `CommandError`."""
         request = {"jsonrpc": "2.0", "id": self._next_id, "method": method, "params": params}
         self._next_id += 1
         answer = self._post(json.dumps(request).encode())
@@ -60,7 +60,7 @@ class Endpoint:
         error = answer.get("error")
         if isinstance(error, dict):
             code = error.get("code")
-            raise Refused(
+            raise RpcRefused(
                 method, code if isinstance(code, int) else 0, str(error.get("message", "")), error.get("data")
             )
         if "result" not in answer:

@@ -284,13 +284,15 @@ def _print_job(answer: dict[str, Any]) -> None:
     chain = answer["chain"]
     if chain is not None:
         row("on chain", f"{chain['state']}, opened in block {chain['opened_block']} of {chain['head_block']}")
-    committed = {place["k"]: place["committed_wei"] for place in chain["places"]} if chain else {}
-    for place in answer.get("places", []):
-        line = f"{place['units']:,} units, {short_money(int(place['earned_wei']))} earned"
-        if place["k"] in committed:
-            line += f", {short_money(int(committed[place['k']]))} on chain"
-        line += f"; {place['state']}" + (f", {place['reason']}" if place["reason"] else "")
-        row(f"place {place['k']}", f"{place['miner']} {line}")
+    committed = (
+        {assignment["k"]: assignment["committed_wei"] for assignment in chain["places"]} if chain else {}
+    )
+    for assignment in answer.get("places", []):
+        line = f"{assignment['units']:,} units, {short_money(int(assignment['earned_wei']))} earned"
+        if assignment["k"] in committed:
+            line += f", {short_money(int(committed[assignment['k']]))} on chain"
+        line += f"; {assignment['state']}" + (f", {assignment['reason']}" if assignment["reason"] else "")
+        row(f"place {assignment['k']}", f"{assignment['miner']} {line}")
 
 
 def _await_end(journal: JobJournal, stored: StoredJob) -> str:
@@ -314,7 +316,7 @@ def _await_end(journal: JobJournal, stored: StoredJob) -> str:
 async def _end_left(node: str | None, journal: JobJournal, stored: StoredJob) -> str:
     """End a job that was left by its program; wait until the rest is paid back if that is soon."""
     from noria.cli.job_store import on_chain
-    from noria.client.leftovers import close_leftovers
+    from noria.client.job_recovery import close_orphaned_jobs
     from noria.client.wallet import open_wallet
     from noria.primitives.addresses import checksum_address
 
@@ -331,7 +333,7 @@ async def _end_left(node: str | None, journal: JobJournal, stored: StoredJob) ->
             )
         deadline = time.monotonic() + END_SECONDS
         while True:
-            done = await close_leftovers(access, wallet, journal, first=stored.id)
+            done = await close_orphaned_jobs(access, wallet, journal, first=stored.id)
             own = next((each for each in done if each.id == stored.id), None)
             if own is None:
                 return f"job {stored.number} is over"

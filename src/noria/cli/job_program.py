@@ -19,7 +19,7 @@ from noria.cli.units import (
     REFRESH_SECONDS,
     STDIO,
     Display,
-    UnitFailed,
+    UnitNotOk,
     read_input,
     show_log,
     summary,
@@ -108,7 +108,7 @@ def run_inputs(
 
     Raises
     ------
-    UnitFailed
+    UnitNotOk
         If the only unit ended with another status than ok.
     CommandError
         If some of several did, or could not be run.
@@ -144,13 +144,13 @@ def _take(
     task: Task, future: NetworkFuture[bytes], receipts: Path | None, *, as_json: bool
 ) -> CommandError | None:
     """Write what came of a unit; return what was wrong with it."""
-    from noria.client.errors import UnitFailed as Ended
+    from noria.client.errors import UnitFailed
     from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 
     status, output = Status.OK, b""
     try:
         output = future.result()
-    except Ended as error:
+    except UnitFailed as error:
         status = error.status
     except (NoAgreement, NoMachine, UnitRefused) as error:
         return CommandError(f"{task.name}: not run: {error}")
@@ -167,7 +167,7 @@ def _take(
         print(one_line(f"{task.name}: {told}"), file=sys.stderr)
     if status is Status.OK:
         return None
-    return UnitFailed(
+    return UnitNotOk(
         status, f"{task.name}: the unit ended with status {status:d} ({ENDINGS[status]}): {ADVICE[status]}"
     )
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from noria.client.executor_settings import JobOptions
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
-    from noria.market.requester.reasons import JobView
+    from noria.market.requester.status import JobView
     from noria.work.ids import UnitId
     from noria.work.scripts import ScriptFunction
 
@@ -223,7 +223,7 @@ def _run_script(
 
     @contextmanager
     def opened() -> Iterator[Runner]:
-        from noria.client.job_front import FUEL_LIMIT_LONG
+        from noria.client.base_executor import FUEL_LIMIT_LONG
         from noria.client.network_executor import Executor
 
         options["title"] = f"{script.name} {function}"[:100]
@@ -342,7 +342,7 @@ class ExecutorRunner:
     def show(self, display: Display, done: int, note: str) -> None:
         """Show how far the job is."""
         view = self._executor.job.view()
-        ready = sum(place.state == "ready" for place in view.places)
+        ready = sum(assignment.state == "ready" for assignment in view.places)
         stage = view.state if view.state != "running" else f"{ready} miners"
         display.update(done, note, stage)
 
@@ -360,8 +360,13 @@ def costs(view: JobView) -> dict[str, Any]:
         "spent_wei": view.spent,
         "budget_wei": view.budget,
         "miners": [
-            {"miner": place.miner, "units": place.done, "fuel": place.fuel, "earned_wei": place.earned}
-            for place in view.places
+            {
+                "miner": assignment.miner,
+                "units": assignment.done,
+                "fuel": assignment.fuel,
+                "earned_wei": assignment.earned,
+            }
+            for assignment in view.places
         ],
     }
 
@@ -374,7 +379,7 @@ def summary(view: JobView) -> str:
     if view.job is None:
         is_opening = view.state == "opening"
         return OPENING_MAY_COME if is_opening else "no job was opened, and nothing was spent"
-    worked = sum(place.done > 0 for place in view.places)
+    worked = sum(assignment.done > 0 for assignment in view.places)
     return (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
         f"{view.fuel:,} fuel, {short_money(int(view.spent))} of {short_money(int(view.budget))} spent"

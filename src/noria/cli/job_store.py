@@ -12,15 +12,15 @@ from noria.cli.errors import BadArgument, CommandError
 
 if TYPE_CHECKING:
     from noria.client.rpc_access import RpcAccess
-    from noria.market.contracts import Job, Place
+    from noria.market.contracts import ChainAssignment, Job
     from noria.market.requester.journal import JobJournal, StoredJob
-    from noria.market.requester.reasons import Explanation, JobView
+    from noria.market.requester.status import Explanation, JobView
 
 OVER: Final = ("closed", "failed")
 
 
 @dataclass(frozen=True, slots=True)
-class OnChain:
+class JobOnChain:
     """What a chain has of a job.
 
     Attributes
@@ -34,7 +34,7 @@ class OnChain:
     """
 
     job: Job
-    places: list[Place]
+    assignments: list[ChainAssignment]
     block: int
     close_blocks: int
 
@@ -74,7 +74,7 @@ def view_of(job: StoredJob) -> JobView | None:
     """Return the last snapshot that was kept of a job."""
     import msgspec
 
-    from noria.market.requester.reasons import JobView
+    from noria.market.requester.status import JobView
 
     if job.view is None:
         return None
@@ -125,38 +125,38 @@ def described(job: StoredJob) -> dict[str, Any]:
             "problem": view.problem,
             "places": [
                 {
-                    "k": place.k,
-                    "miner": place.miner,
-                    "state": place.state,
-                    "reason": place.reason,
-                    "note": place.note,
-                    "price_wei": place.price,
-                    "units": place.done,
-                    "fuel": place.fuel,
-                    "earned_wei": place.earned,
-                    "paid_wei": place.paid,
+                    "k": assignment.k,
+                    "miner": assignment.miner,
+                    "state": assignment.state,
+                    "reason": assignment.reason,
+                    "note": assignment.note,
+                    "price_wei": assignment.price,
+                    "units": assignment.done,
+                    "fuel": assignment.fuel,
+                    "earned_wei": assignment.earned,
+                    "paid_wei": assignment.paid,
                 }
-                for place in view.places
+                for assignment in view.places
             ],
         }
     return answer
 
 
-async def on_chain(access: RpcAccess, stored: StoredJob) -> OnChain | None:
+async def on_chain(access: RpcAccess, stored: StoredJob) -> JobOnChain | None:
     """Return what the chain has of a job; None if it has not been opened, or is another chain's."""
-    from noria.market.contracts import read_job, read_places, read_rules
+    from noria.market.contracts import read_assignments, read_job, read_rules
 
     if stored.number is None or access.genesis_root != stored.chain:
         return None
     job = await read_job(access, stored.number)
     if job is None or job.requester != stored.requester:
         return None
-    places = await read_places(access, stored.number)
+    assignments = await read_assignments(access, stored.number)
     rules = await read_rules(access)
-    return OnChain(job, places, (await access.head()).number, rules.close_blocks)
+    return JobOnChain(job, assignments, (await access.head()).number, rules.close_blocks)
 
 
-def chain_values(found: OnChain) -> dict[str, Any]:
+def chain_values(found: JobOnChain) -> dict[str, Any]:
     """Say in plain values what the chain has of a job."""
     from noria.primitives.addresses import checksum_address
 
@@ -169,23 +169,23 @@ def chain_values(found: OnChain) -> dict[str, Any]:
         "free_wei": str(job.free),
         "places": [
             {
-                "k": place.k,
-                "miner": checksum_address(place.miner),
-                "price_wei": str(place.price),
-                "cap_wei": str(place.cap),
-                "committed_wei": str(place.committed),
-                "receipts": place.next_index,
+                "k": assignment.k,
+                "miner": checksum_address(assignment.miner),
+                "price_wei": str(assignment.price),
+                "cap_wei": str(assignment.cap),
+                "committed_wei": str(assignment.committed),
+                "receipts": assignment.next_index,
             }
-            for place in found.places
+            for assignment in found.assignments
         ],
     }
 
 
-def explained(stored: StoredJob, found: OnChain | None) -> Explanation:
+def explained(stored: StoredJob, found: JobOnChain | None) -> Explanation:
     """Return why a job is where it is, from what was noted of it last and what the chain says now."""
     from noria.market.contracts import JobState
     from noria.market.requester.errors import OPENING_MAY_COME
-    from noria.market.requester.reasons import Explanation, Reason, explain
+    from noria.market.requester.status import Explanation, Reason, explain
 
     view = view_of(stored)
     if view is None:

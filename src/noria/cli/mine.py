@@ -17,7 +17,7 @@ from noria.cli.registration import CAPACITY_MAX
 
 if TYPE_CHECKING:
     from noria.cli.mine_folder import Identity, MineFolder
-    from noria.cli.mine_network import Place
+    from noria.cli.mine_network import NetworkTarget
     from noria.cli.mine_report import Teller
     from noria.cli.mine_steps import Options
     from noria.node.config import NodeConfig
@@ -101,7 +101,7 @@ def mine(
     The password in the folder opens the keys: whoever reads both can take the money.
     """
     from noria.cli.mine_folder import MineFolder
-    from noria.cli.mine_network import find_place
+    from noria.cli.mine_network import find_target
     from noria.cli.mine_report import Teller
     from noria.cli.mine_steps import Options
     from noria.cli.run import parse_fuel
@@ -114,10 +114,10 @@ def mine(
     )
     tell = Teller(as_json=json_output)
     with MineFolder(folder) as home:
-        place = find_place(home, network, spec, bootstrap)
+        target = find_target(home, network, spec, bootstrap)
         identity = home.identity()
-        config = _config(home, place, identity, options, listen, external, rpc_port, log_level)
-        _introduce(home, place, identity, tell)
+        config = _config(home, target, identity, options, listen, external, rpc_port, log_level)
+        _introduce(home, target, identity, tell)
 
         import uvloop
 
@@ -125,12 +125,12 @@ def mine(
             from noria.node.logs import configure_logging
 
             configure_logging(log_level, stream=log)
-            uvloop.run(_serve(home, place, identity, options, config, tell, summary_seconds))
+            uvloop.run(_serve(home, target, identity, options, config, tell, summary_seconds))
 
 
 def _config(
     home: MineFolder,
-    place: Place,
+    target: NetworkTarget,
     identity: Identity,
     options: Options,
     listen: list[str] | None,
@@ -143,17 +143,17 @@ def _config(
     from noria.primitives.addresses import checksum_address
 
     # Also where the local network that it knows is not in sight: nobody elsewhere has business with it.
-    is_local = place.local is not None or (
-        bool(place.bootstrap) and all(peer.startswith("/ip4/127.") for peer in place.bootstrap)
+    is_local = target.local is not None or (
+        bool(target.bootstrap) and all(peer.startswith("/ip4/127.") for peer in target.bootstrap)
     )
     defaults = (LOCAL_LISTEN,) if is_local else NodeConfig().listen
     try:
         return NodeConfig(
             data_dir=home.node,
-            spec=place.spec,
+            spec=target.spec,
             listen=tuple(listen or defaults),
             external=tuple(external or ()),
-            bootstrap=place.bootstrap,
+            bootstrap=target.bootstrap,
             rpc_port=rpc_port,
             miner_keystore=home.key_file,
             miner_address=checksum_address(identity.account.address),
@@ -166,7 +166,7 @@ def _config(
         raise BadArgument(f"--{str(error).replace('_', '-', 1)}") from None
 
 
-def _introduce(home: MineFolder, place: Place, identity: Identity, tell: Teller) -> None:
+def _introduce(home: MineFolder, target: NetworkTarget, identity: Identity, tell: Teller) -> None:
     from noria.primitives.addresses import checksum_address
 
     address = checksum_address(identity.account.address)
@@ -178,12 +178,12 @@ def _introduce(home: MineFolder, place: Place, identity: Identity, tell: Teller)
         folder=str(home.path),
         new=identity.is_new,
     )
-    tell.say("network", f"joining {place.chain.name}", chain=place.chain.name, peers=list(place.bootstrap))
+    tell.say("network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap))
 
 
 async def _serve(
     home: MineFolder,
-    place: Place,
+    target: NetworkTarget,
     identity: Identity,
     options: Options,
     config: NodeConfig,
@@ -207,7 +207,7 @@ async def _serve(
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     async with FullNode(config, client_version()) as full:
-        home.remember(Settings(place.chain.name, list(config.bootstrap)))
+        home.remember(Settings(target.chain.name, list(config.bootstrap)))
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
         async with RpcServer(backend, RpcConfig(host=config.rpc_host, port=config.rpc_port)) as server:
             full.folder.write_address(
@@ -216,7 +216,7 @@ async def _serve(
             tell.say("node", f"the node listens on {server.http_url}; its log is {home.path}/node.log",
                      rpc=server.http_url, peer=full.transport.peer_id)  # fmt: skip
             access = NodeAccess(full.chain, full.transport)
-            mining = Mining(full, access, identity.account, identity.key, options, place, tell)
+            mining = Mining(full, access, identity.account, identity.key, options, target, tell)
             task = loop.create_task(mining.run(summary_seconds))
             stopping = loop.create_task(stop.wait())
             await asyncio.wait((task, stopping), return_when=asyncio.FIRST_COMPLETED)

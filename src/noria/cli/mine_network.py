@@ -16,7 +16,7 @@ SPEC: Final = "chain.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class NetworkTarget:
     """A network to join.
 
     Attributes
@@ -37,9 +37,9 @@ class Place:
     local: Path | None
 
 
-def find_place(
+def find_target(
     folder: MineFolder, network: Path | None, spec: Path | None, bootstrap: list[str] | None
-) -> Place:
+) -> NetworkTarget:
     """Find the network: the one that is named, the one of the last time, or the one on this machine.
 
     Raises
@@ -73,35 +73,35 @@ def find_place(
             "--spec FILE and --bootstrap ADDRESS"
         )
     last = folder.settings()
-    return Place(None, known, tuple(last.bootstrap), None)
+    return NetworkTarget(None, known, tuple(last.bootstrap), None)
 
 
 def _elsewhere(
     folder: MineFolder, spec: Path | None, bootstrap: tuple[str, ...], known: ChainSpec | None
-) -> Place:
+) -> NetworkTarget:
     from noria.execution.spec import ChainSpec
 
     if spec is None and known is None:
         raise BadArgument("--spec is missing: a new folder needs the specification of its chain")
     if spec is None:
         assert known is not None
-        return Place(None, known, bootstrap, None)
+        return NetworkTarget(None, known, bootstrap, None)
     chain = ChainSpec.load(spec, is_stored=known is not None)
     if known is not None and known.to_json() != chain.to_json():
         raise BadArgument(
             f"{folder.path} mines on {known.name}, not on {chain.name} of {spec}: "
             "name another folder with --dir"
         )
-    return Place(spec, chain, bootstrap or tuple(folder.settings().bootstrap), None)
+    return NetworkTarget(spec, chain, bootstrap or tuple(folder.settings().bootstrap), None)
 
 
-def _local(folder: Path) -> Place:
+def _local(folder: Path) -> NetworkTarget:
     from noria.execution.spec import ChainSpec
     from noria.node.devnet.layout import load_network
 
     network = load_network(folder.absolute())
     peers = tuple(node.multiaddress for node in network.nodes)
-    return Place(network.spec, ChainSpec.load(network.spec, is_stored=True), peers, network.folder)
+    return NetworkTarget(network.spec, ChainSpec.load(network.spec, is_stored=True), peers, network.folder)
 
 
 def _running_here() -> Path | None:

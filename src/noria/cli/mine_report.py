@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from noria.cli.errors import one_line
 
 if TYPE_CHECKING:
-    from noria.market.miner.earnings import PlaceEarnings, Totals
+    from noria.market.miner.earnings import AssignmentEarnings, Totals
 
 FUEL_PER_CORE_SECOND: Final = 10**10
 """What a core of today burns in a second, about; prices of a core's hour are reckoned with it."""
@@ -63,7 +63,7 @@ class Standing:
         Made and cast since the start.
     """
 
-    places: dict[tuple[int, int], PlaceEarnings]
+    assignments: dict[tuple[int, int], AssignmentEarnings]
     totals: Totals
     blocks: int
     votes: int
@@ -75,14 +75,16 @@ Event = tuple[str, str, dict[str, Any]]
 
 def changes(before: Standing, after: Standing) -> Iterator[Event]:
     """Yield what has happened between two moments, in the order of jobs."""
-    for (job, k), now in sorted(after.places.items()):
-        yield from _of_place(job, k, before.places.get((job, k)), now)
+    for (job, k), now in sorted(after.assignments.items()):
+        yield from _of_assignment(job, k, before.assignments.get((job, k)), now)
     if after.blocks > before.blocks:
         made = after.blocks - before.blocks
         yield "block", f"made {count_of(made, 'block')}, {after.blocks:,} since the start", {"blocks": made}
 
 
-def _of_place(job: int, k: int, old: PlaceEarnings | None, new: PlaceEarnings) -> Iterator[Event]:
+def _of_assignment(
+    job: int, k: int, old: AssignmentEarnings | None, new: AssignmentEarnings
+) -> Iterator[Event]:
     where = {"job": job, "k": k}
     if old is None:
         text = f"job {job} has work for place {k}, at {per_core_hour(new.price)}"

@@ -13,7 +13,7 @@ from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR, Wei
 
 if TYPE_CHECKING:
-    from noria.cli.mine_network import Place
+    from noria.cli.mine_network import NetworkTarget
     from noria.cli.mine_report import Teller
     from noria.market.access import ChainAccess
     from noria.market.contracts import MinerTerms
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 RESERVE: Final = Wei(2 * NOR)
 """What a miner has beside its bond, for the gas of its transactions."""
 ASK_SECONDS: Final = 1.0
-PLACES_WATCHED: Final = 64
+ASSIGNMENTS_WATCHED: Final = 64
 ONCE_AN_EPOCH: Final = "one change per epoch"
 """What the registry says of a second change."""
 CAPACITY_SHARE: Final = 2
@@ -81,12 +81,12 @@ class Mining:
         account: PrivateKey,
         key: BlsSecretKey,
         options: Options,
-        place: Place,
+        target: NetworkTarget,
         tell: Teller,
     ) -> None:
         self._full, self._access = full, access
         self._account, self._key = account, key
-        self._options, self._place, self._tell = options, place, tell
+        self._options, self._target, self._tell = options, target, tell
         self._parameters = full.spec.parameters
         self._new_terms: bytes | None = None
         self._refused_epoch = -1
@@ -97,7 +97,7 @@ class Mining:
         """Do everything that is needed, then mine and tell of it until cancelled."""
         if self._full.market is None:
             raise CommandError(
-                f"the chain {self._place.chain.name} has no market: nobody can order work there"
+                f"the chain {self._target.chain.name} has no market: nobody can order work there"
             )
         await self.catch_up()
         await self.register()
@@ -111,8 +111,8 @@ class Mining:
             at = full.chain.status
             if begins > (now := _unix_seconds()):
                 tell.wait("genesis", f"the chain begins in {begins - now:.0f} s", seconds=round(begins - now))
-            elif not full.sync.peers and self._place.bootstrap:
-                asked = list(self._place.bootstrap)
+            elif not full.sync.peers and self._target.bootstrap:
+                asked = list(self._target.bootstrap)
                 tell.wait("peers", f"waiting for peers: {', '.join(asked[:2])}", peers=asked)
             elif full.sync.is_far_behind:
                 goal = full.sync.goal
@@ -183,11 +183,11 @@ class Mining:
             await self._compare_price(status.ask_price)
 
     async def _standing(self) -> Standing:
-        earnings = await self._market.earnings(PLACES_WATCHED)
+        earnings = await self._market.earnings(ASSIGNMENTS_WATCHED)
         miner = self._full.miner
         status = None if miner is None else miner.status
         return Standing(
-            {(place.job, place.k): place for place in earnings.places},
+            {(assignment.job, assignment.k): assignment for assignment in earnings.assignments},
             earnings.totals,
             0 if status is None else status.blocks,
             0 if status is None else status.votes,
@@ -357,7 +357,7 @@ class Mining:
         if balance >= needed:
             return
         missing = Wei(bond + RESERVE - balance)
-        if self._place.local is not None:
+        if self._target.local is not None:
             from noria.client.wallet import faucet
 
             await faucet(self._access, address, missing)
@@ -367,7 +367,7 @@ class Mining:
         self._tell.say(
             "unfunded",
             f"send {format_amount(missing)} to {shown} on chain {self._access.chain_id} "
-            f"({self._place.chain.name}): a bond of {format_amount(bond)}, the rest for gas; waiting",
+            f"({self._target.chain.name}): a bond of {format_amount(bond)}, the rest for gas; waiting",
             address=shown,
             missing_wei=str(missing),
         )

@@ -92,19 +92,19 @@ async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Of
     from noria.market.access import ChainAccessError
     from noria.market.messages import Ask, MalformedWorkMessage, Quote
     from noria.market.protocol import work_protocol
-    from noria.market.requester.link import NotReachable, Refused, WorkLink
+    from noria.market.requester.connection import Connection, MinerRefused, NotReachable
 
     try:
         async with asyncio.timeout(QUOTE_SECONDS):
             contact = await access.contact(terms.miner)
             if contact is None or not contact.addresses:
                 return Offer(terms, None, "no address of it is known")
-            link = WorkLink(transport, work_protocol(access.genesis_root).name)
+            link = Connection(transport, work_protocol(access.genesis_root).name)
             await link.connect(contact)
             quote = await link.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
-    except (ChainAccessError, NotReachable, Refused, MalformedWorkMessage) as error:
+    except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:
         return Offer(terms, None, one_line(str(error))[:200])
     if quote.miner != terms.miner:
         return Offer(terms, None, "its node answers for another miner")

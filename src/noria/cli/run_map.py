@@ -32,7 +32,7 @@ IN_FLIGHT_PER_WORKER: Final = 8
 
 
 @dataclass(slots=True)
-class Counts:
+class MapCounts:
     """How a map is getting on."""
 
     lines: int = 0
@@ -76,9 +76,9 @@ def run_map(
     count = workers or len(os.sched_getaffinity(0))
 
     @contextmanager
-    def here() -> Iterator[PoolRunner]:
+    def here() -> Iterator[LocalRunner]:
         with WorkerPool(count, cache=compiled_folder(), wall_seconds=limits.seconds) as pool:
-            yield PoolRunner(pool, runtime, limits, IN_FLIGHT_PER_WORKER * count)
+            yield LocalRunner(pool, runtime, limits, IN_FLIGHT_PER_WORKER * count)
 
     map_lines(path.name, called, here(), lines, output, read_parameters(path, function), reading)
 
@@ -113,7 +113,7 @@ class Runner(Protocol):
         ...
 
 
-class PoolRunner:
+class LocalRunner:
     """Runs calls on this machine.
 
     Parameters
@@ -161,7 +161,7 @@ def map_lines(
     output: Path | None,
     parameters: Parameters | None = None,
     reading: Reading = AS_IT_IS,
-) -> Counts:
+) -> MapCounts:
     """Call a function once for each line, wherever it runs, and write a line of JSON for each.
 
     Parameters
@@ -182,7 +182,7 @@ def map_lines(
 
     Returns
     -------
-    Counts
+    MapCounts
         Of lines and fuel.
 
     Raises
@@ -190,7 +190,7 @@ def map_lines(
     CommandError
         If a line failed, or could not be run.
     """
-    counts = Counts()
+    counts = MapCounts()
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
         raise BadArgument(f"--map and --output are both {output}: name another file for the results")
     with open_inputs(lines, parameters, reading) as inputs, _results(output) as results:
@@ -230,7 +230,7 @@ class _Map:
         called: ScriptFunction,
         runner: Runner,
         results: Results,
-        counts: Counts,
+        counts: MapCounts,
         display: Display,
     ) -> None:
         self.called, self.runner = called, runner

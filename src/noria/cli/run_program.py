@@ -14,7 +14,7 @@ from noria.cli.units import (
     ENDINGS,
     Display,
     Limits,
-    UnitFailed,
+    UnitNotOk,
     await_unit,
     read_input,
     show_log,
@@ -37,7 +37,7 @@ def run_program(
 
     Raises
     ------
-    UnitFailed
+    UnitNotOk
         If it ended with another status than ok.
     InvalidProgram, MachineFailure, CacheFailure
         If it did not run.
@@ -65,7 +65,7 @@ def run_program(
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
     if outcome.status != Status.OK:
         status = outcome.status
-        raise UnitFailed(
+        raise UnitNotOk(
             status, f"{path.name} ended with status {status:d} ({ENDINGS[status]}): {ADVICE[status]}"
         )
 

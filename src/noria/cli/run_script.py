@@ -14,7 +14,7 @@ from noria.cli.units import (
     ENDINGS,
     Display,
     Limits,
-    UnitFailed,
+    UnitNotOk,
     await_unit,
     show_log,
     summary,
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class CallFailure:
     """Why a call has no result."""
 
     type: str
@@ -41,7 +41,7 @@ class Answer:
     """What came of one call: a result, which may be None, or a failure."""
 
     result: Any
-    failure: Failure | None
+    failure: CallFailure | None
     log: str
 
 
@@ -81,7 +81,7 @@ def run_script(path: Path, function: str, output: Path | None, limits: Limits, *
         print(ending, file=sys.stderr)
     if answer.failure is not None:
         message = ": ".join(filter(None, (path.name, answer.failure.type, one_line(answer.failure.message))))
-        raise UnitFailed(record.status, message) if record.status != Status.OK else CommandError(message)
+        raise UnitNotOk(record.status, message) if record.status != Status.OK else CommandError(message)
 
 
 def read_function(path: Path, function: str) -> ScriptFunction:
@@ -114,7 +114,7 @@ def conclude(outcome: Outcome) -> Answer:
     log = outcome.log.decode(errors="replace")
     if outcome.status != Status.OK:
         name = outcome.status.name.title().replace("_", "")
-        return Answer(None, Failure(name, f"{ENDINGS[outcome.status]}: {ADVICE[outcome.status]}"), log)
+        return Answer(None, CallFailure(name, f"{ENDINGS[outcome.status]}: {ADVICE[outcome.status]}"), log)
     try:
         return Answer(json.loads(decode_result(outcome.output)), None, log)
     except RemoteError as error:
@@ -130,7 +130,7 @@ def conclude(outcome: Outcome) -> Answer:
         if not type(error).__module__.startswith(("builtins", "noria.")):
             kind = f"{type(error).__module__}.{kind}"
     traceback = cause.text if isinstance(cause, RemoteTraceback) else None
-    return Answer(None, Failure(kind, message, traceback), log)
+    return Answer(None, CallFailure(kind, message, traceback), log)
 
 
 def report_of(answer: Answer, future: UnitFuture[Answer]) -> dict[str, Any]:

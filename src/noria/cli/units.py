@@ -53,7 +53,7 @@ class Limits:
     seconds: float
 
 
-class UnitFailed(CommandError):
+class UnitNotOk(CommandError):
     """A unit ended with another status than ok."""
 
     def __init__(self, status: Status, message: str) -> None:

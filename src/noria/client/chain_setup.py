@@ -16,12 +16,12 @@ from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_floor_price, read_program
 from noria.market.protocol import WORK_LIMITS, work_protocol
-from noria.market.requester.chain import PRICE_FACTOR, JobChain, JobPlan, slots_to_wait
-from noria.market.requester.checks import ClaimRules
+from noria.market.requester.budget import first_share
+from noria.market.requester.claim_checks import ClaimRules
 from noria.market.requester.errors import JobError
 from noria.market.requester.job import JobSetting
-from noria.market.requester.money import first_share
-from noria.market.requester.sampling import PoolRuns
+from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, slots_to_wait
+from noria.market.requester.local_execution import PoolExecution
 from noria.market.sending import TransactionSender
 from noria.market.typed_data import Domain
 from noria.network.config import TransportConfig
@@ -35,7 +35,7 @@ from noria.work.runtimes import Runtime, RuntimeMissing, installed, pinned
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
-    from noria.client.session import SessionSettings
+    from noria.client.job_thread import JobThreadSettings
 
 RUNTIME: Final = "python"
 GAS_WEI: Final = Wei(NOR)
@@ -92,9 +92,9 @@ class Connected:
         )
         return await Transport.start(secrets.token_bytes(32), config)
 
-    def job_chain(self, wallet: Wallet) -> JobChain:
+    def job_chain(self, wallet: Wallet) -> JobContract:
         """Return the chain as a requester's jobs see it."""
-        return JobChain(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
+        return JobContract(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
 
     async def _until_draw_is_safe(self) -> None:
         """Wait for the next epoch if this one is about to end."""
@@ -218,12 +218,12 @@ def _installed_source(program: ProgramId) -> ProgramSource | None:
     return None
 
 
-def own_runs_of(source: ProgramSource | None) -> PoolRuns | None:
+def own_runs_of(source: ProgramSource | None) -> PoolExecution | None:
     """Return what runs units here; None where the program is not."""
-    return None if source is None else PoolRuns(source, compiled_folder())
+    return None if source is None else PoolExecution(source, compiled_folder())
 
 
-async def setting_of(connected: Connected, program: JobProgram, settings: SessionSettings) -> JobSetting:
+async def setting_of(connected: Connected, program: JobProgram, settings: JobThreadSettings) -> JobSetting:
     """Make of what the user said, and of what the chain is, what a job is opened with."""
     facts = connected.access.facts
     usual_price = await connected.floor_price()

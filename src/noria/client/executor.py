@@ -23,13 +23,13 @@ from typing import Any, Final, Literal, ParamSpec, TypeVar
 
 from rich.console import Console
 
+from noria.client.call_counter import CallCounter, CountOnDone
 from noria.client.calls import conclusion, encode, prepare
 from noria.client.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimate import Estimate, Spread
 from noria.client.futures import CallFuture
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
-from noria.client.progress import ProgressBar, Snapshot, is_wanted
-from noria.client.tally import Ended, Tally
+from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
 from noria.work.functions import CapturedFunction
@@ -97,7 +97,7 @@ class LocalExecutor(Executor):
         )
         # Dask and others ask an executor for this attribute, which those of the standard library have.
         self._max_workers = workers
-        self._tally = Tally()
+        self._tally = CallCounter()
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self._is_shut = False
         console = Console(stderr=True)
@@ -326,14 +326,14 @@ class LocalExecutor(Executor):
         except BaseException:
             self._tally.end(calls)
             raise
-        future.add_done_callback(Ended(self._tally, calls))
+        future.add_done_callback(CountOnDone(self._tally, calls))
         if self._bar is not None:
             self._bar.start()
         return future
 
 
-def _look(tally: Tally, pool: WorkerPool) -> Callable[[], Snapshot]:
-    def look() -> Snapshot:
-        return Snapshot(tally.ended, tally.expected, pool.stats().fuel, pool.loading())
+def _look(tally: CallCounter, pool: WorkerPool) -> Callable[[], ProgressState]:
+    def look() -> ProgressState:
+        return ProgressState(tally.ended, tally.expected, pool.stats().fuel, pool.loading())
 
     return look

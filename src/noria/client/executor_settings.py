@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, TypedDict
 
+from noria.client.job_thread import JobThreadSettings
 from noria.client.programs import GivenProgram
-from noria.client.session import SessionSettings
 from noria.client.wallet import Wallet
 from noria.market.contracts import MINERS_MAX
-from noria.market.requester import confidence as guarantee
-from noria.market.requester.patience import PATIENCE_SECONDS
+from noria.market.requester import verification_policy as guarantee
+from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import FUEL_MAX, Address, Wei
 from noria.work.runtimes import Runtime
@@ -46,7 +46,7 @@ def settings_of(
     program: GivenProgram | None = None,
     runtime: Runtime | None = None,
     tells_waits: bool,
-) -> SessionSettings:
+) -> JobThreadSettings:
     """Read what a user said of a job; raise `ValueError` where it makes no sense."""
     fuel_limit, miners = options.get("fuel_limit"), options.get("miners")
     deadline, max_price = options.get("deadline"), options.get("max_price")
@@ -69,7 +69,7 @@ def settings_of(
         raise ValueError(f"deadline must be above 0 seconds from now, not {deadline}")
     if not patience > 0:
         raise ValueError(f"patience must be above 0 seconds, not {patience}")
-    return SessionSettings(
+    return JobThreadSettings(
         budget=amount_of("budget", budget),
         node=options.get("node"),
         choice=choice,
@@ -89,7 +89,7 @@ def settings_of(
 
 def chosen(
     replicas: int | None, wanted: float | None, sample: float | None, liars: float
-) -> guarantee.Choice:
+) -> guarantee.VerificationPolicy:
     """Return how results are checked; raise `ValueError` where that makes no sense."""
     if wanted is not None:
         if replicas is not None or sample is not None:

@@ -9,7 +9,7 @@ import threading
 import weakref
 from typing import Final, Protocol
 
-from noria.client.session import open_sessions
+from noria.client.job_thread import open_job_threads
 from noria.primitives.interpreter_exit import interruptible
 
 
@@ -35,7 +35,7 @@ def _finish_all(*, stop: bool) -> None:
         # A forked process has only a copy.
         if front.owner == os.getpid():
             front.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
-    for session in open_sessions():
+    for session in open_job_threads():
         session.close(wait=True, cancel_waiting=stop, stop_running=stop)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from noria.market.requester.reasons import Explanation, JobView, explain
+from noria.market.requester.status import Explanation, JobView, explain
 
 
 class JobHandle:

@@ -20,20 +20,20 @@ from concurrent import futures
 from types import TracebackType
 from typing import Any, Final, Literal, ParamSpec, TypeVar
 
+from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight, console_for
+from noria.client.call_counter import CountOnDone
 from noria.client.call_kinds import kind_of
 from noria.client.calls import CALL_EACH, conclusion, encode, prepare, prepare_with
 from noria.client.chunks import CALL_SOME, Arguments, Chunk, ChunkFuture, ChunkSizer, each_result
 from noria.client.executor import LocalExecutor
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
-from noria.client.job_front import FUEL_LIMIT_LONG, WINDOW, JobFront, UnitsWithoutWeight, console_for
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
-from noria.client.tally import Ended
 from noria.client.wallet import Wallet
-from noria.market.requester import confidence as guarantee
-from noria.market.requester.patience import PATIENCE_SECONDS
-from noria.market.requester.reasons import JobView
+from noria.market.requester import verification_policy as guarantee
+from noria.market.requester.status import JobView
+from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, make_part
 from noria.primitives.types import Address
 from noria.work.archive import join
@@ -145,7 +145,7 @@ class Executor(futures.Executor):
         self._fuel_limit, self._runtime = fuel_limit, runtime
         self._max_workers = CALLS_AT_ONCE
         self._shared: weakref.WeakKeyDictionary[CapturedFunction, Part] = weakref.WeakKeyDictionary()
-        self._front = JobFront(settings, fuel_limit, console)
+        self._front = BaseExecutor(settings, fuel_limit, console)
         self._session = self._front.session
         self.job = self._front.job
 
@@ -345,7 +345,7 @@ class Executor(futures.Executor):
             local=taken,
             price=self._session.usual_price(),
             replicas=self.choice.replicas,
-            workers=sum(place.workers for place in self._session.view().places),
+            workers=sum(assignment.workers for assignment in self._session.view().places),
         )
 
     def stats(self) -> JobView:
@@ -400,7 +400,7 @@ class Executor(futures.Executor):
             if not is_expected:
                 self._front.tally.expect(len(calls))
             future = ChunkFuture(calls, start_unit, note)
-            future.add_done_callback(Ended(self._front.tally, len(calls)))
+            future.add_done_callback(CountOnDone(self._front.tally, len(calls)))
             return future
 
         return start, sizer

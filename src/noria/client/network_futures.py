@@ -7,8 +7,8 @@ from concurrent.futures import CancelledError, Future, InvalidStateError
 from typing import Any, Protocol, TypeVar
 
 from noria.client.receipt_files import JobReceipt
-from noria.market.requester.evidence import Settled
 from noria.market.requester.units import WorkUnit
+from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.results import printable
 from noria.work.workers import Outcome
@@ -35,7 +35,7 @@ class NetworkFuture(Future[T]):
         super().__init__()
         self._name = name
         self._conclude: Callable[[Outcome], T] | None = conclude
-        self._settled: Settled | None = None
+        self._settled: VerifiedResult | None = None
         self._earlier_cost = 0
         self._is_stopping = False
         self._is_announced = False
@@ -117,7 +117,7 @@ class NetworkFuture(Future[T]):
     # ------------------------------------------------------------ for the executor alone
 
     @property
-    def settled(self) -> Settled | None:
+    def settled(self) -> VerifiedResult | None:
         """How it ended, if it ran to an end."""
         return self._settled
 
@@ -133,11 +133,11 @@ class NetworkFuture(Future[T]):
         self._is_announced = True
         return self.set_running_or_notify_cancel()
 
-    def charge(self, settled: Settled) -> None:
+    def charge(self, settled: VerifiedResult) -> None:
         """Count an attempt that is made again with more fuel."""
         self._earlier_cost += settled.cost
 
-    def settle(self, settled: Settled) -> None:
+    def settle(self, settled: VerifiedResult) -> None:
         """Make the result."""
         conclude, self._conclude = self._conclude, None
         self.unit = self.keeper = None
@@ -162,7 +162,7 @@ class NetworkFuture(Future[T]):
         if not self.done():
             self.set_exception(error)
 
-    def _known(self) -> Settled:
+    def _known(self) -> VerifiedResult:
         if self._settled is not None:
             return self._settled
         if not self.done():

@@ -19,16 +19,16 @@ from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Literal, Self, Unpack
 
+from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight, console_for
 from noria.client.errors import program_failure
 from noria.client.estimate import Estimate, Spread
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
-from noria.client.job_front import FUEL_LIMIT_LONG, WINDOW, JobFront, UnitsWithoutWeight, console_for
 from noria.client.mapping import MapRun, check_arguments
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import NetworkFuture
 from noria.client.programs import Program, given_program
 from noria.market.messages import BLOB_BYTES_MAX
-from noria.market.requester.reasons import JobView
+from noria.market.requester.status import JobView
 from noria.market.requester.units import Part, make_part
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
@@ -82,7 +82,7 @@ class ProgramExecutor:
         self.choice = settings.choice
         self._name = given.name
         self._fuel_limit = options.get("fuel_limit")
-        self._front = JobFront(settings, self._fuel_limit, console)
+        self._front = BaseExecutor(settings, self._fuel_limit, console)
         self._session = self._front.session
         self.job = self._front.job
         try:
@@ -209,7 +209,7 @@ class ProgramExecutor:
             local=local,
             price=self._session.usual_price(),
             replicas=self.choice.replicas,
-            workers=sum(place.workers for place in self.stats().places),
+            workers=sum(assignment.workers for assignment in self.stats().places),
         )
 
     def stats(self) -> JobView:

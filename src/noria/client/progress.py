@@ -29,7 +29,7 @@ STAGES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class ProgressState:
     """What is shown.
 
     Parameters
@@ -69,7 +69,7 @@ class ProgressBar:
         Where to show it.
     """
 
-    def __init__(self, look: Callable[[], Snapshot], console: Console) -> None:
+    def __init__(self, look: Callable[[], ProgressState], console: Console) -> None:
         self._look = look
         self._console = console
         self._lock = threading.Lock()
@@ -91,7 +91,7 @@ class ProgressBar:
         if thread is not None and thread is not threading.current_thread():
             thread.join(JOIN_SECONDS)
 
-    def _is_over(self, snapshot: Snapshot) -> bool:
+    def _is_over(self, snapshot: ProgressState) -> bool:
         """Whether there is nothing to show; then the next start begins anew."""
         with self._lock:
             if self._stopped.is_set() or snapshot.done >= self._look().total:

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from noria.market.requester.evidence import Settled, SignedReceipt
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.market.typed_data import seal
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import parse_data
@@ -162,7 +162,7 @@ class JobReceipt:
     """
 
     function: str
-    settled: Settled
+    settled: VerifiedResult
 
     @property
     def unit_id(self) -> UnitId:

@@ -58,7 +58,7 @@ def genesis_node(genesis_root: Hash32) -> BlockNode:
     return BlockNode(genesis_root, ZERO_HASH, 0, 0, ZERO_HASH, checkpoint, checkpoint)
 
 
-def line(blocks: Blocks, root: Hash32) -> Iterator[BlockNode]:
+def ancestors(blocks: Blocks, root: Hash32) -> Iterator[BlockNode]:
     """Walk from a block towards genesis, as far as its ancestors are known (protocol 4.7)."""
     node = blocks.get(root)
     while node is not None:
@@ -74,7 +74,7 @@ def descends(blocks: Blocks, root: Hash32, ancestor: Hash32) -> bool:
     if goal is None:
         return False
     return any(
-        node is goal for node in takewhile(lambda node: node.height >= goal.height, line(blocks, root))
+        node is goal for node in takewhile(lambda node: node.height >= goal.height, ancestors(blocks, root))
     )
 
 
@@ -88,7 +88,7 @@ def checkpoint(parameters: ChainParameters, blocks: Blocks, head: Hash32, epoch:
     """
     # No block is older than genesis, which is the checkpoint of epoch 0.
     boundary = max(first_slot(parameters, epoch), 1)
-    for node in line(blocks, head):
+    for node in ancestors(blocks, head):
         if node.slot < boundary:
             return Checkpoint(epoch, node.root)
     raise UnknownAncestor(f"the checkpoint of epoch {epoch} below 0x{head.hex()} is not known")
@@ -127,7 +127,7 @@ def unviable(
     pending
         Blocks that must wait for something, such as a verdict of one's own.
     """
-    settled = {node.root for node in line(blocks, final.root)}
+    settled = {node.root for node in ancestors(blocks, final.root)}
     found: set[Hash32] = set()
     for node in sorted(blocks.values(), key=lambda node: node.height):
         bad = node.root in refuted or node.root in pending or node.parent_root in found

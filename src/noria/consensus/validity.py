@@ -223,7 +223,7 @@ class Postponed:
     message: str
 
 
-def judge(check: Callable[[], object]) -> Accepted | Rejected | Postponed:
+def outcome_of(check: Callable[[], object]) -> Accepted | Rejected | Postponed:
     """Run checks and tell what they mean (protocol 4.6).
 
     Errors that are neither `InvalidBlock`, `NotYet` nor `InvalidMessage` are defects and pass through.

@@ -1,6 +1,7 @@
 """What a miner signs, and what it must never sign (protocol 4.5, 4.7, 4.8, invariant 6).
 
-A node keeps an `OwnRecord` durably and writes the new one before it sends what was signed. The record is the
+A node keeps an `SigningRecord` durably and writes the new one before it sends what was signed. The
+record is the
 least that suffices: votes whose target rises and whose source never falls can be neither double nor
 surrounding.
 """
@@ -14,7 +15,7 @@ from itertools import takewhile
 from typing import Final
 
 from noria.consensus.finality import FinalityState, Tally, enter_epoch
-from noria.consensus.fork_choice import Blocks, highest_justified, line, unviable
+from noria.consensus.fork_choice import Blocks, ancestors, highest_justified, unviable
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of, last_waiting_slot, vote_slot
 from noria.consensus.votes import Checkpoint, Vote, read_vote, vote_fields
@@ -31,7 +32,7 @@ class WouldBeSlashable(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class OwnRecord:
+class SigningRecord:
     """What a miner has signed so far, kept durably (protocol 4.7, invariant 6).
 
     Attributes
@@ -49,7 +50,7 @@ class OwnRecord:
     proposed_slot: int = 0
 
 
-class Reason(Enum):
+class AbstainReason(Enum):
     """Why there is no vote."""
 
     TOO_EARLY = "the epoch's vote is not due yet"
@@ -65,14 +66,14 @@ class Cast:
     """Sign this vote, after the record has been written."""
 
     vote: Vote
-    record: OwnRecord
+    record: SigningRecord
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
     """Ask again; at the latest in a slot."""
 
-    reason: Reason
+    reason: AbstainReason
     until_slot: int
 
 
@@ -80,10 +81,10 @@ class Wait:
 class Abstain:
     """No vote in this epoch."""
 
-    reason: Reason
+    reason: AbstainReason
 
 
-def record_vote(record: OwnRecord, vote: Vote) -> OwnRecord:
+def record_vote(record: SigningRecord, vote: Vote) -> SigningRecord:
     """Return the record after a vote (protocol 4.7, 4.8).
 
     Raises
@@ -104,7 +105,7 @@ def record_vote(record: OwnRecord, vote: Vote) -> OwnRecord:
     return replace(record, vote=vote, source_epoch=vote.source.epoch)
 
 
-def record_proposal(record: OwnRecord, slot: int) -> OwnRecord:
+def record_proposal(record: SigningRecord, slot: int) -> SigningRecord:
     """Return the record after a block is signed (protocol 4.8).
 
     Raises
@@ -117,13 +118,13 @@ def record_proposal(record: OwnRecord, slot: int) -> OwnRecord:
     return replace(record, proposed_slot=slot)
 
 
-def encode_record(record: OwnRecord) -> bytes:
+def encode_record(record: SigningRecord) -> bytes:
     """Return the record's RLP: ``[source_epoch, proposed_slot, vote]``, with ``[]`` for no vote."""
     vote: list[rlp.RlpItem] = [] if record.vote is None else vote_fields(record.vote)
     return rlp.encode([integer_to_bytes(record.source_epoch), integer_to_bytes(record.proposed_slot), vote])
 
 
-def decode_record(data: bytes) -> OwnRecord:
+def decode_record(data: bytes) -> SigningRecord:
     """Read a record that was kept.
 
     Raises
@@ -140,7 +141,7 @@ def decode_record(data: bytes) -> OwnRecord:
     reader.close()
     if source_epoch != (vote.source.epoch if vote else 0):
         raise FieldOutOfRange(f"signing record: source_epoch {source_epoch} is not that of the last vote")
-    return OwnRecord(vote, source_epoch, proposed_slot)
+    return SigningRecord(vote, source_epoch, proposed_slot)
 
 
 def due_tally(
@@ -168,7 +169,7 @@ def due_tally(
     return entered.tallies[-1] if entered.tallies else None
 
 
-def without_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> OwnRecord:
+def without_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> SigningRecord:
     """Return what a miner must suppose of its votes where the record of them is lost (protocol 4.7, 4.8).
 
     Every earlier vote's target is of an epoch before `before_epoch`, and its source of one before that: see
@@ -183,7 +184,7 @@ def without_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> OwnR
         The first epoch whose vote is certain not to have been signed.
     """
     known = highest_justified(blocks, final, ()).epoch
-    return OwnRecord(source_epoch=min(known, latest_source(before_epoch)))
+    return SigningRecord(source_epoch=min(known, latest_source(before_epoch)))
 
 
 def latest_source(before_epoch: int) -> int:
@@ -196,7 +197,7 @@ def unsettled_ancestors(blocks: Blocks, final: Checkpoint, target: Hash32) -> fr
 
     Protocol 4.5.
     """
-    above = takewhile(lambda node: node.root != final.root, line(blocks, target))
+    above = takewhile(lambda node: node.root != final.root, ancestors(blocks, target))
     return frozenset(node.root for node in above)
 
 
@@ -210,7 +211,7 @@ def decide_vote(
     final: Checkpoint,
     refuted: Collection[Hash32],
     unchecked: Collection[Hash32],
-    record: OwnRecord,
+    record: SigningRecord,
 ) -> Cast | Wait | Abstain:
     """Decide about this epoch's vote (protocol 4.5, 4.7).
 
@@ -236,18 +237,18 @@ def decide_vote(
     Cast, Wait or Abstain
     """
     if tally is None:
-        return Abstain(Reason.NO_VOTE_IN_EPOCH_0)
+        return Abstain(AbstainReason.NO_VOTE_IN_EPOCH_0)
     epoch = tally.target.epoch
     if slot < vote_slot(parameters, epoch):
-        return Wait(Reason.TOO_EARLY, vote_slot(parameters, epoch))
+        return Wait(AbstainReason.TOO_EARLY, vote_slot(parameters, epoch))
     if not voter:
-        return Abstain(Reason.NOT_A_VOTER)
+        return Abstain(AbstainReason.NOT_A_VOTER)
     if tally.target.root in unviable(blocks, final, refuted):
-        return Abstain(Reason.TARGET_REFUTED)
+        return Abstain(AbstainReason.TARGET_REFUTED)
     last_wait = last_waiting_slot(parameters, epoch)
     if slot < last_wait and not unsettled_ancestors(blocks, final, tally.target.root).isdisjoint(unchecked):
-        return Wait(Reason.CHECKS_PENDING, last_wait)
+        return Wait(AbstainReason.CHECKS_PENDING, last_wait)
     try:
         return Cast(tally.vote, record_vote(record, tally.vote))
     except WouldBeSlashable:
-        return Abstain(Reason.WOULD_BE_SLASHABLE)
+        return Abstain(AbstainReason.WOULD_BE_SLASHABLE)

@@ -14,10 +14,10 @@ from typing import Final, final
 from noria.primitives.rlp import integer_to_bytes
 
 __all__ = [
+    "EncodingTooLong",
     "FieldOutOfRange",
     "FieldTooLong",
     "InvalidMessage",
-    "MessageTooLong",
     "NotCanonical",
     "Reader",
     "TooManyItems",
@@ -33,7 +33,7 @@ class InvalidMessage(ValueError):
     """Bytes that are not the message they should be; base of the errors below."""
 
 
-class MessageTooLong(InvalidMessage):
+class EncodingTooLong(InvalidMessage):
     """More bytes than any message of this kind has."""
 
 
@@ -78,7 +78,7 @@ class Reader:
     >>> reader.close()
     >>> Reader.open(bytes.fromhex("c3820400"), "pair", max_bytes=2)
     Traceback (most recent call last):
-    noria.consensus.wire.MessageTooLong: pair: 4 bytes, at most 2 are read
+    noria.consensus.wire.EncodingTooLong: pair: 4 bytes, at most 2 are read
     """
 
     __slots__ = ("_at", "_data", "_end", "what")
@@ -96,7 +96,7 @@ class Reader:
             Where it is longer than `max_bytes` or no such list.
         """
         if len(data) > max_bytes:
-            raise MessageTooLong(f"{what}: {len(data)} bytes, at most {max_bytes} are read")
+            raise EncodingTooLong(f"{what}: {len(data)} bytes, at most {max_bytes} are read")
         outer = cls(data, what, 0, len(data))
         inner = outer.list(what)
         outer.close()

@@ -72,8 +72,8 @@ class SlotStart:
     members: tuple[int, ...] = ()
     """In the first block of an epoch e after one of epoch p: who may vote in ``max(p + 1, e - 1)`` to e; bits
     by index."""
-    fallen_asleep: int = 0
-    """In the first block of an epoch: `ConsensusState.fallen_asleep` of the parent's state."""
+    newly_inactive: int = 0
+    """In the first block of an epoch: `ConsensusState.newly_inactive` of the parent's state."""
     votes: tuple[Ballot, ...] = ()
     """At most one for each of the two latest epochs."""
     guilty: tuple[Address, ...] = ()
@@ -93,7 +93,7 @@ class SlotStart:
             self.vrf_proof,
             self.snapshot_roots,
             [bit_words(bits) for bits in self.members],
-            [(w, word) for w, word in enumerate(bit_words(self.fallen_asleep)) if word][:SLEEPER_WORDS_MAX],
+            [(w, word) for w, word in enumerate(bit_words(self.newly_inactive)) if word][:SLEEPER_WORDS_MAX],
             [(ballot.epoch, bit_words(ballot.voters), ballot.justified) for ballot in self.votes],
             self.guilty[:GUILTY_MAX],
         )

@@ -234,7 +234,7 @@ class ConsensusState:
         )
 
     @cached_property
-    def asleep(self) -> int:
+    def inactive(self) -> int:
         """Whose weight sleeps (protocol 4.3)."""
         return self._bits("asleep(uint256)", self._set_words)
 
@@ -251,17 +251,17 @@ class ConsensusState:
     def voting_epochs_since(self, miner: MinerState, epoch: int) -> int:
         """Return in how many epochs after one a miner was in the voting set; ``LEAK`` for who sleeps."""
         bit = 1 << miner.index
-        if self.asleep & bit:
+        if self.inactive & bit:
             return self._leak_epochs
         return sum(1 for tally in self.voting_history if tally.target.epoch > epoch and tally.members & bit)
 
     @cached_property
-    def fallen_asleep(self) -> int:
+    def newly_inactive(self) -> int:
         """Who has been in the voting set and silent for the last ``LEAK`` epochs and does not sleep yet."""
         history = self.voting_history
         if len(history) < self._leak_epochs:
             return 0
-        silent = ~self.asleep & ((1 << self._set_words * 256) - 1)
+        silent = ~self.inactive & ((1 << self._set_words * 256) - 1)
         for tally in history:
             silent &= tally.members & ~tally.voted
         oldest = history[0].target.epoch

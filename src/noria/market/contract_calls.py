@@ -17,7 +17,7 @@ LIST_MAX: Final = 64
 """Batches in one call."""
 MINERS_MAX: Final = 16
 """Miners that a job can be opened for."""
-PLACES_MAX: Final = 64
+ASSIGNMENTS_MAX: Final = 64
 """Places that a job can grow to."""
 METADATA_BYTES_MAX: Final = 1024
 _PARITIES: Final = {0: 0, 1: 1, 27: 0, 28: 1}

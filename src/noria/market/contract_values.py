@@ -70,7 +70,7 @@ class Job:
     opened_block: int
     closing_block: int
     miners: int
-    places: int
+    assignments: int
     replicas: int
     public: bool
     directed: bool
@@ -88,7 +88,7 @@ class Job:
             self.public
             and not self.directed
             and self.replicas >= REPLICAS_FOR_CREDIT
-            and self.places >= REPLICAS_FOR_CREDIT
+            and self.assignments >= REPLICAS_FOR_CREDIT
         )
 
     def takes_commits(self, block: int, close_blocks: int) -> bool:
@@ -99,7 +99,7 @@ class Job:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class ChainAssignment:
     """A miner's place in a job.
 
     Attributes

@@ -21,10 +21,10 @@ from noria.execution.system_contracts import (
 )
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contract_calls import (
+    ASSIGNMENTS_MAX,
     LIST_MAX,
     METADATA_BYTES_MAX,
     MINERS_MAX,
-    PLACES_MAX,
     approve_call,
     assign_call,
     call_data,
@@ -78,11 +78,11 @@ from noria.market.contract_values import (
     ASSIGN_WITHIN_BLOCKS,
     FUEL_MAX,
     WEI_MAX,
+    ChainAssignment,
     Job,
     JobState,
     MarketRules,
     MinerTerms,
-    Place,
     PriceSplit,
     PublishedProgram,
     SettledBatch,
@@ -93,6 +93,7 @@ from noria.primitives.types import Address, Hash32, Wei
 
 __all__ = [
     "ASSIGNED_TOPIC",
+    "ASSIGNMENTS_MAX",
     "ASSIGN_AFTER_BLOCKS",
     "ASSIGN_WITHIN_BLOCKS",
     "CAP_RAISED_TOPIC",
@@ -108,7 +109,6 @@ __all__ = [
     "MINER_REGISTRY",
     "OPENED_TOPIC",
     "PAID_TOPIC",
-    "PLACES_MAX",
     "PROGRAM_REGISTRY",
     "PUBLISHED_TOPIC",
     "ROYALTY_CHANGED_TOPIC",
@@ -119,6 +119,7 @@ __all__ = [
     "WORK_LEDGER",
     "Assigned",
     "CapRaised",
+    "ChainAssignment",
     "Closing",
     "Committed",
     "ContractSilent",
@@ -131,7 +132,6 @@ __all__ = [
     "MinerTerms",
     "Opened",
     "Paid",
-    "Place",
     "PriceSplit",
     "Published",
     "PublishedProgram",
@@ -157,14 +157,14 @@ __all__ = [
     "open_directed_call",
     "publish_call",
     "raise_cap_call",
+    "read_assignment",
+    "read_assignments",
     "read_batch",
     "read_floor_price",
     "read_job",
     "read_job_count",
     "read_miner_terms",
     "read_owed",
-    "read_place",
-    "read_places",
     "read_program",
     "read_rules",
     "refund_call",
@@ -184,7 +184,7 @@ _JOB: Final = (
     "(uint256,address,address,bytes32,uint256,uint256,uint256,uint256,uint256,bool,bool,uint256,uint256,uint256,"
     "uint256,address,uint256)"
 )
-_PLACE: Final = "(address,uint256,uint256,uint256,uint256)"
+_ASSIGNMENT: Final = "(address,uint256,uint256,uint256,uint256)"
 _BATCH: Final = "(uint256,uint256,uint256,uint256,uint256,uint256,uint256,bool,bool,bool)"
 _MINER: Final = "(uint256,bytes32,bytes16," + "uint256," * 10 + "bytes)"
 
@@ -209,7 +209,7 @@ async def read_job(access: ChainAccess, job: int) -> Job | None:
         opened_block=fields[4],
         closing_block=fields[5],
         miners=fields[6],
-        places=fields[7],
+        assignments=fields[7],
         replicas=fields[8],
         public=fields[9],
         directed=fields[10],
@@ -227,17 +227,17 @@ async def read_job_count(access: ChainAccess) -> int:
     return int(await _ask(access, JOB_MARKET, "job_count()", "uint256"))
 
 
-async def read_place(access: ChainAccess, job: int, k: int) -> Place | None:
+async def read_assignment(access: ChainAccess, job: int, k: int) -> ChainAssignment | None:
     """Return a place; None where the job has no such place (yet)."""
-    fields = await _ask(access, JOB_MARKET, "place(uint256,uint256)", _PLACE, job, k)
-    place = _place(job, k, fields)
-    return place if any(place.miner) else None
+    fields = await _ask(access, JOB_MARKET, "place(uint256,uint256)", _ASSIGNMENT, job, k)
+    assignment = _assignment(job, k, fields)
+    return assignment if any(assignment.miner) else None
 
 
-async def read_places(access: ChainAccess, job: int) -> list[Place]:
+async def read_assignments(access: ChainAccess, job: int) -> list[ChainAssignment]:
     """Return all places of a job, by k."""
-    rows = await _ask(access, JOB_MARKET, "places(uint256)", _PLACE + "[]", job)
-    return [_place(job, k, fields) for k, fields in enumerate(rows)]
+    rows = await _ask(access, JOB_MARKET, "places(uint256)", _ASSIGNMENT + "[]", job)
+    return [_assignment(job, k, fields) for k, fields in enumerate(rows)]
 
 
 async def read_batch(access: ChainAccess, miner: Address, root: bytes) -> SettledBatch | None:
@@ -317,9 +317,9 @@ async def _ask(access: ChainAccess, contract: Address, signature: str, type_: st
     return value
 
 
-def _place(job: int, k: int, fields: tuple[Any, ...]) -> Place:
+def _assignment(job: int, k: int, fields: tuple[Any, ...]) -> ChainAssignment:
     miner, price, cap, committed, next_index = fields
-    return Place(
+    return ChainAssignment(
         job=job,
         k=k,
         miner=_address(miner),

@@ -29,8 +29,8 @@ from noria.network.blobs import (
     span,
 )
 from noria.network.errors import RequestFailed, RequestRefused, TransportBusy
-from noria.network.patience import request_patiently
 from noria.network.peers import PeerId
+from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
 from noria.primitives.types import HASH_BYTES
 
@@ -292,7 +292,7 @@ async def _request(transport: TransportProtocol, name: BlobName, peer: PeerId, p
     failures = 0
     while True:
         try:
-            return await request_patiently(transport, peer, PROTOCOL.name, data, pauses_max=PAUSES_MAX)
+            return await request_with_retry(transport, peer, PROTOCOL.name, data, pauses_max=PAUSES_MAX)
         except RequestRefused:
             raise
         except (RequestFailed, TransportBusy):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TypeVar
 
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.wire import InvalidMessage
 from noria.network.errors import Refusal
@@ -41,7 +41,7 @@ class BlockServing:
         Whose blocks they are.
     """
 
-    def __init__(self, chain: ChainService) -> None:
+    def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
 
     async def by_range(self, request: Request) -> bytes:

@@ -12,16 +12,16 @@ from typing import Any, Final, Self
 import structlog
 
 from noria._core import Engine
-from noria.chain.chain_service import ChainService
-from noria.chain.hearsay import Hearsay
-from noria.chain.miner import Miner, first_unsigned
-from noria.chain.own_journal import OwnJournal
-from noria.chain.own_work import OwnWork
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.operation_pool import OperationPool
 from noria.chain.recovery import open_chain, open_engine
 from noria.chain.rules import chain_rules
-from noria.chain.service import Chain
+from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.unit_runner import PoolRunner
+from noria.chain.validator_duties import ValidatorDuties, first_unsigned
+from noria.chain.work_archive import WorkArchive
 from noria.consensus.signatures import BLS
+from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
 from noria.market.miner.service import MinerService
 from noria.market.protocol import WORK_LIMITS, work_protocol
@@ -86,14 +86,14 @@ class FullNode:
     """
 
     spec: ChainSpec
-    execution: Chain
-    chain: ChainService
-    hearsay: Hearsay
+    execution: ExecutionChain
+    chain: ConsensusChain
+    operations: OperationPool
     transport: Transport
     gossip: Gossip
     sync: Sync
     access: NodeAccess
-    miner: Miner | None
+    miner: ValidatorDuties | None
     market: MinerService | None
 
     def __init__(self, config: NodeConfig, version: str) -> None:
@@ -147,7 +147,7 @@ class FullNode:
 
         engine = await asyncio.to_thread(open_engine, self.folder.engine, self.spec)
         stack.push_async_callback(asyncio.to_thread, engine.close)
-        self.execution = Chain(engine, self.spec, automine=False)
+        self.execution = ExecutionChain(engine, self.spec, automine=False)
         await stack.enter_async_context(self.execution)
         await self._join(engine, stack)
         await self._complete(programs, missing, stack)
@@ -160,14 +160,14 @@ class FullNode:
         stack.callback(self.chain.store.close)
         # Peers ask for what is in the store: it is closed after them.
         stack.push_async_callback(self.transport.close)
-        self.hearsay = Hearsay(self.chain)
+        self.operations = OperationPool(self.chain)
 
         # What listens to the chain must be there before it starts.
-        work = OwnWork(self.folder.work) if key is not None else None
+        work = WorkArchive(self.folder.work) if key is not None else None
         miner = self._miner(key, work) if key is not None else None
         self.access = NodeAccess(self.chain, self.transport)
         topics = chain_topics(self.chain.rules.genesis_root)
-        self.gossip = Gossip(self.transport, topics, self.chain, self.hearsay)
+        self.gossip = Gossip(self.transport, topics, self.chain, self.operations)
         self.sync = Sync(self.transport, topics, self.chain)
         await self.chain.start()
         stack.push_async_callback(self.chain.stop)
@@ -285,17 +285,19 @@ class FullNode:
                 f" {self.config.miner_address} is registered: give its own"
             )
 
-    def _miner(self, key: BlsSecretKey, work: OwnWork | None) -> Miner:
+    def _miner(self, key: BlsSecretKey, work: WorkArchive | None) -> ValidatorDuties:
         config, chain = self.config, self.chain
         assert config.miner_address is not None
         address = Address(parse_address(config.miner_address))
         # What was signed under another journal is not known: nothing of this slot and epoch is signed again.
         new_from = first_unsigned(chain)
-        journal = OwnJournal(self.folder.journal, chain.rules.genesis_root, address, new_from=new_from)
+        journal = SlashingProtection(
+            self.folder.journal, chain.rules.genesis_root, address, new_from=new_from
+        )
         recipient = None if config.fee_recipient is None else Address(parse_address(config.fee_recipient))
-        return Miner(
+        return ValidatorDuties(
             chain,
-            self.hearsay,
+            self.operations,
             address,
             key,
             journal,
@@ -308,7 +310,7 @@ class FullNode:
         """Tell whether this node has what its peers have; without any only who needs none has."""
         return bool(self.sync.peers or not (self.config.bootstrap or self.config.mdns)) and self.sync.has_all
 
-    def _begin_mining(self, miner: Miner, stack: AsyncExitStack) -> None:
+    def _begin_mining(self, miner: ValidatorDuties, stack: AsyncExitStack) -> None:
         self.miner = miner
         task = self.chain.spawn(self._mine(miner))
 
@@ -320,7 +322,7 @@ class FullNode:
 
         stack.push_async_callback(end)
 
-    async def _mine(self, miner: Miner) -> None:
+    async def _mine(self, miner: ValidatorDuties) -> None:
         # Blocks on an old head would be of no use to anybody.
         if self.config.bootstrap:
             await self._caught_up(PATIENCE_SLOTS * self.chain.rules.parameters.slot_seconds)

@@ -12,9 +12,9 @@ from typing import Final
 
 import structlog
 
-from noria.chain.chain_service import ChainService
-from noria.chain.findings import Finding
-from noria.chain.hearsay import Hearsay
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.operation_pool import OperationPool
+from noria.chain.validation_outcome import ValidationOutcome
 from noria.consensus.validity import Accepted, Rejected
 from noria.execution.rejections import RejectedTransaction
 from noria.network.errors import TransportError
@@ -37,7 +37,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Gossip:
-    """Joins a chain to the topics of its network: it is the `noria.chain.hearsay.Mouth` of the chain.
+    """Connect a chain to the gossip topics of its network.
 
     Parameters
     ----------
@@ -55,10 +55,10 @@ class Gossip:
     """
 
     def __init__(
-        self, transport: TransportProtocol, topics: Topics, chain: ChainService, hearsay: Hearsay
+        self, transport: TransportProtocol, topics: Topics, chain: ConsensusChain, operations: OperationPool
     ) -> None:
         self._transport, self._topics = transport, topics
-        self._chain, self._hearsay = chain, hearsay
+        self._chain, self._operations = chain, operations
         self._heard: OrderedDict[bytes, None] = OrderedDict()
         self._tasks = BackgroundTasks("gossip")
         self._lines = LineBudget()
@@ -67,11 +67,11 @@ class Gossip:
     def start(self) -> None:
         """Take part in the chain's topics."""
         topics, subscribe = self._topics, self._transport.subscribe
-        self._hearsay.mouth = self
-        subscribe(topics.blocks, self._judging(self._chain.judge))
-        subscribe(topics.votes, self._judging(self._hearsay.judge_vote))
-        subscribe(topics.evidence, self._judging(self._hearsay.judge_evidence))
-        subscribe(topics.alarms, self._judging(self._hearsay.judge_alarm))
+        self._operations.publisher = self
+        subscribe(topics.blocks, self._judging(self._chain.process_gossip_block))
+        subscribe(topics.votes, self._judging(self._operations.process_gossip_vote))
+        subscribe(topics.evidence, self._judging(self._operations.process_gossip_evidence))
+        subscribe(topics.alarms, self._judging(self._operations.process_gossip_alarm))
         subscribe(topics.transactions, self._transaction)
         self._tasks.spawn(self._own_transactions())
 
@@ -88,7 +88,7 @@ class Gossip:
     # ------------------------------------------------------------ what comes
 
     def _judging(
-        self, judge: Callable[[bytes, str], Awaitable[Finding]]
+        self, judge: Callable[[bytes, str], Awaitable[ValidationOutcome]]
     ) -> Callable[[Message], Awaitable[Verdict]]:
         async def validator(message: Message) -> Verdict:
             finding = await judge(message.data, message.source)
@@ -128,19 +128,19 @@ class Gossip:
 
     # ------------------------------------------------------------ what this node says
 
-    def say_block(self, data: bytes) -> None:
+    def publish_block(self, data: bytes) -> None:
         """Send a block with its input."""
         self._say(self._topics.blocks, data)
 
-    def say_vote(self, data: bytes) -> None:
+    def publish_vote(self, data: bytes) -> None:
         """Send a vote."""
         self._say(self._topics.votes, data)
 
-    def say_evidence(self, data: bytes) -> None:
+    def publish_evidence(self, data: bytes) -> None:
         """Send one piece of evidence, in a list of one."""
         self._say(self._topics.evidence, data)
 
-    def say_alarm(self, data: bytes) -> None:
+    def publish_alarm(self, data: bytes) -> None:
         """Send an alarm."""
         self._say(self._topics.alarms, data)
 
@@ -175,7 +175,7 @@ class Gossip:
             _log.warning("message_not_sent", topic=topic, reason=str(error))
 
 
-def verdict(finding: Finding) -> Verdict:
+def verdict(finding: ValidationOutcome) -> Verdict:
     """Say what a finding means for who sent the message, and whether it goes on."""
     if isinstance(finding, Accepted):
         return Verdict.ACCEPT

@@ -11,19 +11,19 @@ from typing import Final
 
 import structlog
 
-from noria.chain.chain_service import ChainService
-from noria.chain.own_work import OwnWork
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.work_archive import WorkArchive
 from noria.consensus.parameters import weight_rules
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.spec import ChainSpec
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_rules
-from noria.market.miner.deliveries import Deliveries
+from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.journal import open_journal
-from noria.market.miner.keeping import Keeper
 from noria.market.miner.onchain import OnChain
 from noria.market.miner.service import MinerService
 from noria.market.miner.units import Signing
+from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.market.sending import TransactionSender
 from noria.market.typed_data import Domain
@@ -73,11 +73,11 @@ async def start_market(
     config: NodeConfig,
     folder: NodeFolder,
     spec: ChainSpec,
-    chain: ChainService,
+    chain: ConsensusChain,
     transport: Transport,
     access: NodeAccess,
     key: PrivateKey,
-    work: OwnWork,
+    work: WorkArchive,
     programs: Mapping[ProgramId, Path],
     cache: Path,
 ) -> MinerService | None:
@@ -105,7 +105,7 @@ async def start_market(
     journal = await open_journal(folder.jobs / "journal.sqlite", rules.genesis_root, key.address)
     stack.push_async_callback(journal.close)
     deliveries = await asyncio.to_thread(
-        Deliveries,
+        UploadStore,
         folder.jobs,
         quota_bytes=config.job_storage_mb << 20,
         pinned=programs,
@@ -129,7 +129,7 @@ async def start_market(
         work_protocol(rules.genesis_root).name,
         journal=journal,
         deliveries=deliveries,
-        keeper=Keeper(journal, deliveries, work, signing),
+        keeper=BatchArchive(journal, deliveries, work, signing),
         pool=pool,
         workers=workers,
         signing=signing,
@@ -143,7 +143,7 @@ async def start_market(
     return service
 
 
-def counting_batches(chain: ChainService, miner: Address) -> set[Hash32] | None:
+def counting_batches(chain: ConsensusChain, miner: Address) -> set[Hash32] | None:
     """Return a miner's credited batches that are still in the window; None where that is not known.
 
     Reads contracts, from the newest credit back.

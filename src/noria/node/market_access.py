@@ -10,8 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from noria._core import CallResult, Header, InvalidRequest, NoriaError
-from noria.chain.chain_service import ChainService
-from noria.chain.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
+from noria.chain.consensus_chain import ConsensusChain
+from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
 from noria.execution.rejections import RejectedTransaction
 from noria.execution.reverts import revert_reason
 from noria.market.access import (
@@ -74,7 +74,7 @@ class NodeAccess:
         Of the node. What is sent into the mempool is passed on by the node's gossip, as everything there.
     """
 
-    def __init__(self, chain: ChainService, transport: Transport) -> None:
+    def __init__(self, chain: ConsensusChain, transport: Transport) -> None:
         self._chain, self._transport = chain, transport
         self._tip: tuple[bytes, int] | None = None
 

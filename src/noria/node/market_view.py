@@ -9,8 +9,8 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.execution.spec import ChainSpec
-from noria.market.miner.earnings import PlaceEarnings
-from noria.market.miner.session import Session
+from noria.market.miner.assignment import Assignment
+from noria.market.miner.earnings import AssignmentEarnings
 from noria.node.devnet.tiles import module as pathtracer
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data
@@ -20,7 +20,7 @@ from noria.work.runtimes import NAMES, pinned
 if TYPE_CHECKING:
     from noria.node.full import FullNode
 
-PLACES_MAX: Final = 1_000
+ASSIGNMENTS_MAX: Final = 1_000
 """Places of a ledger that are told at once."""
 PATHTRACER: Final = "pathtracer"
 
@@ -71,7 +71,7 @@ async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
     """Tell what this node's miner has earned, the latest places first; `None` where it takes no jobs."""
     if node.market is None:
         return None
-    found = await node.market.earnings(min(limit, PLACES_MAX))
+    found = await node.market.earnings(min(limit, ASSIGNMENTS_MAX))
     totals = found.totals
     return {
         "totals": {
@@ -82,11 +82,11 @@ async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
             "gasWei": str(totals.gas),
             "creditedWeight": totals.credited,
         },
-        "jobs": [_place(place) for place in found.places],
+        "jobs": [_assignment(assignment) for assignment in found.assignments],
     }
 
 
-def _session(session: Session) -> dict[str, Any]:
+def _session(session: Assignment) -> dict[str, Any]:
     record = session.record
     return {
         "job": record.job,
@@ -102,27 +102,27 @@ def _session(session: Session) -> dict[str, Any]:
         "receipts": record.next_index,
         "fuel": record.fuel,
         "priceWei": str(session.price),
-        "capWei": str(session.place.cap),
+        "capWei": str(session.assignment.cap),
         "allowedWei": str(record.allow_total),
         "earnedWei": str(session.told_earned),
-        "committedWei": str(session.place.committed),
+        "committedWei": str(session.assignment.committed),
         "paidWei": str(session.paid),
     }
 
 
-def _place(place: PlaceEarnings) -> dict[str, Any]:
+def _assignment(assignment: AssignmentEarnings) -> dict[str, Any]:
     return {
-        "job": place.job,
-        "k": place.k,
-        "state": place.state,
-        "receipts": place.receipts,
-        "fuel": place.fuel,
-        "weight": place.weight,
-        "priceWei": str(place.price),
-        "earnedWei": str(place.earned),
-        "committedWei": str(place.committed),
-        "paidWei": str(place.paid),
-        "creditedWeight": place.credited,
-        "gasWei": str(place.gas),
-        "openedSeconds": place.opened,
+        "job": assignment.job,
+        "k": assignment.k,
+        "state": assignment.state,
+        "receipts": assignment.receipts,
+        "fuel": assignment.fuel,
+        "weight": assignment.weight,
+        "priceWei": str(assignment.price),
+        "earnedWei": str(assignment.earned),
+        "committedWei": str(assignment.committed),
+        "paidWei": str(assignment.paid),
+        "creditedWeight": assignment.credited,
+        "gasWei": str(assignment.gas),
+        "openedSeconds": assignment.opened,
     }

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
 
@@ -43,7 +43,7 @@ class PeerHeads:
         What is here.
     """
 
-    def __init__(self, chain: ChainService) -> None:
+    def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
         self._peers: dict[PeerId, _Peer] = {}
         self._gone: dict[PeerId, tuple[float, int]] = {}

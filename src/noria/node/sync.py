@@ -13,10 +13,10 @@ from typing import Final
 import structlog
 
 from noria._core import StoreError
-from noria.chain.chain_service import ChainService
-from noria.chain.findings import Finding, Known
-from noria.chain.import_queue import Arrival
-from noria.chain.look_ahead import LookAhead
+from noria.chain.batch_verification import BatchVerifier
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.import_queue import ReceivedBlock
+from noria.chain.validation_outcome import AlreadyKnown, ValidationOutcome
 from noria.consensus.blocks import decode_block
 from noria.consensus.fork_choice import descends
 from noria.consensus.sent_block import decode_sent_block
@@ -33,8 +33,8 @@ from noria.network.messages import (
     encode_roots,
     encode_status,
 )
-from noria.network.patience import request_patiently
 from noria.network.peers import PeerEventKind, PeerId
+from noria.network.retry import request_with_retry
 from noria.network.topics import Topics
 from noria.network.transport import Request, TransportProtocol
 from noria.node.block_serving import BlockServing, decoded
@@ -111,7 +111,7 @@ class Sync:
         Height of the head when this node last began to catch up.
     """
 
-    def __init__(self, transport: TransportProtocol, topics: Topics, chain: ChainService) -> None:
+    def __init__(self, transport: TransportProtocol, topics: Topics, chain: ConsensusChain) -> None:
         self._transport, self._topics, self._chain = transport, topics, chain
         self._heads = PeerHeads(chain)
         self._missing: set[Hash32] = set()
@@ -129,7 +129,7 @@ class Sync:
         serve(topics.status, self._serve_status)
         serve(topics.range, self._blocks.by_range)
         serve(topics.roots, self._blocks.by_roots)
-        self._chain.wanted = self._wanted
+        self._chain.request_missing_block = self._wanted
         self._tasks.spawn(self._watch_peers())
         self._tasks.spawn(self._ask_statuses())
         self._tasks.spawn(self._catch_up())
@@ -362,7 +362,7 @@ class Sync:
             if alone is not None:
                 self._heads.rest(alone)
             raise _Broken("nobody can be asked for what follows")
-        ahead = self._chain.look_ahead()
+        ahead = self._chain.batch_verifier()
         checking = self._tasks.spawn(ahead.run())
         try:
             for number, (peer, start, last, task) in enumerate(tasks):
@@ -404,7 +404,7 @@ class Sync:
         count = last - first + 1
         try:
             request = encode_range(RangeRequest(first, count))
-            answer = await request_patiently(self._transport, peer, self._topics.range, request)
+            answer = await request_with_retry(self._transport, peer, self._topics.range, request)
             blocks = decode_blocks(answer, self._chain.rules.parameters)
         except RequestFailed as error:
             # It may be gone, or have too much to do: that is no fault of its own.
@@ -424,17 +424,17 @@ class Sync:
             self._heads.rest(peer)
         return blocks
 
-    def _read(self, peer: PeerId, blocks: tuple[bytes, ...]) -> list[Arrival]:
-        found: list[Arrival] = []
+    def _read(self, peer: PeerId, blocks: tuple[bytes, ...]) -> list[ReceivedBlock]:
+        found: list[ReceivedBlock] = []
         for data in blocks:
-            arrival = self._chain.arrival(data, peer)
+            arrival = self._chain.decode_block(data, peer)
             if isinstance(arrival, Rejected):
                 self._blame(peer, LIE, arrival.message)
                 raise _Broken(arrival.message)
             found.append(arrival)
         return found
 
-    async def _take(self, peer: PeerId, arrivals: list[Arrival], ahead: LookAhead) -> None:
+    async def _take(self, peer: PeerId, arrivals: list[ReceivedBlock], ahead: BatchVerifier) -> None:
         """Take a chunk in lines, and by itself whatever cannot go on in one."""
         chain, at = self._chain, 0
         while at < len(arrivals):
@@ -444,7 +444,7 @@ class Sync:
                 continue
             line = _line(arrivals, at)
             await ahead.passed(line[-1].root)
-            if line[0].block.header.parent_root in chain.tree and (taken := await chain.take_line(line)):
+            if line[0].block.header.parent_root in chain.tree and (taken := await chain.import_segment(line)):
                 at += taken
                 ahead.moved(line[taken - 1].root)
                 continue
@@ -452,17 +452,17 @@ class Sync:
             ahead.moved(arrivals[at].root)
             at += 1
 
-    async def _take_one(self, peer: PeerId, arrival: Arrival) -> None:
+    async def _take_one(self, peer: PeerId, arrival: ReceivedBlock) -> None:
         chain, header = self._chain, arrival.block.header
         # What does not link to anything would wait, and this would wait for it.
         if header.parent_root not in chain.tree:
             if chain.store.block(arrival.root) is not None:
                 return
             raise _Unlinked(f"a block of slot {header.slot} of another branch")
-        finding: Finding = await chain.importer.check(arrival, chain.clock.milliseconds())
+        finding: ValidationOutcome = await chain.importer.check(arrival, chain.clock.milliseconds())
         if not isinstance(finding, Postponed):
-            finding = await chain.take_arrival(arrival)
-        if isinstance(finding, Accepted | Known):
+            finding = await chain.import_received(arrival)
+        if isinstance(finding, Accepted | AlreadyKnown):
             return
         if isinstance(finding, Rejected):
             self._blame(peer, LIE, f"{finding.kind}: {finding.message}")
@@ -521,14 +521,14 @@ class Sync:
         return True
 
     async def _offer(self, peer: PeerId, data: bytes) -> None:
-        finding = await self._chain.take(data, peer)
+        finding = await self._chain.import_block(data, peer)
         if isinstance(finding, Rejected):
             self._blame(peer, LIE, f"{finding.kind}: {finding.message}")
         elif not isinstance(finding, Accepted):
             _log.debug("fetched_block_unused", peer=peer, finding=repr(finding))
 
 
-def _line(arrivals: list[Arrival], at: int) -> list[Arrival]:
+def _line(arrivals: list[ReceivedBlock], at: int) -> list[ReceivedBlock]:
     """Return blocks from a place on of which each is the next one's parent: not too many, nor too long."""
     line, size = [arrivals[at]], arrivals[at].size
     for arrival in arrivals[at + 1 : at + LINE_BLOCKS]:

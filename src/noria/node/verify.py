@@ -17,15 +17,15 @@ from typing import Final
 from noria._core import Engine
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
 from noria.chain.certificates import confirms, refutation
-from noria.chain.chain_service import ChainService
+from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.recovery import open_chain
-from noria.chain.service import Chain
 from noria.chain.unit_runner import PoolRunner
 from noria.consensus.blocks import Block
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.validity import Accepted, Rejected
 from noria.consensus.votes import Checkpoint
+from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
 from noria.node.errors import NodeError
 from noria.node.node_folder import NodeFolder
@@ -130,9 +130,9 @@ class _Replica:
     def __init__(self, folder: Path, spec: ChainSpec, runner: PoolRunner) -> None:
         self._folder, self._spec, self._runner = folder, spec, runner
 
-    async def __aenter__(self) -> ChainService:
+    async def __aenter__(self) -> ConsensusChain:
         self._engine = Engine(str(self._folder / "engine"), self._spec.engine_json(), sync=False)
-        self._execution = Chain(self._engine, self._spec, automine=False)
+        self._execution = ExecutionChain(self._engine, self._spec, automine=False)
         await self._execution.start()
         self._chain = await open_chain(
             self._execution,
@@ -151,7 +151,7 @@ class _Replica:
 
 
 async def _replay(
-    store: BlockStore, replica: ChainService, runner: PoolRunner, height: int | None
+    store: BlockStore, replica: ConsensusChain, runner: PoolRunner, height: int | None
 ) -> AsyncIterator[Verified]:
     # A running node goes on: what it holds as final now, the blocks that are read after it must show.
     recorded = next(iter(store.final_checkpoints()), None)
@@ -186,8 +186,8 @@ async def _replay(
         _check_finality(recorded, replica)
 
 
-async def _block(replica: ChainService, stored: StoredBlock, body: BlockBody) -> Block:
-    arrival = replica.arrival(encode_sent_block(SentBlock(body.block, body.input)), "")
+async def _block(replica: ConsensusChain, stored: StoredBlock, body: BlockBody) -> Block:
+    arrival = replica.decode_block(encode_sent_block(SentBlock(body.block, body.input)), "")
     if isinstance(arrival, Rejected):
         raise VerificationFailed(f"{_name(stored)}: {arrival.kind}: {arrival.message}")
     if arrival.root != stored.root:
@@ -196,7 +196,7 @@ async def _block(replica: ChainService, stored: StoredBlock, body: BlockBody) ->
         raise VerificationFailed(f"{_name(stored)}: the input of its certificate's unit is missing")
     try:
         async with asyncio.timeout(BLOCK_SECONDS):
-            finding = await replica.take_arrival(arrival)
+            finding = await replica.import_received(arrival)
     except TimeoutError:
         raise VerificationFailed(f"{_name(stored)}: no verdict within {BLOCK_SECONDS:g} s") from None
     if isinstance(finding, Rejected):
@@ -223,7 +223,7 @@ async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, bo
     raise VerificationFailed(f"{_name(stored)}: its certificate is a lie: {refuted}")
 
 
-def _check_finality(recorded: Checkpoint, replica: ChainService) -> None:
+def _check_finality(recorded: Checkpoint, replica: ConsensusChain) -> None:
     if recorded.epoch > replica.tree.final.epoch:
         raise VerificationFailed(
             f"the store holds epoch {recorded.epoch} as final, its blocks finalise no more than"

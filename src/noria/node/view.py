@@ -12,7 +12,7 @@ from typing import Any, Final
 from noria.chain.block_store import StoredBlock
 from noria.chain.block_tree import BlockView
 from noria.chain.certificates import CheckState
-from noria.chain.consensus_events import NewFinality
+from noria.chain.events import NewFinality
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.slots import epoch_of
 from noria.consensus.votes import Checkpoint

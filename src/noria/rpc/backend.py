@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from noria.chain.service import Chain
+    from noria.execution.chain import ExecutionChain
     from noria.node.view import NodeView
 
 
@@ -27,7 +27,7 @@ class FinalityTags(Protocol):
 class HeadIsFinal:
     """The tags of a chain with one node: nobody else could reorganise it, so the head is final."""
 
-    chain: Chain
+    chain: ExecutionChain
 
     def safe(self) -> bytes:
         """Return the hash of the head."""
@@ -69,7 +69,7 @@ class Backend:
         What a node of a network tells; with it the server has ``noria_*``, metrics and health.
     """
 
-    chain: Chain
+    chain: ExecutionChain
     version: str
     accounts: DevAccounts | None = None
     finality: FinalityTags | None = None

@@ -13,7 +13,7 @@ from noria.rpc.inline import InlineCalls
 from noria.rpc.params import BlockRef
 
 if TYPE_CHECKING:
-    from noria.chain.service import Chain
+    from noria.execution.chain import ExecutionChain
     from noria.node.view import NodeView
     from noria.rpc.backend import Backend
     from noria.rpc.config import RpcConfig
@@ -45,7 +45,7 @@ class DevState:
 class Services:
     """What all methods of one server share."""
 
-    chain: Chain
+    chain: ExecutionChain
     engine: Engine
     version: str
     accounts: DevAccounts | None

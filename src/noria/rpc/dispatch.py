@@ -13,7 +13,7 @@ import structlog
 from msgspec import Raw
 
 from noria._core import InvalidRequest, InvalidTransaction, NoriaError, StoreError, UnknownBlock
-from noria.chain.errors import ChainStopped, InvalidTimestamp
+from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.rpc import errors
 from noria.rpc.errors import RpcError

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import structlog
 
 from noria._core import Header, Transaction
-from noria.chain.events import HeadEvent, PendingEvent
+from noria.execution.events import HeadEvent, PendingEvent
 from noria.primitives.subscriptions import Subscription, SubscriptionClosed
 
 if TYPE_CHECKING:
-    from noria.chain.service import Chain
+    from noria.execution.chain import ExecutionChain
 
 _log = structlog.get_logger(__name__)
 
@@ -34,7 +34,7 @@ class HeadChange:
     added: tuple[Header, ...]
 
 
-class Journal(Generic[T]):
+class RecentEntries(Generic[T]):
     """The last entries of a sequence, numbered from 0; a reader remembers a position, not entries."""
 
     __slots__ = ("_entries", "end")
@@ -66,10 +66,10 @@ class Journal(Generic[T]):
 class ChainFeed:
     """Follows a chain's events: keeps a journal for the polled filters and tells the subscriptions."""
 
-    def __init__(self, chain: Chain) -> None:
+    def __init__(self, chain: ExecutionChain) -> None:
         self._chain = chain
-        self.heads: Journal[HeadChange] = Journal(HEADS_KEPT)
-        self.pending: Journal[bytes] = Journal(PENDING_KEPT)
+        self.heads: RecentEntries[HeadChange] = RecentEntries(HEADS_KEPT)
+        self.pending: RecentEntries[bytes] = RecentEntries(PENDING_KEPT)
         self._head_listeners: set[Callable[[HeadChange], None]] = set()
         self._pending_listeners: set[Callable[[list[Transaction]], None]] = set()
         self._gap_listeners: set[Callable[[], None]] = set()
@@ -165,7 +165,7 @@ class ChainFeed:
         for listener in tuple(self._pending_listeners):
             listener(event.transactions)
 
-    def _goes_on(self, topic: str, journal: Journal[Any], ended: SubscriptionClosed) -> bool:
+    def _goes_on(self, topic: str, journal: RecentEntries[Any], ended: SubscriptionClosed) -> bool:
         """Tell whether to subscribe again, because the loop was held for so long that events were lost."""
         if ended.reason != "slow-subscriber":
             return False

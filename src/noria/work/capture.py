@@ -65,7 +65,7 @@ class Known:
     """What the code finds out about functions and classes: see `source.LOOKS`."""
 
 
-class Graph:
+class FunctionCapture:
     """What has been reached so far, as steps.
 
     Parameters
@@ -133,9 +133,9 @@ class Graph:
             return None
         return Known({**self.known.shared, **self.seen.again}, self.known.looks | self.looks)
 
-    def fork(self, known: Known) -> Graph:
+    def fork(self, known: Known) -> FunctionCapture:
         """Return a graph that goes on where this one stands, with steps of its own."""
-        graph = Graph(self.guest, known)
+        graph = FunctionCapture(self.guest, known)
         graph.first = self.first + len(self.steps)
         graph.numbers, graph.kept = dict(self.numbers), list(self.kept)
         graph.homes, graph.bound = dict(self.homes), dict(self.bound)

@@ -16,13 +16,13 @@ from noria.work.origins import CannotTravel, Origin, check_origin, find_import, 
 from noria.work.recipes import Made
 
 if TYPE_CHECKING:
-    from noria.work.capture import Graph
+    from noria.work.capture import FunctionCapture
 
 
 HOOK: Final = "__init_subclass__"
 
 
-def reach_class(graph: Graph, kind: type, user: str) -> int:
+def reach_class(graph: FunctionCapture, kind: type, user: str) -> int:
     """Reach a class."""
     module, name = kind.__module__, kind.__qualname__
     if not isinstance(module, str) or (
@@ -48,7 +48,7 @@ def reach_class(graph: Graph, kind: type, user: str) -> int:
         graph.making.pop()
 
 
-def _made(graph: Graph, kind: type, user: str) -> int:
+def _made(graph: FunctionCapture, kind: type, user: str) -> int:
     """Add the calls that make a class; what it holds beyond its methods follows."""
     module, name = kind.__module__, kind.__qualname__
     if "subclasses" in graph.known.looks:
@@ -104,7 +104,7 @@ def _made(graph: Graph, kind: type, user: str) -> int:
     return number
 
 
-def _content(graph: Graph, kind: type, user: str, callee: object, *arguments: object) -> None:
+def _content(graph: FunctionCapture, kind: type, user: str, callee: object, *arguments: object) -> None:
     """Add a call that gives a class something that it holds."""
     what = f"class {kind.__qualname__}"
     if callee is type.__setattr__:

@@ -20,11 +20,11 @@ from noria.work.guest import container
 from noria.work.guest.encoder import WRITERS, is_data
 from noria.work.origins import CannotTravel, Origin, check_origin, is_at, is_written, origin_of
 from noria.work.recipes import Made, Recipe
-from noria.work.source import Piece, SourceMissing
+from noria.work.source import FunctionSource, SourceMissing
 from noria.work.source_uses import BodyImport
 
 if TYPE_CHECKING:
-    from noria.work.capture import Graph
+    from noria.work.capture import FunctionCapture
 
 WHOLE: Final = frozenset({"vars", "dir", "__dict__"})
 """Names with which code looks at all that a module holds."""
@@ -61,7 +61,7 @@ PLAIN_MODULES: Final = frozenset(
 """Modules whose exceptions and objects the runtime's own codec carries as they are."""
 
 
-def reach_function(graph: Graph, function: FunctionType, user: str) -> int:
+def reach_function(graph: FunctionCapture, function: FunctionType, user: str) -> int:
     """Reach a function written in Python."""
     code, home = function.__code__, str(function.__globals__.get("__name__"))
     qualified = function.__qualname__
@@ -92,7 +92,9 @@ def reach_function(graph: Graph, function: FunctionType, user: str) -> int:
     return _written(graph, function, piece, home, user)
 
 
-def _dispatcher(graph: Graph, function: FunctionType, kinds: list[tuple[type, Any]], user: str) -> int:
+def _dispatcher(
+    graph: FunctionCapture, function: FunctionType, kinds: list[tuple[type, Any]], user: str
+) -> int:
     """Reach a function that chooses by the type of its first argument."""
     (_, general), *special = kinds
     number = graph.call(function, Recipe(singledispatch, (general,)), user)
@@ -105,7 +107,9 @@ def _dispatcher(graph: Graph, function: FunctionType, kinds: list[tuple[type, An
     return number
 
 
-def _written(graph: Graph, function: FunctionType, piece: Piece, home: str, user: str) -> int:
+def _written(
+    graph: FunctionCapture, function: FunctionType, piece: FunctionSource, home: str, user: str
+) -> int:
     """Add a function by its source; what it uses follows."""
     code, qualified = function.__code__, function.__qualname__
     label = f"{qualified}, {Path(code.co_filename).name}:{code.co_firstlineno}"
@@ -142,7 +146,7 @@ def _written(graph: Graph, function: FunctionType, piece: Piece, home: str, user
     return number
 
 
-def _fill(graph: Graph, cell: CellType, what: str, user: str) -> None:
+def _fill(graph: FunctionCapture, cell: CellType, what: str, user: str) -> None:
     """Add the content of a variable that an enclosing function has left."""
     try:
         content = cell.cell_contents
@@ -152,7 +156,7 @@ def _fill(graph: Graph, cell: CellType, what: str, user: str) -> None:
     graph.add((container.FILL, graph.numbers[id(cell)], data))
 
 
-def _details(graph: Graph, number: int, function: FunctionType, home: str, user: str) -> None:
+def _details(graph: FunctionCapture, number: int, function: FunctionType, home: str, user: str) -> None:
     """Add the defaults and attributes of a function, and what a decorator may have changed."""
     attributes = dict(vars(function))
     if "signatures" not in graph.known.looks:
@@ -174,7 +178,9 @@ def _details(graph: Graph, number: int, function: FunctionType, home: str, user:
         graph.do(f"{name} of {function.__qualname__}", user, setattr, function, name, value)
 
 
-def annotations_by_value(graph: Graph, value: object, names: dict[str, Any], user: str) -> dict[str, object]:
+def annotations_by_value(
+    graph: FunctionCapture, value: object, names: dict[str, Any], user: str
+) -> dict[str, object]:
     """Return annotations by value; those that cannot be sent as text. What text names is bound."""
     sent: dict[str, object] = {}
     for name, note in annotations_of(value).items():
@@ -192,7 +198,7 @@ def annotations_by_value(graph: Graph, value: object, names: dict[str, Any], use
 
 
 def _defaults(
-    graph: Graph, number: int, function: FunctionType, attributes: dict[str, Any], user: str
+    graph: FunctionCapture, number: int, function: FunctionType, attributes: dict[str, Any], user: str
 ) -> None:
     """Add the defaults and attributes of a function."""
     positional, named = function.__defaults__, function.__kwdefaults__
@@ -208,7 +214,9 @@ def _defaults(
     graph.add((container.DEFAULTS, number, data))
 
 
-def _surroundings(graph: Graph, piece: Piece, names: dict[str, Any], home: str, user: str) -> None:
+def _surroundings(
+    graph: FunctionCapture, piece: FunctionSource, names: dict[str, Any], home: str, user: str
+) -> None:
     """Bind the globals and imports that a piece of source uses."""
     for name in piece.uses.names:
         bind(graph, names, home, name, user)
@@ -222,7 +230,7 @@ def _surroundings(graph: Graph, piece: Piece, names: dict[str, Any], home: str, 
                 _body_import(graph, statement, names, piece, user)
 
 
-def bind(graph: Graph, names: dict[str, Any], home: str, name: str, user: str) -> None:
+def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, user: str) -> None:
     """Bind one global; what is neither bound here nor a builtin is left to fail where it is used."""
     if name not in names or name in GIVEN or (home, name) in graph.bound:
         return
@@ -249,7 +257,7 @@ def _is_from_errno(names: dict[str, Any], name: str) -> bool:
     return isinstance(file, str) and source.imported_names(file, names).get(name) == ("errno", name)
 
 
-def _imported(graph: Graph, value: object, name: str, names: dict[str, Any]) -> None:
+def _imported(graph: FunctionCapture, value: object, name: str, names: dict[str, Any]) -> None:
     """Reach what a ``from`` import at the top of the user's file has taken from the runtime."""
     file = names.get("__file__")
     if id(value) in graph.numbers or not isinstance(file, str) or is_data(value):
@@ -261,7 +269,7 @@ def _imported(graph: Graph, value: object, name: str, names: dict[str, Any]) -> 
         graph.add((container.IMPORT, *found), value)
 
 
-def _chains(graph: Graph, module: ModuleType, name: str, piece: Piece, user: str) -> None:
+def _chains(graph: FunctionCapture, module: ModuleType, name: str, piece: FunctionSource, user: str) -> None:
     """Reach what is used of a module: submodules of the runtime, names of the user's own."""
     if is_written(module.__name__, graph.guest) and name in piece.uses.bare:
         if not graph.forgiving and not WHOLE.isdisjoint(piece.uses.known):
@@ -287,7 +295,9 @@ def _chains(graph: Graph, module: ModuleType, name: str, piece: Piece, user: str
             holder = value
 
 
-def _body_import(graph: Graph, statement: BodyImport, names: dict[str, Any], piece: Piece, user: str) -> None:
+def _body_import(
+    graph: FunctionCapture, statement: BodyImport, names: dict[str, Any], piece: FunctionSource, user: str
+) -> None:
     """Reach what an import statement inside a function takes of modules that are sent as source."""
     written = "." * statement.level + statement.module
     try:

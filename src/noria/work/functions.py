@@ -19,7 +19,7 @@ from typing import Any, Final
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work import archive
-from noria.work.capture import Graph, Known
+from noria.work.capture import FunctionCapture, Known
 from noria.work.copying import Cycle, shared_within
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
@@ -67,7 +67,7 @@ class CapturedFunction:
 
     __slots__ = ("__weakref__", "_graph", "classes", "name", "part")
 
-    def __init__(self, name: str, part: bytes, graph: Graph) -> None:
+    def __init__(self, name: str, part: bytes, graph: FunctionCapture) -> None:
         self.name = name
         self.part = part
         self.classes: Mapping[str, type] = graph.classes
@@ -101,7 +101,7 @@ class CapturedFunction:
         """
         user = f"the arguments of {self.name}"
 
-        def walk(known: Known) -> tuple[Graph, bytes]:
+        def walk(known: Known) -> tuple[FunctionCapture, bytes]:
             graph = self._graph.fork(known)
             graph.expect_globals()
             data = graph.encode_plainly((tuple(positional), dict(named or {})), "", user)
@@ -153,8 +153,8 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
     name = str(getattr(function, "__qualname__", None) or type(function).__qualname__)
 
-    def walk(known: Known) -> tuple[Graph, bytes]:
-        graph = Graph(guest, known)
+    def walk(known: Known) -> tuple[FunctionCapture, bytes]:
+        graph = FunctionCapture(guest, known)
         graph.set_context()
         entry = graph.encode(function, name if is_data(function) else "", "")
         graph.finish()
@@ -168,7 +168,9 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
     return CapturedFunction(name, part, graph)
 
 
-def _followed(walk: Callable[[Known], tuple[Graph, bytes]], known: Known) -> tuple[Graph, bytes]:
+def _followed(
+    walk: Callable[[Known], tuple[FunctionCapture, bytes]], known: Known
+) -> tuple[FunctionCapture, bytes]:
     """Walk until nothing new comes to light that the walk had to know from its beginning."""
     while True:
         try:

@@ -36,7 +36,7 @@ class SourceMissing(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class FunctionSource:
     """The source of one function, ready to be compiled elsewhere."""
 
     text: str
@@ -63,10 +63,10 @@ class _File:
 
 
 _files: dict[str, _File] = {}
-_pieces: dict[int, tuple[CodeType, Piece]] = {}
+_pieces: dict[int, tuple[CodeType, FunctionSource]] = {}
 
 
-def function_piece(function: FunctionType) -> Piece:
+def function_piece(function: FunctionType) -> FunctionSource:
     """Cut out the source of a function.
 
     Raises
@@ -155,7 +155,7 @@ def _top_level(body: list[ast.stmt]) -> Iterator[ast.stmt]:
                 yield from _top_level(handler.body)
 
 
-def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> Piece:
+def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> FunctionSource:
     file = _read(code.co_filename, module_globals)
     if file is None:
         file = next((one for one in _magic_cells(module_globals) if _holds(one, code)), None)
@@ -179,7 +179,7 @@ def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> Piece:
             )
         if not set(sent.co_names) <= set(code.co_names):
             raise SourceMissing("its source means something else where it stands alone", "move it out")
-    return Piece(text, line, code.co_name, uses_of(node, sent))
+    return FunctionSource(text, line, code.co_name, uses_of(node, sent))
 
 
 def _magic_cells(module_globals: dict[str, Any]) -> Iterator[_File]:

@@ -42,7 +42,7 @@ class UnitRecord:
     log: bytes
 
 
-class Keeper(Protocol):
+class UnitOwner(Protocol):
     """The part of a pool that a unit needs."""
 
     def forget(self, unit: UnitFuture[T]) -> None:
@@ -78,7 +78,7 @@ class UnitFuture(Future[T], Generic[T]):
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
         # Below, what the pool notes while it holds its lock.
-        self.crew: Keeper | None = None
+        self.crew: UnitOwner | None = None
         self.is_queued = False
         self.is_stopping = False
         self.is_settled = False

@@ -7,7 +7,7 @@ from typing import Any
 
 from noria.market.contracts import JobState
 from noria.market.messages import Allow
-from noria.market.miner.session import UNRELEASED_MAX
+from noria.market.miner.assignment import UNRELEASED_MAX
 from noria.market.typed_data import sign_allow
 from noria.work.ids import ProgramId
 from tests.market.miner.world import BOSS, DOMAIN, PRICE, STRANGER, Boss, Miner, declined
@@ -83,7 +83,7 @@ async def test_an_allow_beyond_the_cap_is_worth_the_cap(miner: Miner, echo: Prog
     assert boss.last.earned == str(2 * each)
     assert await boss.order(boss.unit(9, b"same")) == [(9, "unpaid")]
     # More is put behind the place, and the third comes.
-    miner.chain.change_place(2, cap=10**15)
+    miner.chain.change_assignment(2, cap=10**15)
     await boss.collect_all(3)
     assert await boss.order(boss.unit(9, b"same")) == []
     await boss.collect_all(4)
@@ -122,7 +122,7 @@ async def test_a_job_that_closes_has_what_was_allowed_and_no_more(miner: Miner, 
     while boss.last is None or boss.last.held < 7:
         await boss.collect(1_000)
     miner.chain.close(2)
-    await miner.settled(lambda: miner.chain.state.places[2, 0].committed == 3 * each)
+    await miner.settled(lambda: miner.chain.state.assignments[2, 0].committed == 3 * each)
     # Money that comes now comes too late.
     await boss.collect(0, allow=boss.allow(10 * each))
     answer = await boss.collect(0)

@@ -107,7 +107,7 @@ async def test_a_place_that_is_taken_on_again_holds_the_outputs_of_its_results_a
         boss = await copying(miner, program)
         await boss.order(boss.unit(0, LONG), allow=ENOUGH)
         await boss.collect_all(1, taken=[])
-        store, places = miner.deliveries._store, miner.service._places
+        store, assignments = miner.deliveries._store, miner.service._assignments
 
         def wait() -> None:
             entered.set()
@@ -117,16 +117,16 @@ async def test_a_place_that_is_taken_on_again_holds_the_outputs_of_its_results_a
         await boss.order(boss.unit(1, LONG))
         try:
             await asyncio.to_thread(entered.wait, 20)
-            live = places.at(1, 0)
+            live = assignments.at(1, 0)
             assert live is not None
-            await places._let_go(live)
+            await assignments._let_go(live)
             await boss.hello()
         finally:
             go_on.set()
         # By the time that the next unit has run, whatever the one before had to drop is dropped.
         await boss.order(boss.unit(2, LONG + b"2"))
         await boss.collect_all(2, taken=[])
-        await miner.settled(lambda: len(places._tasks) == len(list(places)))
+        await miner.settled(lambda: len(assignments._tasks) == len(list(assignments)))
         name = blob_id(LONG * LONG_TURNS)
         assert store.holders(name) == ["output/1"]
         assert await boss.read(0, 0)

@@ -27,7 +27,7 @@ from noria.market.messages import (
     encode_message,
 )
 from noria.market.miner.admission import INPUT_BYTES_MAX, UNIT_FUEL_MAX, Declined, check_unit
-from noria.market.miner.session import INLINE_QUEUED_MAX, WINDOW
+from noria.market.miner.assignment import INLINE_QUEUED_MAX, WINDOW
 from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.primitives.types import Address
@@ -65,9 +65,9 @@ async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: P
 async def test_a_job_that_is_not_this_miners_or_is_not_drawn_yet(miner: Miner, echo: ProgramId) -> None:
     boss = Boss(miner, echo)
     miner.chain.open(program=echo)
-    miner.chain.change_place(miner=Address(b"\x09" * 20))
+    miner.chain.change_assignment(miner=Address(b"\x09" * 20))
     assert await declined(boss.hello()) == "unknown-job"
-    miner.chain.change_place(miner=MINER.address)
+    miner.chain.change_assignment(miner=MINER.address)
     miner.chain.change_job(state=JobState.OPEN)
     assert await declined(boss.hello()) == "unknown-job"
     miner.chain.change_job(state=JobState.ASSIGNED)

@@ -12,10 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from noria.market.contracts import Job, JobState, Place
+from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import BytesPart, Unit
-from noria.market.miner import numbers as number_sets
+from noria.market.miner import interval_set as number_sets
 from noria.market.miner.abandoned import WAIT_FACTOR, Abandoned
+from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.batching import (
     COMMIT_GAS,
     GAS_MARGIN,
@@ -26,10 +27,9 @@ from noria.market.miner.batching import (
     next_step,
     pay_gas,
 )
-from noria.market.miner.entries import PlaceRecord
-from noria.market.miner.numbers import NumberSet, TooScattered, decode_numbers
-from noria.market.miner.session import UNRELEASED_MAX, Session
-from noria.market.miner.terms import mark_of
+from noria.market.miner.interval_set import IntervalSet, TooScattered, decode_numbers
+from noria.market.miner.journal_records import AssignmentRecord
+from noria.market.miner.terms import agreement_hash
 from noria.market.miner.units import Finished, OrderedUnit, Signing
 from noria.primitives.types import Address, Hash32, Wei
 from noria.work.batches import BATCH_RECEIPTS_MAX, build_batch
@@ -142,7 +142,7 @@ def test_a_job_that_closes_never_waits_for_more_than_cheaper_gas(at: Situation) 
 
 @given(st.lists(st.integers(0, 40)))
 def test_a_set_of_numbers_is_one(values: list[int]) -> None:
-    found, expected = NumberSet(), set()
+    found, expected = IntervalSet(), set()
     for value in values:
         found.add(value)
         expected.add(value)
@@ -156,7 +156,7 @@ def test_a_set_of_numbers_is_one(values: list[int]) -> None:
 
 def test_numbers_that_are_scattered_take_so_much_room_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(number_sets, "RANGES_MAX", 3)
-    found = NumberSet()
+    found = IntervalSet()
     for value in (0, 10, 20):
         assert found.has_room()
         found.add(value)
@@ -188,7 +188,7 @@ JOB = Job(
     opened_block=1,
     closing_block=0,
     miners=2,
-    places=2,
+    assignments=2,
     replicas=2,
     public=True,
     directed=False,
@@ -199,39 +199,43 @@ JOB = Job(
     developer=Address(bytes(20)),
     royalty=1,
 )
-PLACE = Place(job=1, k=0, miner=MINER.address, price=PRICE, cap=Wei(CAP), committed=Wei(0), next_index=0)
+ASSIGNMENT = ChainAssignment(
+    job=1, k=0, miner=MINER.address, price=PRICE, cap=Wei(CAP), committed=Wei(0), next_index=0
+)
 
 
 def test_a_place_is_named_by_all_that_was_agreed() -> None:
     marks = {
-        mark_of(job, place)
-        for job, place in (
-            (JOB, PLACE),
-            (replace(JOB, number=2), PLACE),
-            (replace(JOB, requester=JOB.session_key), PLACE),
-            (replace(JOB, session_key=JOB.requester), PLACE),
-            (replace(JOB, terms=Hash32(b"\1" * 32)), PLACE),
-            (replace(JOB, royalty=2), PLACE),
-            (replace(JOB, public=False), PLACE),
-            (replace(JOB, directed=True), PLACE),
-            (replace(JOB, replicas=1), PLACE),
-            (JOB, replace(PLACE, k=1)),
-            (JOB, replace(PLACE, price=4)),
-            (JOB, replace(PLACE, miner=JOB.requester)),
+        agreement_hash(job, assignment)
+        for job, assignment in (
+            (JOB, ASSIGNMENT),
+            (replace(JOB, number=2), ASSIGNMENT),
+            (replace(JOB, requester=JOB.session_key), ASSIGNMENT),
+            (replace(JOB, session_key=JOB.requester), ASSIGNMENT),
+            (replace(JOB, terms=Hash32(b"\1" * 32)), ASSIGNMENT),
+            (replace(JOB, royalty=2), ASSIGNMENT),
+            (replace(JOB, public=False), ASSIGNMENT),
+            (replace(JOB, directed=True), ASSIGNMENT),
+            (replace(JOB, replicas=1), ASSIGNMENT),
+            (JOB, replace(ASSIGNMENT, k=1)),
+            (JOB, replace(ASSIGNMENT, price=4)),
+            (JOB, replace(ASSIGNMENT, miner=JOB.requester)),
         )
     }
     assert len(marks) == 12
     # What changes as the job goes on does not.
-    later = replace(PLACE, cap=Wei(9), committed=Wei(3), next_index=7)
-    assert mark_of(replace(JOB, state=JobState.CLOSING, free=Wei(1)), later) == mark_of(JOB, PLACE)
+    later = replace(ASSIGNMENT, cap=Wei(9), committed=Wei(3), next_index=7)
+    assert agreement_hash(replace(JOB, state=JobState.CLOSING, free=Wei(1)), later) == agreement_hash(
+        JOB, ASSIGNMENT
+    )
 
 
-def record() -> PlaceRecord:
-    return PlaceRecord(
+def record() -> AssignmentRecord:
+    return AssignmentRecord(
         id=1,
         job=1,
         k=0,
-        mark=mark_of(JOB, PLACE),
+        mark=agreement_hash(JOB, ASSIGNMENT),
         program=bytes(32),
         price=PRICE,
         royalty=1,
@@ -239,7 +243,7 @@ def record() -> PlaceRecord:
         state="open",
         allow_total=0,
         allow_signature=b"",
-        spent=NumberSet(),
+        spent=IntervalSet(),
         next_index=0,
         earned=0,
         fuel=0,
@@ -252,8 +256,8 @@ def record() -> PlaceRecord:
     )
 
 
-def session() -> Session:
-    return Session(record(), JOB, PLACE, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
+def session() -> Assignment:
+    return Assignment(record(), JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
 
 
 def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: bytes | None = None) -> Finished:
@@ -275,31 +279,31 @@ def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: byte
 
 def test_numbers_have_their_room_before_their_units_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(number_sets, "RANGES_MAX", 4)
-    place = session()
-    place.record.allow_total = CAP
-    place.record.spent.add(1_000)
-    orders = [place.order(Unit(number, 100, [])) for number in (10, 20, 30, 40)]
+    assignment = session()
+    assignment.record.allow_total = CAP
+    assignment.record.spent.add(1_000)
+    orders = [assignment.order(Unit(number, 100, [])) for number in (10, 20, 30, 40)]
     assert [None if each is None else each.reason for each in orders] == [None, None, None, "full"]
-    while place.may_begin():
-        unit = place.begin()
-        place.finish(unit, finished(unit))
-    made = place.release()
+    while assignment.may_begin():
+        unit = assignment.begin()
+        assignment.finish(unit, finished(unit))
+    made = assignment.release()
     assert [each.index for each in made] == [0, 1, 2]
-    assert len(list(place.record.spent.ranges())) == 4
+    assert len(list(assignment.record.spent.ranges())) == 4
     # What is taken back makes room again.
     monkeypatch.setattr(number_sets, "RANGES_MAX", 5)
-    place.released(made)
-    assert place.order(Unit(50, 100, [])) is None
-    assert place.order(Unit(60, 100, [])) is not None
-    place.cancel([50])
-    assert place.order(Unit(60, 100, [])) is None
+    assignment.released(made)
+    assert assignment.order(Unit(50, 100, [])) is None
+    assert assignment.order(Unit(60, 100, [])) is not None
+    assignment.cancel([50])
+    assert assignment.order(Unit(60, 100, [])) is None
 
 
-def run_all(place: Session, seconds: float, long: bytes | None = None) -> int:
+def run_all(assignment: Assignment, seconds: float, long: bytes | None = None) -> int:
     count = 0
-    while place.may_begin():
-        unit = place.begin()
-        place.finish(unit, finished(unit, milliseconds=int(seconds * 1000), long=long))
+    while assignment.may_begin():
+        unit = assignment.begin()
+        assignment.finish(unit, finished(unit, milliseconds=int(seconds * 1000), long=long))
         count += 1
     return count
 
@@ -307,38 +311,38 @@ def run_all(place: Session, seconds: float, long: bytes | None = None) -> int:
 @pytest.mark.parametrize("sealed", [False, True])
 def test_units_that_were_taken_back_after_they_had_run_are_still_a_risk(sealed: bool) -> None:
     now = [1_000.0]
-    place = session()
-    place._abandoned = Abandoned(lambda: now[0])
+    assignment = session()
+    assignment._abandoned = Abandoned(lambda: now[0])
     for number in range(200):
-        assert place.order(Unit(number, 100, [], sealed)) is None
-    assert run_all(place, 10) == UNRELEASED_MAX
-    place.cancel(range(UNRELEASED_MAX))
+        assert assignment.order(Unit(number, 100, [], sealed)) is None
+    assert run_all(assignment, 10) == UNRELEASED_MAX
+    assignment.cancel(range(UNRELEASED_MAX))
     # Nothing is paid for: nothing more is run.
-    assert (place.unreleased, place.abandoned) == (UNRELEASED_MAX, UNRELEASED_MAX)
-    assert run_all(place, 10) == 0
+    assert (assignment.unreleased, assignment.abandoned) == (UNRELEASED_MAX, UNRELEASED_MAX)
+    assert run_all(assignment, 10) == 0
     # Whoever had good reasons can go on after some time,
     now[0] += 10 * WAIT_FACTOR + 1
-    assert run_all(place, 10) == 1
+    assert run_all(assignment, 10) == 1
     # … and what is paid for makes up for the rest, one by one.
-    place.record.allow_total = CAP
-    place.open(range(200))
-    assert len(place.release()) == 1
-    assert run_all(place, 10) == 2
-    assert len(place.release()) == 2
-    assert run_all(place, 10) == 4
+    assignment.record.allow_total = CAP
+    assignment.open(range(200))
+    assert len(assignment.release()) == 1
+    assert run_all(assignment, 10) == 2
+    assert len(assignment.release()) == 2
+    assert run_all(assignment, 10) == 4
 
 
 def test_units_that_are_taken_back_before_they_run_cost_nothing() -> None:
-    place = session()
+    assignment = session()
     for number in range(3):
-        place.order(Unit(number, 100, []))
-    waits, runs = place.begin(), place.begin()
+        assignment.order(Unit(number, 100, []))
+    waits, runs = assignment.begin(), assignment.begin()
     program = ProgramSource(ProgramId(Hash32(bytes(32))), Path("none"))
     waits.future = UnitFuture(program, b"", 1, lambda _: finished(waits))
     runs.future = UnitFuture(program, b"", 1, lambda _: finished(runs))
     assert runs.future.set_running_or_notify_cancel()
-    assert place.cancel(range(3)) == [waits, runs]
-    assert place.abandoned == 1
+    assert assignment.cancel(range(3)) == [waits, runs]
+    assert assignment.abandoned == 1
 
 
 def test_little_that_is_paid_for_does_not_make_up_for_much() -> None:
@@ -357,30 +361,32 @@ def test_little_that_is_paid_for_does_not_make_up_for_much() -> None:
 
 
 def test_a_long_output_is_let_go_by_each_unit_that_had_it() -> None:
-    place = session()
+    assignment = session()
     for number in range(4):
-        place.order(Unit(number, 100, [], number == 3))
-    last = place.begin()
-    run_all(place, 1, long=b"long")
+        assignment.order(Unit(number, 100, [], number == 3))
+    last = assignment.begin()
+    run_all(assignment, 1, long=b"long")
     # Held, sealed, and given up while it runs.
-    place.cancel([1, 3, last.number])
-    assert place.unwanted == [blob_id(b"long")] * 2
-    place.finish(last, finished(last, long=b"long"))
-    assert len(place.unwanted) == 3
-    place.record.allow_total = CAP
-    place.released(place.release())
-    assert list(place.results) == [2]
-    place.take([2, 2])
-    assert len(place.unwanted) == 4
+    assignment.cancel([1, 3, last.number])
+    assert assignment.unwanted == [blob_id(b"long")] * 2
+    assignment.finish(last, finished(last, long=b"long"))
+    assert len(assignment.unwanted) == 3
+    assignment.record.allow_total = CAP
+    assignment.released(assignment.release())
+    assert list(assignment.results) == [2]
+    assignment.take([2, 2])
+    assert len(assignment.unwanted) == 4
 
 
-class OnePlace(RuleBasedStateMachine):
+class OneAssignment(RuleBasedStateMachine):
     """Whatever a requester says and however units end, in any order."""
 
     @initialize()
     def begin(self) -> None:
         self.record = record()
-        self.session = Session(self.record, JOB, PLACE, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
+        self.session = Assignment(
+            self.record, JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True
+        )
         self.running: list[OrderedUnit] = []
         self.unwritten: list[Any] = []
         self.written: list[Any] = []
@@ -502,5 +508,5 @@ class OnePlace(RuleBasedStateMachine):
         assert batch.fuel * self.session.price == self.session.told_earned
 
 
-TestOnePlace = OnePlace.TestCase
-TestOnePlace.settings = settings(max_examples=25, stateful_step_count=40, deadline=None)
+TestOneAssignment = OneAssignment.TestCase
+TestOneAssignment.settings = settings(max_examples=25, stateful_step_count=40, deadline=None)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from noria.market.messages import INLINE_BYTES_MAX, PIECE_BYTES_MAX, BlobPart
-from noria.market.miner import deliveries
-from noria.market.miner.work import JOIN_BYTES_MAX
+from noria.market.miner import upload_store as deliveries
+from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.market.typed_data import seal
 from noria.work.ids import ProgramId, blob_id, program_id
 from noria.work.receipts import Status

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 import pytest
 
-from noria.chain.own_work import OwnWork
+from noria.chain.work_archive import WorkArchive
 from noria.market.access import CallReverted, ChainAccessError, Head, TransactionResult
-from noria.market.contracts import Job, JobState, MarketRules, Place, SettledBatch
+from noria.market.contracts import ChainAssignment, Job, JobState, MarketRules, SettledBatch
 from noria.market.messages import (
     Allow,
     Approval,
@@ -37,12 +37,12 @@ from noria.market.messages import (
     encode_message,
 )
 from noria.market.miner.admission import Declined
-from noria.market.miner.deliveries import Deliveries
-from noria.market.miner.journal import Journal, open_journal
-from noria.market.miner.keeping import Keeper
+from noria.market.miner.batch_archive import BatchArchive
+from noria.market.miner.journal import MinerJournal, open_journal
 from noria.market.miner.service import MinerService
-from noria.market.miner.terms import HeldAllow, MarketChain
+from noria.market.miner.terms import HeldVoucher, MarketChain
 from noria.market.miner.units import Signing
+from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import (
     Domain,
     allow_digest,
@@ -88,7 +88,7 @@ class State:
     """What a block leaves behind."""
 
     jobs: dict[int, Job] = field(default_factory=dict)
-    places: dict[tuple[int, int], Place] = field(default_factory=dict)
+    assignments: dict[tuple[int, int], ChainAssignment] = field(default_factory=dict)
     batches: dict[Hash32, SettledBatch] = field(default_factory=dict)
     indices: dict[Hash32, int] = field(default_factory=dict)
 
@@ -154,7 +154,7 @@ class FakeChain:
             opened_block=1,
             closing_block=0,
             miners=2,
-            places=2,
+            assignments=2,
             replicas=2,
             public=True,
             directed=False,
@@ -166,7 +166,7 @@ class FakeChain:
             royalty=0,
         )
         self.state.jobs[number] = made = replace(made, **changes)
-        self.state.places[number, 0] = Place(
+        self.state.assignments[number, 0] = ChainAssignment(
             job=number,
             k=0,
             miner=MINER.address,
@@ -182,8 +182,8 @@ class FakeChain:
         self.state.jobs[number] = replace(self.state.jobs[number], **changes)
         self.mine()
 
-    def change_place(self, number: int = 1, **changes: Any) -> None:
-        self.state.places[number, 0] = replace(self.state.places[number, 0], **changes)
+    def change_assignment(self, number: int = 1, **changes: Any) -> None:
+        self.state.assignments[number, 0] = replace(self.state.assignments[number, 0], **changes)
         self.mine()
 
     def close(self, number: int = 1) -> None:
@@ -221,8 +221,8 @@ class FakeChain:
         self._check()
         return self.state.jobs.get(job)
 
-    async def place(self, job: int, k: int) -> Place | None:
-        return self.state.places.get((job, k))
+    async def assignment(self, job: int, k: int) -> ChainAssignment | None:
+        return self.state.assignments.get((job, k))
 
     async def batch(self, root: Hash32) -> SettledBatch | None:
         return self.state.batches.get(root)
@@ -237,10 +237,10 @@ class FakeChain:
         return self.gas_price_wei
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldAllow | None, approval: Signature | None
+        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         def work(state: State) -> None:
-            job, where = state.jobs[batch.job], state.places[batch.job, batch.k]
+            job, where = state.jobs[batch.job], state.assignments[batch.job, batch.k]
             _require(batch.root not in state.batches, "committed already")
             _require(batch.miner == where.miner == MINER.address, "not the miner of this place")
             _require(batch.first_index == where.next_index, "another index is next")
@@ -256,7 +256,7 @@ class FakeChain:
             else:
                 digest = approval_digest(DOMAIN, batch.job, batch.k, batch)
                 _require(signer_of(digest, approval) in speakers, "not the requester's approval")
-            state.places[batch.job, batch.k] = replace(
+            state.assignments[batch.job, batch.k] = replace(
                 where, committed=Wei(committed), next_index=where.next_index + batch.count
             )
             state.batches[batch.root] = SettledBatch(
@@ -351,20 +351,20 @@ class Miner:
     workers: int = 1
     counting: Callable[[], Set[Hash32] | None] | None = None
     service: MinerService = field(init=False)
-    journal: Journal = field(init=False)
-    work: OwnWork = field(init=False)
-    deliveries: Deliveries = field(init=False)
+    journal: MinerJournal = field(init=False)
+    work: WorkArchive = field(init=False)
+    deliveries: UploadStore = field(init=False)
 
     async def start(self) -> None:
         self.journal = await open_journal(self.folder / "journal.sqlite", ROOT, MINER.address)
-        self.deliveries = Deliveries(
+        self.deliveries = UploadStore(
             self.folder / "deliveries",
             quota_bytes=self.quota_bytes,
             pinned=self.programs,
             program_bytes_max=4 << 20,
             durable=False,
         )
-        self.work = OwnWork(self.folder / "work", durable=False)
+        self.work = WorkArchive(self.folder / "work", durable=False)
         signing = Signing(ROOT, MINER, b"secret", WEIGHT)
         access: Any = self.chain
         market: MarketChain = self.chain
@@ -376,7 +376,7 @@ class Miner:
             PROTOCOL,
             journal=self.journal,
             deliveries=self.deliveries,
-            keeper=Keeper(self.journal, self.deliveries, self.work, signing),
+            keeper=BatchArchive(self.journal, self.deliveries, self.work, signing),
             pool=self.pool,
             workers=self.workers,
             signing=signing,

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from noria.market.access import CallReverted, Head, MinerContact
-from noria.market.contracts import Job, JobState, Place
+from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import (
     INLINE_BYTES_MAX,
     PIECE_BYTES_MAX,
@@ -37,11 +37,11 @@ from noria.market.messages import (
     decode_request,
     encode_message,
 )
-from noria.market.requester.chain import JobPlan, OpenedJob
-from noria.market.requester.checks import ClaimRules, receipt_seal
+from noria.market.requester.claim_checks import ClaimRules, receipt_seal
 from noria.market.requester.errors import NotFunded, OpeningOverdue
-from noria.market.requester.evidence import Settled
+from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
+from noria.market.requester.verified_result import VerifiedResult
 from noria.market.typed_data import Domain, allow_digest, approval_digest, session_digest, signer_of
 from noria.network.errors import DialFailed, PeerNotConnected, RequestRefused, RequestTimeout
 from noria.network.peers import PeerId, PeerInfo
@@ -128,7 +128,7 @@ class FakeMiner:
         self.ways = ways or Ways()
         self.peer = PeerId(f"12D3Koo{number}")
         self.is_up = True
-        self.places: dict[tuple[int, int], FakePlace] = {}
+        self.assignments: dict[tuple[int, int], FakeAssignment] = {}
         self.requests = 0
 
     @property
@@ -139,37 +139,39 @@ class FakeMiner:
         self.requests += 1
         request = decode_request(data)
         assert not isinstance(request, Ask)
-        place = self.places.get((request.job, request.k))
+        assignment = self.assignments.get((request.job, request.k))
         if isinstance(request, Hello):
             digest = session_digest(DOMAIN, request.job, request.k, peer)
             if signer_of(digest, request.signature) != session_key:
                 raise RequestRefused("wrong-signature: not the session key")
-            if place is None:
-                place = self.places[request.job, request.k] = FakePlace(self, request.job, request.k)
-            place.session_key = session_key
-            return encode_message(place.welcome())
-        if place is None:
+            if assignment is None:
+                assignment = self.assignments[request.job, request.k] = FakeAssignment(
+                    self, request.job, request.k
+                )
+            assignment.session_key = session_key
+            return encode_message(assignment.welcome())
+        if assignment is None:
             raise RequestRefused("no-session: say hello")
         if isinstance(request, Put):
-            return encode_message(place.put(request))
+            return encode_message(assignment.put(request))
         if isinstance(request, Order):
-            return encode_message(place.order(request))
+            return encode_message(assignment.order(request))
         if isinstance(request, Collect):
-            return encode_message(await place.collect(request))
+            return encode_message(await assignment.collect(request))
         assert isinstance(request, Read)
-        return encode_message(place.read(request))
+        return encode_message(assignment.read(request))
 
     def is_gone(self) -> bool:
         return not self.is_up
 
     def forget(self) -> None:
         """Restart with an empty memory of units that were not released."""
-        for place in self.places.values():
-            place.units.clear()
-            place.blobs.clear()
+        for assignment in self.assignments.values():
+            assignment.units.clear()
+            assignment.blobs.clear()
 
 
-class FakePlace:
+class FakeAssignment:
     def __init__(self, miner: FakeMiner, job: int, k: int) -> None:
         self.miner, self.job, self.k = miner, job, k
         self.session_key = ZERO_ADDRESS
@@ -496,7 +498,7 @@ class FakeChain:
     money: int = 100 * NOR
     block: int = 10
     stored: Job | None = None
-    rows: list[Place] = field(default_factory=list)
+    rows: list[ChainAssignment] = field(default_factory=list)
     spare: list[FakeMiner] = field(default_factory=list)
     calls: list[str] = field(default_factory=list)
     refuses: set[str] = field(default_factory=set)
@@ -539,7 +541,7 @@ class FakeChain:
             opened_block=self.block,
             closing_block=0,
             miners=plan.miners,
-            places=0,
+            assignments=0,
             replicas=plan.replicas,
             public=plan.public,
             directed=False,
@@ -558,7 +560,7 @@ class FakeChain:
     async def job(self, number: int) -> Job | None:
         return self.stored if self.stored is not None and self.stored.number == number else None
 
-    async def places(self, number: int) -> list[Place]:
+    async def assignments(self, number: int) -> list[ChainAssignment]:
         return list(self.rows)
 
     @property
@@ -570,7 +572,7 @@ class FakeChain:
         job = self.job_now
         if share > job.free:
             raise CallReverted("not so much is free")
-        row = Place(
+        row = ChainAssignment(
             job=job.number,
             k=len(self.rows),
             miner=miner.address,
@@ -580,7 +582,7 @@ class FakeChain:
             next_index=0,
         )
         self.rows.append(row)
-        self.stored = replace(job, free=Wei(job.free - share), places=len(self.rows))
+        self.stored = replace(job, free=Wei(job.free - share), assignments=len(self.rows))
 
     async def assign(self, number: int, *, is_certain: bool = False) -> None:
         self._called("assign")
@@ -672,7 +674,7 @@ class Wanted:
             kind=kind,
             again=lambda settled: self.attempts.append(settled),
         )
-        self.attempts: list[Settled] = []
+        self.attempts: list[VerifiedResult] = []
         self.expected = truth(shared + data, long_limit or fuel_limit)
 
     def _settled(self, settled: Any) -> None:

@@ -5,12 +5,12 @@ from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from typing import cast
 
-from noria.market.requester.chain import JobChain, JobPlan
+from noria.market.requester.budget import first_share
 from noria.market.requester.job import JobRunner, JobSetting
+from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.money import first_share
+from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.needs import Needs
-from noria.market.requester.sampling import OwnRuns
 from noria.primitives.types import NOR, Wei
 from noria.work.ids import ProgramId
 from tests.market.requester.fakes import (
@@ -63,10 +63,10 @@ class RunningJob:
         """What holds at any time: caps, allows and receipts are within the budget."""
         job = self.chain.job_now
         assert sum(row.cap for row in self.chain.rows) + job.free == self.runner.purse.budget
-        for place in self.runner.places:
-            row = self.chain.rows[place.who.k]
-            assert place.ledger.allowed <= row.cap
-            assert place.ledger.verified <= place.ledger.received <= place.ledger.allowed
+        for assignment in self.runner.assignments:
+            row = self.chain.rows[assignment.who.k]
+            assert assignment.ledger.allowed <= row.cap
+            assert assignment.ledger.verified <= assignment.ledger.received <= assignment.ledger.allowed
 
 
 @asynccontextmanager
@@ -76,7 +76,7 @@ async def running_job(
     replicas: int = 2,
     sample: float = 0.0,
     budget: int = 4 * NOR,
-    own_runs: OwnRuns | None = None,
+    local_runs: LocalExecution | None = None,
     spare: list[FakeMiner] | None = None,
     journal: JobJournal | None = None,
     drawn: int | None = None,
@@ -110,10 +110,10 @@ async def running_job(
     )
     network = FakeNetwork([*miners, *(spare or [])], session_key.address)
     runner = JobRunner(
-        cast(JobChain, chain),
+        cast(JobContract, chain),
         network,
         setting,
-        own_runs=own_runs,
+        local_runs=local_runs,
         journal=journal,
         needs=needs,
         warn_here=(warned if warned is not None else []).append,

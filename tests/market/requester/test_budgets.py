@@ -47,7 +47,7 @@ def results(wanted: list[Wanted]) -> int:
 @pytest.mark.parametrize("count", [1, 2, 3, 7])
 async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> None:
     price = 2 * HEAVY * PRICE
-    async with running_job(miners(), own_runs=TruthfulRuns(), budget=count * price) as job:
+    async with running_job(miners(), local_runs=TruthfulRuns(), budget=count * price) as job:
         wanted = heavy(job, count + 4)
         await job.results(wanted)
         assert results(wanted) == count
@@ -87,7 +87,7 @@ async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> 
     price, attempt = 2 * HEAVY * PRICE, 2 * UNIT_FUEL_MAX * PRICE
     # Nothing tells beforehand that some calls are heavy: both are attempted.
     budget = price + price // 2 + 2 * attempt
-    async with running_job(miners(), own_runs=TruthfulRuns(), budget=budget) as job:
+    async with running_job(miners(), local_runs=TruthfulRuns(), budget=budget) as job:
         mixed = [b"light 01", b"heavy 01", b"heavy 02", b"light 02", b"light 03"]
         wanted = job.order(*mixed, fuel_limit=UNIT_FUEL_MAX, long_limit=LONG, kind="mixed")
         await job.results(wanted)
@@ -100,7 +100,7 @@ async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> 
 
 async def test_a_small_call_after_a_large_one_is_paid_from_what_is_left() -> None:
     price = 2 * HEAVY * PRICE
-    async with running_job(miners(), own_runs=TruthfulRuns(), budget=price + price // 2) as job:
+    async with running_job(miners(), local_runs=TruthfulRuns(), budget=price + price // 2) as job:
         mixed = [b"heavy 01", b"heavy 02", b"light 01", b"light 02"]
         wanted = job.order(*mixed, fuel_limit=UNIT_FUEL_MAX, long_limit=LONG, kind="mixed")
         await job.results(wanted)
@@ -109,7 +109,7 @@ async def test_a_small_call_after_a_large_one_is_paid_from_what_is_left() -> Non
 
 async def test_more_money_gives_more_results() -> None:
     price = 2 * HEAVY * PRICE
-    async with running_job(miners(), own_runs=TruthfulRuns(), budget=price + price // 4) as job:
+    async with running_job(miners(), local_runs=TruthfulRuns(), budget=price + price // 4) as job:
         wanted = heavy(job, 2)
         await job.results(wanted)
         assert results(wanted) == 1
@@ -120,7 +120,7 @@ async def test_more_money_gives_more_results() -> None:
 
 
 async def test_without_money_for_fees_no_miner_is_blamed() -> None:
-    async with running_job(miners(), own_runs=TruthfulRuns(), budget=4 * HEAVY * PRICE) as job:
+    async with running_job(miners(), local_runs=TruthfulRuns(), budget=4 * HEAVY * PRICE) as job:
 
         async def refuse(number: int, k: int, amount: int) -> None:
             raise InsufficientFunds("the account has 0 wei")
@@ -136,11 +136,11 @@ async def test_a_miner_that_demands_everything_does_not_get_the_budget() -> None
     limit = 100_000_000
     greedy = [FakeMiner(0, Ways(workers=1, demands=10**25, releases=False)), *miners(4)[1:]]
     budget = 200 * limit * PRICE
-    async with running_job(greedy, own_runs=TruthfulRuns(), budget=budget) as job:
+    async with running_job(greedy, local_runs=TruthfulRuns(), budget=budget) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(60)], fuel_limit=limit)
         await job.results(wanted)
         assert results(wanted) == 60
-        assert job.runner.places[0].ledger.cap < budget // 4
+        assert job.runner.assignments[0].ledger.cap < budget // 4
         job.check_money()
 
 
@@ -156,13 +156,13 @@ class FullDisk(TruthfulRuns):
 
 async def test_a_full_disk_here_costs_no_result_and_is_told() -> None:
     warned: list[str] = []
-    async with running_job(miners(3), sample=1.0, own_runs=FullDisk(), warned=warned) as job:
+    async with running_job(miners(3), sample=1.0, local_runs=FullDisk(), warned=warned) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(20)])
         await job.results(wanted)
         assert results(wanted) == 20
         assert len(warned) == 1
         assert "no space left on device" in warned[0]
-        assert not any(place.ledger.is_banned for place in job.runner.places)
+        assert not any(assignment.ledger.is_banned for assignment in job.runner.assignments)
 
 
 async def test_where_this_machine_cannot_decide_another_miner_does() -> None:
@@ -170,7 +170,7 @@ async def test_where_this_machine_cannot_decide_another_miner_does() -> None:
         return Outcome(outcome.status, b"a lie", outcome.log, outcome.fuel, 0.0)
 
     honest = [FakeMiner(number) for number in (0, 2, 3)]
-    async with running_job([FakeMiner(1, Ways(lie=lie)), *honest], own_runs=FullDisk()) as job:
+    async with running_job([FakeMiner(1, Ways(lie=lie)), *honest], local_runs=FullDisk()) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(10)])
         await job.results(wanted)
         assert results(wanted) == 10

@@ -13,6 +13,7 @@ from noria.market.contracts import Job, JobState
 from noria.market.messages import BatchOffer, Result
 from noria.market.requester import journal as journal_module
 from noria.market.requester import record
+from noria.market.requester.budget import START_UNITS
 from noria.market.requester.errors import (
     BudgetSpent,
     JobClosed,
@@ -22,10 +23,9 @@ from noria.market.requester.errors import (
     NoMiners,
     NotFunded,
 )
-from noria.market.requester.evidence import Settled
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.money import START_UNITS
-from noria.market.requester.reasons import explain
+from noria.market.requester.status import explain
+from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, Wei
 from noria.work.workers import Outcome
@@ -50,7 +50,7 @@ def right(wanted: list[Wanted]) -> None:
     """Each unit was told once, and what was told is true."""
     for each in wanted:
         assert each.told == each.started == 1
-        settled: Settled = each.future.result()
+        settled: VerifiedResult = each.future.result()
         assert (settled.status, settled.output, settled.fuel) == (
             each.expected.status,
             each.expected.output,
@@ -59,9 +59,9 @@ def right(wanted: list[Wanted]) -> None:
 
 
 async def banned(job: RunningJob, k: int) -> str:
-    place = job.runner.places[k]
-    assert place.state == "banned"
-    return place.reason
+    assignment = job.runner.assignments[k]
+    assert assignment.state == "banned"
+    return assignment.reason
 
 
 async def test_units_go_to_as_many_miners_as_there_are_replicas() -> None:
@@ -75,8 +75,8 @@ async def test_units_go_to_as_many_miners_as_there_are_replicas() -> None:
             assert len({signed.receipt.miner for signed in replicas}) == 2
             assert all(signed.seal is not None for signed in replicas)
         job.check_money()
-        assert all(place.ledger.units > 0 for place in job.runner.places)
-        assert not any(place.ledger.is_banned for place in job.runner.places)
+        assert all(assignment.ledger.units > 0 for assignment in job.runner.assignments)
+        assert not any(assignment.ledger.is_banned for assignment in job.runner.assignments)
 
 
 async def test_one_replica_needs_no_seal() -> None:
@@ -95,8 +95,8 @@ async def test_a_shared_part_travels_once_to_each_miner() -> None:
         await job.results(wanted)
         right(wanted)
         for miner in miners:
-            [place] = miner.places.values()
-            assert len(place.blobs) == 1
+            [assignment] = miner.assignments.values()
+            assert len(assignment.blobs) == 1
 
 
 async def test_long_inputs_and_outputs_go_piece_by_piece() -> None:
@@ -126,7 +126,7 @@ def collude(outcome: Outcome, data: bytes) -> Outcome:
 async def test_who_lies_is_found_out_by_an_own_run_and_banned(lie: object) -> None:
     runs = TruthfulRuns()
     miners = [FakeMiner(0), FakeMiner(1, Ways(lie=lie)), FakeMiner(2)]  # type: ignore[arg-type]
-    async with running_job(miners, own_runs=runs) as job:
+    async with running_job(miners, local_runs=runs) as job:
         wanted = job.order(*inputs(40))
         await job.results(wanted)
         right(wanted)
@@ -160,11 +160,11 @@ async def test_colluding_liars_are_caught_by_the_sample() -> None:
     runs = TruthfulRuns()
     miners = [FakeMiner(number, Ways(lie=collude)) for number in range(2)]
     honest = [FakeMiner(number) for number in range(2, 4)]
-    async with running_job(miners, sample=1.0, own_runs=runs, spare=honest) as job:
+    async with running_job(miners, sample=1.0, local_runs=runs, spare=honest) as job:
         wanted = job.order(*inputs(10))
         await job.results(wanted)
         right(wanted)
-        assert {job.runner.places[k].state for k in (0, 1)} == {"banned"}
+        assert {job.runner.assignments[k].state for k in (0, 1)} == {"banned"}
         assert job.chain.calls.count("extend") >= 1
 
 
@@ -187,7 +187,7 @@ async def test_colluding_liars_are_caught_by_the_sample() -> None:
 )
 async def test_what_cannot_be_true_is_seen_at_once(ways: Ways, why: str) -> None:
     miners = [FakeMiner(0, ways), FakeMiner(1), FakeMiner(2)]
-    async with running_job(miners, own_runs=TruthfulRuns()) as job:
+    async with running_job(miners, local_runs=TruthfulRuns()) as job:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
         right(wanted)
@@ -213,10 +213,10 @@ async def test_batches_are_approved_once_their_receipts_are_right() -> None:
         async with asyncio.timeout(10):
             await closing
         for miner in miners:
-            [place] = miner.places.values()
-            assert not place.offers
-            assert not place.unbatched
-            assert len(place.approved) >= 4
+            [assignment] = miner.assignments.values()
+            assert not assignment.offers
+            assert not assignment.unbatched
+            assert len(assignment.approved) >= 4
         signed = wanted[0].future.result().replicas[0]
         proven = signed.find_proof()
         assert proven is not None
@@ -243,11 +243,11 @@ async def test_a_batch_of_something_else_is_not_approved(change: object) -> None
         await job.results(wanted)
         right(wanted)
         async with asyncio.timeout(10):
-            while job.runner.places[0].state != "banned":
+            while job.runner.assignments[0].state != "banned":
                 await asyncio.sleep(0.01)
-        assert "another root or with other sums" in job.runner.places[0].reason
-        [place] = miners[0].places.values()
-        assert not place.approved
+        assert "another root or with other sums" in job.runner.assignments[0].reason
+        [assignment] = miners[0].assignments.values()
+        assert not assignment.approved
 
 
 # ---------------------------------------------------------------- machines
@@ -289,7 +289,7 @@ async def test_a_miner_that_stood_still_goes_on_over_the_same_line() -> None:
         await job.results(job.order(*inputs(4)))
         miners[1].ways.answers = False
         async with asyncio.timeout(20):
-            while job.runner.places[1].state == "ready":
+            while job.runner.assignments[1].state == "ready":
                 await asyncio.sleep(0.01)
         miners[1].ways.answers = True
         wanted = job.order(*inputs(10, "later"))
@@ -315,7 +315,7 @@ async def test_a_machine_s_failure_is_no_result() -> None:
         wanted = job.order(*inputs(10))
         await job.results(wanted)
         right(wanted)
-        assert not job.runner.places[0].ledger.is_banned
+        assert not job.runner.assignments[0].ledger.is_banned
 
 
 async def test_a_unit_that_no_machine_can_run_is_given_up() -> None:
@@ -405,35 +405,35 @@ async def test_a_miner_that_claims_each_unit_s_limit_gets_a_few_units_price() ->
     runs = GatedRuns()
     liar = FakeMiner(0, Ways(workers=20, lie=lambda outcome, _: replace(outcome, fuel=limit)))
     slow = FakeMiner(1, Ways(workers=20, releases=False))
-    async with running_job([liar, slow], own_runs=runs, spare=[FakeMiner(2)]) as job:
+    async with running_job([liar, slow], local_runs=runs, spare=[FakeMiner(2)]) as job:
         wanted = job.order(*inputs(60))
         async with asyncio.timeout(10):
-            while len(job.runner.places) < 2:
+            while len(job.runner.assignments) < 2:
                 await asyncio.sleep(0.01)
-            ledger = job.runner.places[0].ledger
+            ledger = job.runner.assignments[0].ledger
             while ledger.received < (START_UNITS + 1) * most:
                 await asyncio.sleep(0.01)
-            [place] = liar.places.values()
-            asked = place.collects
-            while place.collects < asked + 5:
+            [assignment] = liar.assignments.values()
+            asked = assignment.collects
+            while assignment.collects < asked + 5:
                 await asyncio.sleep(0.01)
         assert ledger.received == ledger.allowed == (START_UNITS + 1) * most
 
         # The other one speaks: this machine finds out which is right, and neither gets anything meanwhile.
         slow.ways.releases = True
         async with asyncio.timeout(10):
-            while not all(place.is_in_question for place in job.runner.places):
+            while not all(assignment.is_in_question for assignment in job.runner.assignments):
                 await asyncio.sleep(0.01)
         calls = list(job.chain.calls)
-        allowed = [place.ledger.allowed for place in job.runner.places]
+        allowed = [assignment.ledger.allowed for assignment in job.runner.assignments]
         later = job.order(*inputs(20, "later"))
         waiting = job.runner.dispatcher.waiting
         assert waiting >= len(later)
-        asked = place.collects
+        asked = assignment.collects
         async with asyncio.timeout(10):
-            while place.collects < asked + 5:
+            while assignment.collects < asked + 5:
                 await asyncio.sleep(0.01)
-        assert [place.ledger.allowed for place in job.runner.places] == allowed
+        assert [assignment.ledger.allowed for assignment in job.runner.assignments] == allowed
         assert (job.chain.calls, job.runner.dispatcher.waiting) == (calls, waiting)
 
         runs.gate.set()
@@ -452,13 +452,15 @@ async def test_stopped_units_are_taken_back_and_end_once() -> None:
     async with running_job(miners) as job:
         wanted = job.order(*inputs(20))
         async with asyncio.timeout(10):
-            while not all(miner.places and len(next(iter(miner.places.values())).units) for miner in miners):
+            while not all(
+                miner.assignments and len(next(iter(miner.assignments.values())).units) for miner in miners
+            ):
                 await asyncio.sleep(0.01)
         for each in wanted:
             job.runner.stop(each.unit)
         assert all(each.told == 1 for each in wanted)
         async with asyncio.timeout(10):
-            while any(place.units for miner in miners for place in miner.places.values()):
+            while any(assignment.units for miner in miners for assignment in miner.assignments.values()):
                 await asyncio.sleep(0.01)
 
 
@@ -579,7 +581,7 @@ async def test_a_reorganisation_gives_the_job_another_number() -> None:
         chain.stored = replace(chain.job_now, number=9)
         chain.rows = [replace(row, job=9) for row in chain.rows]
         async with asyncio.timeout(10):
-            while job.runner.number != 9 or len(job.runner.places) != 2:
+            while job.runner.number != 9 or len(job.runner.assignments) != 2:
                 await asyncio.sleep(0.01)
         wanted = job.order(*inputs(10, "later"))
         await job.results(wanted)
@@ -656,7 +658,9 @@ async def test_a_reorganisation_takes_the_job_away_for_a_while() -> None:
         chain.rows = []
         chain.miners.reverse()
         async with asyncio.timeout(10):
-            while [place.who.miner for place in job.runner.places] != [row.miner for row in reversed(rows)]:
+            while [assignment.who.miner for assignment in job.runner.assignments] != [
+                row.miner for row in reversed(rows)
+            ]:
                 await asyncio.sleep(0.01)
         wanted = job.order(*inputs(10, "later"))
         await job.results(wanted)
@@ -680,11 +684,11 @@ async def test_a_reorganisation_takes_the_draw_back() -> None:
     async with running_job(miners, drawn=2, spare=[]) as job:
         await job.results(job.order(*inputs(4)))
         chain = job.chain
-        chain.stored = replace(chain.job_now, state=JobState.OPEN, free=Wei(4 * NOR), places=0)
+        chain.stored = replace(chain.job_now, state=JobState.OPEN, free=Wei(4 * NOR), assignments=0)
         chain.rows = []
         chain.miners = [miners[0], miners[2]]
         async with asyncio.timeout(10):
-            while miners[2].address not in {place.who.miner for place in job.runner.places}:
+            while miners[2].address not in {assignment.who.miner for assignment in job.runner.assignments}:
                 await asyncio.sleep(0.01)
         # More than once would be paid for and refused.
         assert 2 <= chain.calls.count("assign") <= 4

@@ -5,14 +5,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from noria.market.requester.money import START_UNITS, OverBudget, PlaceLedger, Purse, first_share
+from noria.market.requester.budget import (
+    START_UNITS,
+    AssignmentBudget,
+    BudgetViolation,
+    JobBudget,
+    first_share,
+)
 
 FUEL = st.integers(0, 10**10)
 LIMIT = 10**9
 
 
 def test_before_anything_is_known_a_part_of_the_cap_is_allowed() -> None:
-    ledger = PlaceLedger(price=10, cap=1_000_000)
+    ledger = AssignmentBudget(price=10, cap=1_000_000)
     wanted = ledger.want(outstanding=4, window=100, fuel_limit=10**12, expected_fuel=None)
     assert wanted == 1_000_000 // 8
     small = ledger.want(outstanding=4, window=100, fuel_limit=1_000, expected_fuel=None)
@@ -20,7 +26,7 @@ def test_before_anything_is_known_a_part_of_the_cap_is_allowed() -> None:
 
 
 def test_the_allow_grows_with_what_was_verified() -> None:
-    ledger = PlaceLedger(price=1, cap=10**12)
+    ledger = AssignmentBudget(price=1, cap=10**12)
     wants = []
     for _ in range(8):
         total = ledger.want(outstanding=60, window=60, fuel_limit=LIMIT, expected_fuel=1_000.0)
@@ -34,7 +40,7 @@ def test_the_allow_grows_with_what_was_verified() -> None:
 
 
 def test_what_the_miner_says_it_needs_is_believed_up_to_one_unit() -> None:
-    ledger = PlaceLedger(price=1, cap=10**12)
+    ledger = AssignmentBudget(price=1, cap=10**12)
     ledger.verify(100)
     ledger.receive(100)
     total = ledger.want(outstanding=1, window=9, fuel_limit=5_000, expected_fuel=100.0, needed=10**11)
@@ -42,7 +48,7 @@ def test_what_the_miner_says_it_needs_is_believed_up_to_one_unit() -> None:
 
 
 def test_claims_that_nobody_has_confirmed_are_believed_for_a_few_units() -> None:
-    ledger = PlaceLedger(price=2, cap=10**6)
+    ledger = AssignmentBudget(price=2, cap=10**6)
     most = 5_000 * ledger.price
 
     def claim_all(awaited_fuel: int = 0) -> int:
@@ -71,7 +77,7 @@ def test_claims_that_nobody_has_confirmed_are_believed_for_a_few_units() -> None
 
 
 def test_a_banned_place_gets_nothing_more() -> None:
-    ledger = PlaceLedger(price=1, cap=10**6, is_banned=True)
+    ledger = AssignmentBudget(price=1, cap=10**6, is_banned=True)
     assert ledger.want(outstanding=4, window=9, fuel_limit=LIMIT, expected_fuel=10.0) == 0
     assert ledger.allow(500) is None
 
@@ -81,7 +87,7 @@ def test_a_banned_place_gets_nothing_more() -> None:
     totals=st.lists(st.integers(0, 10**16), max_size=30),
 )
 def test_an_allow_never_falls_and_never_passes_the_cap(cap: int, totals: list[int]) -> None:
-    ledger = PlaceLedger(price=1, cap=cap)
+    ledger = AssignmentBudget(price=1, cap=cap)
     last = 0
     for total in totals:
         signed = ledger.allow(total)
@@ -92,14 +98,14 @@ def test_an_allow_never_falls_and_never_passes_the_cap(cap: int, totals: list[in
 
 
 def test_a_budget_is_told_of_once_when_most_is_spent() -> None:
-    purse = Purse(budget=100, free=50)
-    purse.add_place(0, 1, 50).receive(79)
+    purse = JobBudget(budget=100, free=50)
+    purse.add_assignment(0, 1, 50).receive(79)
     assert not purse.should_warn()
-    purse.places[0].receive(1)
+    purse.assignments[0].receive(1)
     assert purse.should_warn()
     assert not purse.should_warn()
     purse.top_up(100)
-    purse.places[0].receive(100)
+    purse.assignments[0].receive(100)
     assert purse.should_warn()
 
 
@@ -111,9 +117,9 @@ def test_first_shares_leave_nearly_all_free() -> None:
 
 @pytest.mark.parametrize("amount", [0, -1, 101])
 def test_a_cap_is_raised_by_what_is_free(amount: int) -> None:
-    purse = Purse(budget=200, free=100)
-    purse.add_place(0, 1, 100)
-    with pytest.raises(OverBudget):
+    purse = JobBudget(budget=200, free=100)
+    purse.add_assignment(0, 1, 100)
+    with pytest.raises(BudgetViolation):
         purse.begin_raise(0, amount)
 
 
@@ -124,10 +130,10 @@ class Jobs(RuleBasedStateMachine):
         super().__init__()
         self.budget = 10**9
         share = first_share(self.budget, 3, 0)
-        self.purse = Purse(budget=self.budget, free=self.budget)
+        self.purse = JobBudget(budget=self.budget, free=self.budget)
         for k in range(3):
             self.purse.free -= share
-            self.purse.add_place(k, price=k + 1, cap=share)
+            self.purse.add_assignment(k, price=k + 1, cap=share)
         self.signed = {0: 0, 1: 0, 2: 0}
 
     @rule(
@@ -137,7 +143,7 @@ class Jobs(RuleBasedStateMachine):
         known=st.booleans(),
     )
     def allow(self, k: int, outstanding: int, needed: int, known: bool) -> None:
-        ledger = self.purse.places[k]
+        ledger = self.purse.assignments[k]
         expected = 50_000.0 if known else None
         total = ledger.want(
             outstanding=outstanding, window=60, fuel_limit=10**7, expected_fuel=expected, needed=needed
@@ -150,7 +156,7 @@ class Jobs(RuleBasedStateMachine):
     @rule(k=st.integers(0, 2), fuel=st.integers(0, 10**7), right=st.booleans())
     def receive(self, k: int, fuel: int, right: bool) -> None:
         """A miner releases only what is allowed."""
-        ledger = self.purse.places[k]
+        ledger = self.purse.assignments[k]
         if ledger.received + fuel * ledger.price > ledger.allowed:
             return
         ledger.receive(fuel)
@@ -176,14 +182,18 @@ class Jobs(RuleBasedStateMachine):
 
     @rule(k=st.integers(0, 2))
     def ban(self, k: int) -> None:
-        self.purse.places[k].is_banned = True
+        self.purse.assignments[k].is_banned = True
 
     @invariant()
     def nothing_beyond(self) -> None:
         purse = self.purse
-        assert purse.free + sum(ledger.cap for ledger in purse.places.values()) == purse.budget == self.budget
+        assert (
+            purse.free + sum(ledger.cap for ledger in purse.assignments.values())
+            == purse.budget
+            == self.budget
+        )
         assert sum(purse.raising.values()) <= purse.free
-        for ledger in purse.places.values():
+        for ledger in purse.assignments.values():
             assert ledger.verified <= ledger.received <= ledger.allowed <= ledger.cap
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from noria.market.contracts import Job, JobState, Place
+from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import (
     BLOB_BYTES_MAX,
     VERSION,
@@ -19,7 +19,7 @@ from noria.market.messages import (
     Refused,
     Unit,
 )
-from noria.market.miner.terms import HeldAllow
+from noria.market.miner.terms import HeldVoucher
 from noria.market.typed_data import (
     BatchFields,
     Domain,
@@ -54,7 +54,9 @@ def check_version(hello: Hello) -> None:
         raise Declined("old-version", f"this miner speaks version {VERSION}, not {hello.version}")
 
 
-def check_place(job: Job | None, place: Place | None, miner: Address, number: int, k: int) -> Place:
+def check_assignment(
+    job: Job | None, assignment: ChainAssignment | None, miner: Address, number: int, k: int
+) -> ChainAssignment:
     """Return this miner's place, if it has one.
 
     Raises
@@ -64,11 +66,11 @@ def check_place(job: Job | None, place: Place | None, miner: Address, number: in
     """
     if job is None:
         raise Declined("unknown-job", f"there is no job {number} at this node's head")
-    if place is None or job.state is JobState.OPEN:
+    if assignment is None or job.state is JobState.OPEN:
         raise Declined("unknown-job", f"job {number} has no place {k} at this node's head")
-    if place.miner != miner:
+    if assignment.miner != miner:
         raise Declined("unknown-job", f"place {k} of job {number} is not this miner's")
-    return place
+    return assignment
 
 
 def check_running(job: Job, now: int) -> None:
@@ -102,7 +104,9 @@ def check_hello(domain: Domain, job: Job, hello: Hello, peer: str) -> None:
         raise Declined("wrong-signature", f"not job {hello.job}'s session key speaks for peer {peer}")
 
 
-def check_allow(domain: Domain, job: Job, k: int, allow: Allow, held: HeldAllow | None) -> HeldAllow | None:
+def check_allow(
+    domain: Domain, job: Job, k: int, allow: Allow, held: HeldVoucher | None
+) -> HeldVoucher | None:
     """Return an allow that is higher than the one held; None where it is not.
 
     Raises
@@ -116,7 +120,7 @@ def check_allow(domain: Domain, job: Job, k: int, allow: Allow, held: HeldAllow 
     signer = signer_of(allow_digest(domain, job.number, k, total), allow.signature)
     if signer not in (job.session_key, job.requester):
         raise Declined("wrong-signature", f"the allow of {total} wei is not signed for job {job.number}")
-    return HeldAllow(total, Signature(allow.signature))
+    return HeldVoucher(total, Signature(allow.signature))
 
 
 def is_approved(domain: Domain, job: Job, k: int, batch: BatchFields, approval: Approval) -> bool:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from noria.market.miner.entries import PlaceRecord
-from noria.market.miner.session import Session
+from noria.market.miner.assignment import Assignment
+from noria.market.miner.journal_records import AssignmentRecord
 from noria.primitives.types import Address, Wei
 
 
 @dataclass(frozen=True, slots=True)
-class PlaceEarnings:
+class AssignmentEarnings:
     """What one place has brought.
 
     Attributes
@@ -63,7 +63,7 @@ class Totals:
 class Earnings:
     """A miner's ledger: the latest places first."""
 
-    places: tuple[PlaceEarnings, ...]
+    assignments: tuple[AssignmentEarnings, ...]
     totals: Totals
 
 
@@ -92,17 +92,17 @@ class MarketStatus:
     queued: int
     assigned: int
     problem: str
-    sessions: tuple[Session, ...]
+    sessions: tuple[Assignment, ...]
 
 
 def report(
-    records: Sequence[PlaceRecord], live: Mapping[int, Session], totals: Mapping[str, int]
+    records: Sequence[AssignmentRecord], live: Mapping[int, Assignment], totals: Mapping[str, int]
 ) -> Earnings:
     """Join what the journal has with what is going on."""
     paid = sum(session.paid - session.record.paid for session in live.values())
     credited = sum(session.credited - session.record.credited for session in live.values())
     return Earnings(
-        tuple(_place(record, live.get(record.id)) for record in records),
+        tuple(_assignment(record, live.get(record.id)) for record in records),
         Totals(
             jobs=totals["jobs"],
             fuel=totals["fuel"],
@@ -114,12 +114,12 @@ def report(
     )
 
 
-def _place(record: PlaceRecord, session: Session | None) -> PlaceEarnings:
+def _assignment(record: AssignmentRecord, session: Assignment | None) -> AssignmentEarnings:
     state = record.state
     if session is not None and session.closing and state == "open":
         state = "closing"
     paid = record.paid if session is None else session.paid
-    return PlaceEarnings(
+    return AssignmentEarnings(
         job=record.job,
         k=record.k,
         state=state,
@@ -128,7 +128,7 @@ def _place(record: PlaceRecord, session: Session | None) -> PlaceEarnings:
         weight=record.weight,
         price=record.price,
         earned=Wei(record.earned),
-        committed=Wei(paid if session is None else session.place.committed),
+        committed=Wei(paid if session is None else session.assignment.committed),
         paid=Wei(paid),
         credited=record.credited if session is None else session.credited,
         gas=Wei(record.gas),

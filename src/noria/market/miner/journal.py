@@ -14,14 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, TypeVar
 
-from noria.market.miner.entries import (
-    PLACE_COLUMNS,
+from noria.market.miner.journal_records import (
+    ASSIGNMENT_COLUMNS,
     RECEIPT_COLUMNS,
+    AssignmentRecord,
     BatchRecord,
-    PlaceRecord,
     ReceiptRecord,
     Statement,
-    place_of,
+    assignment_of,
 )
 from noria.primitives.databases import open_database, run_script, transaction
 from noria.primitives.types import Hash32
@@ -29,7 +29,7 @@ from noria.primitives.types import Hash32
 SCHEMA: Final = 1
 WAITING_MAX: Final = 100_000
 """Statements that wait to be written; a disk that is slower than that must not fill the memory."""
-PLACES_MAX: Final = 10_000
+ASSIGNMENTS_MAX: Final = 10_000
 """Ended places whose earnings are remembered one by one."""
 
 _SUMS: Final = ("earned", "paid", "gas", "fuel", "credited", "jobs")
@@ -65,15 +65,15 @@ CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value BLOB NOT NULL) WI
 """
 
 
-class JournalError(Exception):
+class MinerJournalError(Exception):
     """The journal cannot be used; the message says what to do."""
 
 
-class JournalForeign(JournalError):
+class JournalForeign(MinerJournalError):
     """The file is another miner's, or of another chain, or no journal."""
 
 
-class Journal:
+class MinerJournal:
     """The journal of one miner on one chain. Made by `open_journal`; its methods belong to one event loop."""
 
     def __init__(self, path: Path) -> None:
@@ -83,7 +83,7 @@ class Journal:
         self._waiting: list[Statement] = []
         self._waiters: list[asyncio.Future[None]] = []
         self._flushing: asyncio.Task[None] | None = None
-        self._broken: JournalError | None = None
+        self._broken: MinerJournalError | None = None
         self._write_to: sqlite3.Connection | None = None
         self._read_from: sqlite3.Connection | None = None
 
@@ -103,7 +103,7 @@ class Journal:
             await loop.run_in_executor(self._reader, self._open_to_read)
         except sqlite3.DatabaseError as error:
             await self.close()
-            raise JournalError(
+            raise MinerJournalError(
                 f"{self._path} cannot be used: {error}; restore it, or remove it and lose what it remembers"
             ) from error
         except BaseException:
@@ -152,7 +152,7 @@ class Journal:
 
         Raises
         ------
-        JournalError
+        MinerJournalError
             Where it cannot be written: rely on nothing of it, send nothing.
         """
         await asyncio.shield(self.write_soon(*statements))
@@ -162,7 +162,7 @@ class Journal:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_looked_at)
         if self._broken is None and len(self._waiting) > WAITING_MAX:
-            self._broken = JournalError(f"{self._path}: the disk does not keep up")
+            self._broken = MinerJournalError(f"{self._path}: the disk does not keep up")
         if self._broken is not None:
             future.set_exception(self._broken)
             return future
@@ -177,11 +177,11 @@ class Journal:
         while self._waiters:
             statements, self._waiting = self._waiting, []
             waiters, self._waiters = self._waiters, []
-            error: JournalError | None = None
+            error: MinerJournalError | None = None
             try:
                 await loop.run_in_executor(self._writer, self._apply, statements)
             except (sqlite3.Error, OSError) as problem:
-                error = self._broken = JournalError(
+                error = self._broken = MinerJournalError(
                     f"{self._path} cannot be written: {problem}; nothing more is released until a restart"
                 )
             for waiter in waiters:
@@ -205,60 +205,64 @@ class Journal:
     async def _read(self, function: Callable[[sqlite3.Connection], T]) -> T:
         connection = self._read_from
         if connection is None:
-            raise JournalError(f"{self._path} is closed")
+            raise MinerJournalError(f"{self._path} is closed")
         try:
             return await asyncio.get_running_loop().run_in_executor(self._reader, function, connection)
         except (sqlite3.Error, ValueError) as error:
-            raise JournalError(f"{self._path} cannot be read: {error}") from error
+            raise MinerJournalError(f"{self._path} cannot be read: {error}") from error
 
-    async def place(self, job: int, k: int, mark: bytes) -> PlaceRecord | None:
+    async def assignment(self, job: int, k: int, mark: bytes) -> AssignmentRecord | None:
         """Return a place."""
-        query = f"SELECT {PLACE_COLUMNS} FROM place WHERE job = ? AND k = ? AND mark = ?"
+        query = f"SELECT {ASSIGNMENT_COLUMNS} FROM place WHERE job = ? AND k = ? AND mark = ?"
         return await self._read(
-            lambda connection: next(map(place_of, connection.execute(query, (job, k, mark))), None)
+            lambda connection: next(map(assignment_of, connection.execute(query, (job, k, mark))), None)
         )
 
-    async def places(self, *, limit: int) -> list[PlaceRecord]:
+    async def assignments(self, *, limit: int) -> list[AssignmentRecord]:
         """Return places, the latest first."""
-        query = f"SELECT {PLACE_COLUMNS} FROM place ORDER BY id DESC LIMIT ?"
-        return await self._read(lambda connection: list(map(place_of, connection.execute(query, (limit,)))))
+        query = f"SELECT {ASSIGNMENT_COLUMNS} FROM place ORDER BY id DESC LIMIT ?"
+        return await self._read(
+            lambda connection: list(map(assignment_of, connection.execute(query, (limit,))))
+        )
 
-    async def open_places(self, limit: int) -> list[PlaceRecord]:
+    async def open_assignments(self, limit: int) -> list[AssignmentRecord]:
         """Return places that are not over: first those to which most is owed, then the latest."""
         query = (
-            f"SELECT {PLACE_COLUMNS} FROM place WHERE state = 'open'"
+            f"SELECT {ASSIGNMENT_COLUMNS} FROM place WHERE state = 'open'"
             " ORDER BY CAST(earned AS REAL) - CAST(paid AS REAL) DESC, id DESC LIMIT ?"
         )
-        return await self._read(lambda connection: list(map(place_of, connection.execute(query, (limit,)))))
+        return await self._read(
+            lambda connection: list(map(assignment_of, connection.execute(query, (limit,))))
+        )
 
-    async def receipts(self, place: int, first: int, count: int) -> list[ReceiptRecord]:
+    async def receipts(self, assignment: int, first: int, count: int) -> list[ReceiptRecord]:
         """Return receipts by index, without outputs and logs."""
         columns = RECEIPT_COLUMNS.replace(" output,", " NULL,").replace(" log,", " x'',")
         query = f"SELECT {columns} FROM receipt WHERE place = ? AND idx >= ? ORDER BY idx LIMIT ?"
         return await self._read(
             lambda connection: [
-                ReceiptRecord(*row) for row in connection.execute(query, (place, first, count))
+                ReceiptRecord(*row) for row in connection.execute(query, (assignment, first, count))
             ]
         )
 
-    async def sums(self, place: int, first: int, count: int) -> tuple[int, int]:
+    async def sums(self, assignment: int, first: int, count: int) -> tuple[int, int]:
         """Return how many of so many receipts from an index on there are, and their fuel."""
         query = (
             "SELECT COUNT(*), COALESCE(SUM(fuel), 0), MIN(idx) FROM receipt"
             " WHERE place = ? AND idx >= ? AND idx < ?"
         )
-        values = (place, first, first + count)
+        values = (assignment, first, first + count)
         found, fuel, least = await self._read(lambda connection: connection.execute(query, values).fetchone())
         return (found, fuel) if least == first else (0, 0)
 
-    async def untaken(self, place: int) -> list[ReceiptRecord]:
+    async def untaken(self, assignment: int) -> list[ReceiptRecord]:
         """Return the receipts whose results the requester has not taken, in order, with everything."""
         query = f"SELECT {RECEIPT_COLUMNS} FROM receipt WHERE place = ? AND taken = 0 ORDER BY idx"
         return await self._read(
-            lambda connection: [ReceiptRecord(*row) for row in connection.execute(query, (place,))]
+            lambda connection: [ReceiptRecord(*row) for row in connection.execute(query, (assignment,))]
         )
 
-    async def batches(self, place: int) -> list[BatchRecord]:
+    async def batches(self, assignment: int) -> list[BatchRecord]:
         """Return the batches of a place, in order."""
         query = (
             "SELECT root, first_index, count, fuel, weight, approval, fixed FROM batch WHERE place = ?"
@@ -267,7 +271,9 @@ class Journal:
         return await self._read(
             lambda connection: [
                 BatchRecord(Hash32(root), first, count, fuel, weight, approval, bool(fixed))
-                for root, first, count, fuel, weight, approval, fixed in connection.execute(query, (place,))
+                for root, first, count, fuel, weight, approval, fixed in connection.execute(
+                    query, (assignment,)
+                )
             ]
         )
 
@@ -285,9 +291,9 @@ class Journal:
         return await self._read(_totals)
 
 
-async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> Journal:
-    """Open a miner's journal; raises as `Journal.open`."""
-    journal = Journal(path)
+async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> MinerJournal:
+    """Open a miner's journal; raises as `MinerJournal.open`."""
+    journal = MinerJournal(path)
     await journal.open(genesis_root, miner)
     return journal
 
@@ -306,7 +312,7 @@ def _forget_oldest(connection: sqlite3.Connection) -> None:
     before = _totals(connection)
     connection.execute(
         "DELETE FROM place WHERE state <> 'open' AND id <= (SELECT COALESCE(MAX(id), 0) - ? FROM place)",
-        (PLACES_MAX,),
+        (ASSIGNMENTS_MAX,),
     )
     gone = (before[name] - now for name, now in _totals(connection).items())
     old = connection.execute("SELECT value FROM about WHERE name = 'forgotten'").fetchone()

@@ -11,8 +11,8 @@ from noria.market.contracts import (
     JOB_MARKET,
     SETTLEMENT,
     Assigned,
+    ChainAssignment,
     Job,
-    Place,
     SettledBatch,
     address_topic,
     approve_call,
@@ -21,12 +21,12 @@ from noria.market.contracts import (
     credit_call,
     decode_event,
     finalize_call,
+    read_assignment,
     read_batch,
     read_job,
     read_miner_terms,
-    read_place,
 )
-from noria.market.miner.terms import HeldAllow
+from noria.market.miner.terms import HeldVoucher
 from noria.market.sending import TransactionOverdue, TransactionReverted, TransactionSender
 from noria.primitives.types import Hash32, Signature
 from noria.work.batches import BatchCommitment
@@ -52,9 +52,9 @@ class OnChain:
         """Return a job."""
         return await read_job(self._access, job)
 
-    async def place(self, job: int, k: int) -> Place | None:
+    async def assignment(self, job: int, k: int) -> ChainAssignment | None:
         """Return a place."""
-        return await read_place(self._access, job, k)
+        return await read_assignment(self._access, job, k)
 
     async def batch(self, root: Hash32) -> SettledBatch | None:
         """Return a batch that this miner has committed."""
@@ -76,7 +76,7 @@ class OnChain:
         return (await self._access.head()).base_fee + await self._access.tip()
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldAllow | None, approval: Signature | None
+        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         """Commit a batch, with its approval if there is one, else with the allow."""
         job, k = batch.job, batch.k

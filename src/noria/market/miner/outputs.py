@@ -51,23 +51,23 @@ class Outputs:
 
     def __init__(self, store: BlobStore) -> None:
         self._store = store
-        self._places: dict[int, _Held] = {}
+        self._assignments: dict[int, _Held] = {}
         self._turn = 0
         self._lock = threading.Lock()
 
-    def total(self, place: int) -> int:
+    def total(self, assignment: int) -> int:
         """Return how many bytes of outputs a place has here. Looks at no disk."""
-        held = self._places.get(place)
+        held = self._assignments.get(assignment)
         return 0 if held is None else held.total
 
-    def begin(self, place: int) -> int:
+    def begin(self, assignment: int) -> int:
         """Begin a place's next turn, with nothing that the place had; return the turn. Looks at no disk."""
         with self._lock:
             self._turn += 1
-            self._places[place] = _Held(self._turn)
+            self._assignments[assignment] = _Held(self._turn)
             return self._turn
 
-    def keep(self, place: int, turn: int, output: BlobId, data: bytes) -> None:
+    def keep(self, assignment: int, turn: int, output: BlobId, data: bytes) -> None:
         """Hold the output of one more unit, unless the turn is over.
 
         Raises
@@ -76,54 +76,54 @@ class Outputs:
             Where it cannot be kept.
         """
         with self._lock:
-            held = self._of(place, turn)
+            held = self._of(assignment, turn)
             if held is None:
                 return
             held.add(output, len(data))
         try:
-            self._store.put(data, holder=_holder(place))
+            self._store.put(data, holder=_holder(assignment))
         except BaseException:
-            self.drop(place, turn, output)
+            self.drop(assignment, turn, output)
             raise
         with self._lock:
-            now = self._places.get(place)
+            now = self._assignments.get(assignment)
             if now is not held and (now is None or output not in now.outputs):
                 # The turn has ended meanwhile.
-                self._store.unpin(output, _holder(place))
+                self._store.unpin(output, _holder(assignment))
 
-    def drop(self, place: int, turn: int, output: BlobId) -> None:
+    def drop(self, assignment: int, turn: int, output: BlobId) -> None:
         """Let go of the output of one unit, unless the turn is over."""
         with self._lock:
-            held = self._of(place, turn)
+            held = self._of(assignment, turn)
             if held is not None and held.remove(output):
                 # With the lock held: whoever puts the same output next pins it again.
-                self._store.unpin(output, _holder(place))
+                self._store.unpin(output, _holder(assignment))
 
-    def resume(self, place: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
+    def resume(self, assignment: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
         """Hold the outputs of these results, each with its length, and nothing else that the place had."""
         held = _Held(turn)
         for output, size in outputs:
             held.add(output, size)
         with self._lock:
-            self._places[place] = held
+            self._assignments[assignment] = held
             # Under a second name meanwhile, so that none of them is free for a moment.
-            now, meanwhile = _holder(place), f"next-{_holder(place)}"
+            now, meanwhile = _holder(assignment), f"next-{_holder(assignment)}"
             for pinned, released in ((meanwhile, now), (now, meanwhile)):
                 for output in held.outputs:
                     with suppress(BlobMissing):
                         self._store.pin(output, pinned)
                 self._store.release(released)
 
-    def release(self, place: int) -> None:
+    def release(self, assignment: int) -> None:
         """Let go of everything of a place, and end its turn."""
         with self._lock:
-            self._places.pop(place, None)
-            self._store.release(_holder(place))
+            self._assignments.pop(assignment, None)
+            self._store.release(_holder(assignment))
 
-    def _of(self, place: int, turn: int) -> _Held | None:
-        held = self._places.get(place)
+    def _of(self, assignment: int, turn: int) -> _Held | None:
+        held = self._assignments.get(assignment)
         return held if held is not None and held.turn == turn else None
 
 
-def _holder(place: int) -> str:
-    return f"output/{place}"
+def _holder(assignment: int) -> str:
+    return f"output/{assignment}"

@@ -7,7 +7,8 @@
     …
     await service.stop()
 
-`noria.market.miner.stream` answers requesters, `noria.market.miner.places` takes care of each place; here
+`noria.market.miner.stream` answers requesters, `noria.market.miner.assignment_table` takes care of each
+place; here
 they are joined with the chain's heads.
 """
 
@@ -22,14 +23,14 @@ import structlog
 
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import MarketRules
-from noria.market.miner.deliveries import Deliveries
+from noria.market.miner.assignment_table import AssignmentTable
+from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.earnings import Earnings, MarketStatus, report
-from noria.market.miner.journal import Journal
-from noria.market.miner.keeping import Keeper
-from noria.market.miner.places import Places
+from noria.market.miner.journal import MinerJournal
 from noria.market.miner.stream import WorkStream
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import Signing
+from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import Domain
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.background import BackgroundTasks
@@ -77,9 +78,9 @@ class MinerService:
         transport: TransportProtocol,
         protocol: str,
         *,
-        journal: Journal,
-        deliveries: Deliveries,
-        keeper: Keeper,
+        journal: MinerJournal,
+        deliveries: UploadStore,
+        keeper: BatchArchive,
         pool: WorkerPool,
         workers: int,
         signing: Signing,
@@ -91,7 +92,7 @@ class MinerService:
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
         self._journal, self._keeper, self._signing, self._counting = journal, keeper, signing, counting
-        self._places = Places(
+        self._assignments = AssignmentTable(
             access,
             chain,
             journal=journal,
@@ -108,7 +109,7 @@ class MinerService:
         self._stream = WorkStream(
             chain,
             transport,
-            self._places,
+            self._assignments,
             deliveries,
             journal,
             signing=signing,
@@ -129,7 +130,7 @@ class MinerService:
             Where that cannot be read.
         """
         self._stream.ask_price = await self._chain.ask_price()
-        await self._places.start()
+        await self._assignments.start()
         head = await self._access.head()
         self._tasks.spawn(self._follow(head.number))
         self._transport.serve(self._protocol, self.answer)
@@ -137,7 +138,7 @@ class MinerService:
     async def stop(self) -> None:
         """Stop; what is written is finished, what runs is given up and ordered again by its requesters."""
         await self._stream.stop()
-        await self._places.stop()
+        await self._assignments.stop()
         await self._tasks.stop()
 
     async def answer(self, request: Request) -> bytes:
@@ -159,7 +160,7 @@ class MinerService:
                 _log.warning("market_chain_unreadable", reason=str(error))
                 await asyncio.sleep(1.0)
                 continue
-            for live in self._places:
+            for live in self._assignments:
                 live.wake.set()
             if self._counting is not None and number >= kept + KEEPING_BLOCKS:
                 kept = number
@@ -188,12 +189,12 @@ class MinerService:
         return MarketStatus(
             miner=self._signing.key.address,
             ask_price=self._stream.ask_price,
-            workers=self._places.shop.workers,
-            running=self._places.shop.running,
-            queued=self._places.shop.queued,
+            workers=self._assignments.shop.workers,
+            running=self._assignments.shop.running,
+            queued=self._assignments.shop.queued,
             assigned=len(self._assigned),
-            problem=self._places.problem,
-            sessions=tuple(live.session for live in self._places),
+            problem=self._assignments.problem,
+            sessions=tuple(live.session for live in self._assignments),
         )
 
     async def earnings(self, limit: int) -> Earnings:
@@ -204,6 +205,6 @@ class MinerService:
         JournalError
             Where the journal cannot be read.
         """
-        places = await self._journal.places(limit=limit)
-        live = {each.session.record.id: each.session for each in self._places}
-        return report(places, live, await self._journal.totals())
+        assignments = await self._journal.assignments(limit=limit)
+        live = {each.session.record.id: each.session for each in self._assignments}
+        return report(assignments, live, await self._journal.totals())

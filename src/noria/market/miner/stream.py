@@ -32,14 +32,14 @@ from noria.market.messages import (
     encode_message,
 )
 from noria.market.miner import admission
-from noria.market.miner import entries as book
+from noria.market.miner import journal_records as book
 from noria.market.miner.admission import Declined
-from noria.market.miner.deliveries import Deliveries
-from noria.market.miner.journal import Journal, JournalError
-from noria.market.miner.places import Live, Places
-from noria.market.miner.session import UNRELEASED_MAX, WINDOW, Session
-from noria.market.miner.terms import MarketChain, mark_of
+from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
+from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
+from noria.market.miner.journal import MinerJournal, MinerJournalError
+from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.miner.units import Signing
+from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import Domain
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
@@ -83,15 +83,15 @@ class WorkStream:
         self,
         chain: MarketChain,
         transport: TransportProtocol,
-        places: Places,
-        deliveries: Deliveries,
-        journal: Journal,
+        assignments: AssignmentTable,
+        deliveries: UploadStore,
+        journal: MinerJournal,
         *,
         signing: Signing,
         domain: Domain,
         clock: Callable[[], float],
     ) -> None:
-        self._chain, self._transport, self._places = chain, transport, places
+        self._chain, self._transport, self._assignments = chain, transport, assignments
         self._deliveries, self._journal = deliveries, journal
         self._signing, self._domain, self._clock = signing, domain, clock
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
@@ -140,37 +140,37 @@ class WorkStream:
                     answer = await self._read(message, live)
         except ChainAccessError as error:
             raise Declined("busy", f"this node's chain cannot be asked: {error}") from None
-        except JournalError as error:
-            self._places.fail(error)
+        except MinerJournalError as error:
+            self._assignments.fail(error)
             raise Declined("busy", "this miner cannot write its journal") from None
         return encode_message(answer)
 
-    async def _put(self, put: Put, live: Live) -> Stored:
+    async def _put(self, put: Put, live: ActiveAssignment) -> Stored:
         record = live.session.record
         if put.kind == "program" and put.blob != record.program:
             raise Declined("malformed", f"job {record.job}'s program is another one: {record.program.hex()}")
-        return await self._deliveries.put(record.id, put, self._places.programs())
+        return await self._deliveries.put(record.id, put, self._assignments.programs())
 
     def _quote(self) -> Quote:
         return Quote(
             version=VERSION,
             miner=self._signing.key.address,
             ask_price=str(self.ask_price or 0),
-            workers=self._places.shop.workers,
-            running=self._places.shop.running,
-            queued=self._places.shop.queued,
+            workers=self._assignments.shop.workers,
+            running=self._assignments.shop.running,
+            queued=self._assignments.shop.queued,
         )
 
-    def _spoken_for(self, peer: PeerId, job: int, k: int) -> Live:
-        live = self._places.at(job, k)
+    def _spoken_for(self, peer: PeerId, job: int, k: int) -> ActiveAssignment:
+        live = self._assignments.at(job, k)
         if live is None or live.session.peer != peer:
             raise Declined("no-session", f"say hello for place {k} of job {job} first")
         if not live.session.is_here:
             raise Declined("unknown-job", f"job {job} is not on this node's chain at present")
         if live.settler.finished:
             raise Declined("closed", f"job {job} is over")
-        if self._places.problem:
-            raise Declined("busy", self._places.problem)
+        if self._assignments.problem:
+            raise Declined("busy", self._assignments.problem)
         return live
 
     async def _hello(self, hello: Hello, peer: PeerId) -> Welcome:
@@ -179,33 +179,33 @@ class WorkStream:
             raise Declined("busy", "too many say hello at once")
         async with self._hellos, self._greeting:
             job = await self._chain.job(hello.job)
-            found = None if job is None else await self._chain.place(hello.job, hello.k)
-            place = admission.check_place(job, found, self._signing.key.address, hello.job, hello.k)
+            found = None if job is None else await self._chain.assignment(hello.job, hello.k)
+            assignment = admission.check_assignment(job, found, self._signing.key.address, hello.job, hello.k)
             assert job is not None
             admission.check_hello(self._domain, job, hello, peer)
-            live = self._places.at(hello.job, hello.k)
-            if live is None or live.session.record.mark != mark_of(job, place):
+            live = self._assignments.at(hello.job, hello.k)
+            if live is None or live.session.record.mark != agreement_hash(job, assignment):
                 admission.check_running(job, int(self._clock()))
-                live = await self._places.admit(Hash32(hello.program), job, place)
+                live = await self._assignments.admit(Hash32(hello.program), job, assignment)
             elif job.state is JobState.ENDED or live.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
         session = live.session
-        session.is_here, session.job, session.place = True, job, place
+        session.is_here, session.job, session.assignment = True, job, assignment
         session.greet(peer)
         return Welcome(
             version=VERSION,
             miner=self._signing.key.address,
-            workers=self._places.shop.workers,
+            workers=self._assignments.shop.workers,
             window=WINDOW,
             next_index=session.record.next_index,
             earned=str(session.told_earned),
-            committed=str(session.place.committed),
+            committed=str(session.assignment.committed),
             known=session.known(),
         )
 
     # ------------------------------------------------------------ orders
 
-    async def _order(self, order: Order, live: Live) -> Ordered:
+    async def _order(self, order: Order, live: ActiveAssignment) -> Ordered:
         session = live.session
         self._raise_allow(live, order.allow)
         if order.units:
@@ -217,11 +217,11 @@ class WorkStream:
                 found = admission.check_blobs(unit, sizes) or session.order(unit)
                 if found is not None:
                     refused.append(found)
-        self._places.release(session)
-        self._places.shop.fill()
+        self._assignments.release(session)
+        self._assignments.shop.fill()
         return Ordered(refused)
 
-    async def _check_program(self, session: Session, units: Sequence[Unit]) -> list[Refused]:
+    async def _check_program(self, session: Assignment, units: Sequence[Unit]) -> list[Refused]:
         program = ProgramId(Hash32(session.record.program))
         problem = self._deliveries.refused(program)
         if not problem and await asyncio.to_thread(self._deliveries.program, program) is None:
@@ -230,13 +230,13 @@ class WorkStream:
             return []
         return [Refused(unit.number, "program", problem[:500]) for unit in units]
 
-    async def _sizes(self, place: int, units: Sequence[Unit]) -> dict[bytes, int]:
+    async def _sizes(self, assignment: int, units: Sequence[Unit]) -> dict[bytes, int]:
         """Return how long the blobs are that are here; they are held for the place."""
         wanted = {part.blob for unit in units for part in unit.parts if isinstance(part, BlobPart)}
-        found = {blob: await self._deliveries.hold(place, blob) for blob in wanted}
+        found = {blob: await self._deliveries.hold(assignment, blob) for blob in wanted}
         return {blob: size for blob, size in found.items() if size is not None}
 
-    def _raise_allow(self, live: Live, allow: Allow | None) -> None:
+    def _raise_allow(self, live: ActiveAssignment, allow: Allow | None) -> None:
         if allow is None:
             return
         session = live.session
@@ -250,16 +250,16 @@ class WorkStream:
 
     # ------------------------------------------------------------ results
 
-    async def _collect(self, collect: Collect, live: Live) -> WorkAnswer:
+    async def _collect(self, collect: Collect, live: ActiveAssignment) -> WorkAnswer:
         session = live.session
         self._raise_allow(live, collect.allow)
         if indices := session.take(collect.taken):
             self._journal.write_soon(*(book.take(session.record.id, index) for index in indices))
         session.open(collect.open)
         for unit in session.cancel(collect.cancel):
-            self._places.shop.stop(unit)
-        self._places.release(session)
-        self._places.shop.fill()
+            self._assignments.shop.stop(unit)
+        self._assignments.release(session)
+        self._assignments.shop.fill()
         if collect.approvals and await live.settler.approve(collect.approvals):
             live.wake.set()
         if collect.flush:
@@ -275,18 +275,18 @@ class WorkStream:
         session.note = self._note(session)
         return session.collected()
 
-    def _note(self, session: Session) -> str:
+    def _note(self, session: Assignment) -> str:
         if session.results:
             return ""
         if session.running:
-            return self._places.shop.note()
+            return self._assignments.shop.note()
         if session.queued and session.abandoned >= UNRELEASED_MAX:
             return (
                 f"{session.abandoned} units were taken back after they had begun: others wait for some time"
             )
         return ""
 
-    async def _read(self, read: Read, live: Live) -> Piece:
+    async def _read(self, read: Read, live: ActiveAssignment) -> Piece:
         untaken = live.session.results.get(read.number)
         if untaken is None:
             raise Declined("malformed", f"unit {read.number} has no result here that is not taken")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from noria.market.access import TransactionResult
-from noria.market.contracts import Job, Place, SettledBatch
+from noria.market.contracts import ChainAssignment, Job, SettledBatch
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Signature
 from noria.work.batches import BatchCommitment
@@ -16,26 +16,34 @@ MARK_TAG: Final = b"noria/place/1"
 
 
 @dataclass(frozen=True, slots=True)
-class HeldAllow:
+class HeldVoucher:
     """The latest allow of a place: it may charge up to `total` wei."""
 
     total: int
     signature: Signature
 
 
-def mark_of(job: Job, place: Place) -> Hash32:
+def agreement_hash(job: Job, assignment: ChainAssignment) -> Hash32:
     """Name a place by what was agreed about it.
 
     A reorganisation can give the same number to another job, or another price to the place: receipts of the
     one must never be taken for those of the other.
     """
-    numbers = (job.number, place.k, job.royalty, place.price, job.directed, job.public, job.replicas)
+    numbers = (
+        job.number,
+        assignment.k,
+        job.royalty,
+        assignment.price,
+        job.directed,
+        job.public,
+        job.replicas,
+    )
     return blake3(
         MARK_TAG
         + job.requester
         + job.session_key
         + job.terms
-        + place.miner
+        + assignment.miner
         + b"".join(int(number).to_bytes(32, "big") for number in numbers)
     )
 
@@ -52,7 +60,7 @@ class MarketChain(Protocol):
         """Return a job."""
         ...
 
-    async def place(self, job: int, k: int) -> Place | None:
+    async def assignment(self, job: int, k: int) -> ChainAssignment | None:
         """Return a place."""
         ...
 
@@ -73,7 +81,7 @@ class MarketChain(Protocol):
         ...
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldAllow | None, approval: Signature | None
+        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         """Commit a batch, with its approval if there is one, else with the allow."""
         ...

@@ -8,7 +8,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from noria.market.messages import BlobPart, BytesPart, Result
-from noria.market.miner.entries import ReceiptRecord
+from noria.market.miner.journal_records import ReceiptRecord
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
@@ -17,13 +17,13 @@ from noria.work.receipts import Status, WeightRules
 from noria.work.worker_units import UnitFuture
 
 if TYPE_CHECKING:
-    from noria.market.miner.session import Session
+    from noria.market.miner.assignment import Assignment
 
 NO_NONCE: Final = Hash32(bytes(32))
 NONCE_TAG: Final = b"noria/nonce/1"
 
 
-class UnitState(Enum):
+class UnitStage(Enum):
     """Where a unit is on its way."""
 
     QUEUED = "queued"
@@ -56,7 +56,7 @@ class Finished:
 class OrderedUnit:
     """A unit that is here and not released."""
 
-    session: Session
+    session: Assignment
     number: int
     fuel_limit: int
     parts: tuple[BytesPart | BlobPart, ...]
@@ -65,7 +65,7 @@ class OrderedUnit:
     sealed: bool
     opened: bool = False
     begun_seconds: float = 0.0
-    state: UnitState = UnitState.QUEUED
+    state: UnitStage = UnitStage.QUEUED
     future: UnitFuture[Finished] | None = None
     finished: Finished | None = None
     nonce: Hash32 = NO_NONCE
@@ -104,7 +104,7 @@ class Signing:
 
 
 @dataclass(frozen=True, slots=True)
-class Untaken:
+class Unacknowledged:
     """A released result that the requester has not confirmed, and the digest of its unit."""
 
     result: Result
@@ -116,7 +116,7 @@ class Untaken:
         return len(self.result.output or b"") + len(self.result.log) + 320
 
 
-def untaken_of(record: ReceiptRecord) -> Untaken:
+def unacknowledged_of(record: ReceiptRecord) -> Unacknowledged:
     """Return what is told of a receipt until it is taken."""
     result = Result(
         number=record.number,
@@ -132,4 +132,4 @@ def untaken_of(record: ReceiptRecord) -> Untaken:
         milliseconds=record.milliseconds,
         signature=record.signature,
     )
-    return Untaken(result, record.digest)
+    return Unacknowledged(result, record.digest)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from noria.market.requester.assignment_link import AssignmentLink
+from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.first_runs import FirstRuns
 from noria.market.requester.funds import UNLIMITED, Funds
-from noria.market.requester.money import Purse
 from noria.market.requester.needs import Needs
-from noria.market.requester.place_link import PlaceLink
 from noria.market.requester.unit_table import UnitTable
 from noria.market.requester.units import Trial, UnitState
 
@@ -38,7 +38,7 @@ class Cover:
     def __init__(
         self,
         table: UnitTable,
-        purse: Purse | None,
+        purse: JobBudget | None,
         needs: Needs,
         first_runs: FirstRuns,
         clock: Callable[[], float],
@@ -64,7 +64,9 @@ class Cover:
         expected = self._needs.expected(unit)
         return self._needs.guess(unit, self._first_runs.seconds(unit)) if expected is None else expected
 
-    def choose(self, state: UnitState, places: list[PlaceLink], count: int, funds: Funds) -> list[PlaceLink]:
+    def choose(
+        self, state: UnitState, assignments: list[AssignmentLink], count: int, funds: Funds
+    ) -> list[AssignmentLink]:
         """Return the places for a unit's copies, and set their money aside; none if it cannot be paid now.
 
         Parameters
@@ -79,17 +81,17 @@ class Cover:
             Of this moment.
         """
         state.need = self.need(state)
-        chosen = places[:count]
+        chosen = assignments[:count]
         if not funds.pays(chosen, state.need):
             # Money in the cap of a place cannot be moved: begin with those that have most of it.
-            chosen = sorted(places, key=lambda place: funds.missing(place, state.need))[:count]
+            chosen = sorted(assignments, key=lambda assignment: funds.missing(assignment, state.need))[:count]
             if not funds.pays(chosen, state.need) and not self._may_try(state, chosen, funds):
                 return []
         self._spent_since = None
         funds.take(chosen, state.need)
         return chosen
 
-    def _may_try(self, state: UnitState, places: list[PlaceLink], funds: Funds) -> bool:
+    def _may_try(self, state: UnitState, assignments: list[AssignmentLink], funds: Funds) -> bool:
         """Tell whether a unit goes although the dearest of its kind could not be paid.
 
         While others are under way it waits: they may need less than was set aside. Then a run on this machine
@@ -100,7 +102,7 @@ class Cover:
         if any(other is not state for other in self._table.under_way()):
             return False
         least = self._needs.least(unit)
-        may_do = self._too_dear < TOO_DEAR_MAX and funds.pays(places, least)
+        may_do = self._too_dear < TOO_DEAR_MAX and funds.pays(assignments, least)
         now = self._clock()
         if self._spent_since is None:
             self._spent_since = now
@@ -108,7 +110,7 @@ class Cover:
             return False
         if self._too_dear < TOO_DEAR_MAX:
             if state.trial is None:
-                funded = funds.most(places, state.need)
+                funded = funds.most(assignments, state.need)
                 state.trial = self._first_runs.try_out(unit, funded) or Trial(is_over=True)
             if not state.trial.is_over:
                 return False
@@ -116,12 +118,12 @@ class Cover:
                 state.need = least
                 return True
         self._too_dear += 1
-        self._give_up(state, places, max(least, state.need))
+        self._give_up(state, assignments, max(least, state.need))
         return False
 
-    def _give_up(self, state: UnitState, places: Sequence[PlaceLink], fuel: int) -> None:
+    def _give_up(self, state: UnitState, assignments: Sequence[AssignmentLink], fuel: int) -> None:
         assert self._purse is not None
-        cost = sum(fuel * place.price for place in places)
+        cost = sum(fuel * assignment.price for assignment in assignments)
         self._table.fail(state, BudgetSpent(self._purse.spent_message(self._table.counts.done, cost)))
 
     # ------------------------------------------------------------ units that need more than was known
@@ -173,11 +175,11 @@ class Cover:
             assert state.unit is not None
             self._needs.learn(state.unit.kind, told[0], state.unit.calls)
             self._too_dear += 1
-            self._give_up(state, [self._table.places[copy.k] for copy in copies], told[0])
+            self._give_up(state, [self._table.assignments[copy.k] for copy in copies], told[0])
             return
         # A unit burns the same everywhere. Another miner shall say who is right.
         for copy, fuel in zip(copies, told, strict=True):
             if fuel > min(told) and copy.claim is None:
                 copy.is_dropped = True
-                self._table.places[copy.k].cancel(copy)
+                self._table.assignments[copy.k].cancel(copy)
         self._table.miss(state)

@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final
 
+from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.needs import Needs
-from noria.market.requester.sampling import OwnRuns
 from noria.market.requester.units import Trial, WorkUnit
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
@@ -46,13 +46,13 @@ class FirstRuns:
     def __init__(
         self,
         needs: Needs,
-        own_runs: OwnRuns | None,
+        local_runs: LocalExecution | None,
         *,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         found: Callable[[Hashable], None],
         clock: Callable[[], float],
     ) -> None:
-        self._needs, self._own_runs = needs, own_runs
+        self._needs, self._local_runs = needs, local_runs
         self._spawn, self._found, self._clock = spawn, found, clock
         self._here: dict[Hashable, float] = {}
         self._there: dict[Hashable, tuple[WorkUnit, float]] = {}
@@ -61,16 +61,16 @@ class FirstRuns:
     def added(self, unit: WorkUnit) -> None:
         """Take note of a new unit: the first of its kind is run here."""
         # With a limit of the user's own there is nothing to choose.
-        if self._own_runs is None or unit.long_limit is None or unit.kind in self._seen:
+        if self._local_runs is None or unit.long_limit is None or unit.kind in self._seen:
             return
         self._seen.add(unit.kind)
         if self._needs.expected(unit) is None:
             self._here[unit.kind] = self._clock()
-            self._spawn(self._run_here(unit, self._own_runs, unit.long_limit))
+            self._spawn(self._run_here(unit, self._local_runs, unit.long_limit))
 
-    async def _run_here(self, unit: WorkUnit, own_runs: OwnRuns, most: int) -> None:
+    async def _run_here(self, unit: WorkUnit, local_runs: LocalExecution, most: int) -> None:
         limit = min(max(unit.base_limit, OWN_FUEL_MAX), most)
-        outcome = await _try_out(own_runs, unit, limit)
+        outcome = await _try_out(local_runs, unit, limit)
         if outcome is not None and outcome.status is Status.OUT_OF_FUEL:
             self._needs.exceeded(unit.kind, limit)
         elif outcome is not None:
@@ -80,15 +80,15 @@ class FirstRuns:
 
     def try_out(self, unit: WorkUnit, funded: int) -> Trial | None:
         """Find out here whether a unit needs more fuel than there is money for; None if that cannot be."""
-        if self._own_runs is None or not funded:
+        if self._local_runs is None or not funded:
             return None
         trial = Trial()
-        self._spawn(self._try_here(unit, self._own_runs, funded, trial))
+        self._spawn(self._try_here(unit, self._local_runs, funded, trial))
         return trial
 
-    async def _try_here(self, unit: WorkUnit, own_runs: OwnRuns, funded: int, trial: Trial) -> None:
+    async def _try_here(self, unit: WorkUnit, local_runs: LocalExecution, funded: int, trial: Trial) -> None:
         limit = min(funded, OWN_FUEL_MAX)
-        outcome = await _try_out(own_runs, unit, limit)
+        outcome = await _try_out(local_runs, unit, limit)
         if outcome is not None and outcome.status is not Status.OUT_OF_FUEL:
             trial.fuel = outcome.fuel
         elif outcome is not None:
@@ -121,9 +121,9 @@ class FirstRuns:
         return unit.kind in self._there and self.seconds(unit) < FIRST_SECONDS
 
 
-async def _try_out(own_runs: OwnRuns, unit: WorkUnit, limit: int) -> Outcome | None:
+async def _try_out(local_runs: LocalExecution, unit: WorkUnit, limit: int) -> Outcome | None:
     try:
-        return await own_runs.run(unit.input, limit) if await own_runs.is_ready() else None
+        return await local_runs.run(unit.input, limit) if await local_runs.is_ready() else None
     except Exception as error:
         # Miners will tell.
         LOGGER.info("a call could not be tried on this machine: %s", error)

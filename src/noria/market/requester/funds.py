@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from noria.market.requester.place_link import PlaceLink
+from noria.market.requester.assignment_link import AssignmentLink
 
 UNLIMITED: Final = 1 << 96
 
@@ -26,32 +26,32 @@ class Funds:
         Wei that are not set aside. Below 0 if units under way need more than there is.
     """
 
-    def __init__(self, free: int, places: Iterable[PlaceLink]) -> None:
+    def __init__(self, free: int, assignments: Iterable[AssignmentLink]) -> None:
         self.free = free
         self._left: dict[int, int] = {}
-        for place in places:
-            left = place.slack()
-            self._left[place.k] = max(0, left)
+        for assignment in assignments:
+            left = assignment.slack()
+            self._left[assignment.k] = max(0, left)
             self.free += min(0, left)
 
-    def missing(self, place: PlaceLink, fuel: int) -> int:
+    def missing(self, assignment: AssignmentLink, fuel: int) -> int:
         """Return the wei that a place would need of what is free to be paid for so much fuel."""
-        return max(0, fuel * place.price - self._left.get(place.k, 0))
+        return max(0, fuel * assignment.price - self._left.get(assignment.k, 0))
 
-    def pays(self, places: Sequence[PlaceLink], fuel: int) -> bool:
+    def pays(self, assignments: Sequence[AssignmentLink], fuel: int) -> bool:
         """Tell whether each of the places can be paid for so much fuel."""
-        return sum(self.missing(place, fuel) for place in places) <= self.free
+        return sum(self.missing(assignment, fuel) for assignment in assignments) <= self.free
 
-    def most(self, places: Sequence[PlaceLink], limit: int) -> int:
+    def most(self, assignments: Sequence[AssignmentLink], limit: int) -> int:
         """Return the most fuel, up to a limit, that each of the places can be paid for."""
         least, most = 0, limit
         while least < most:
             middle = (least + most + 1) // 2
-            least, most = (middle, most) if self.pays(places, middle) else (least, middle - 1)
+            least, most = (middle, most) if self.pays(assignments, middle) else (least, middle - 1)
         return least
 
-    def take(self, places: Sequence[PlaceLink], fuel: int) -> None:
+    def take(self, assignments: Sequence[AssignmentLink], fuel: int) -> None:
         """Set money aside."""
-        for place in places:
-            self.free -= self.missing(place, fuel)
-            self._left[place.k] = max(0, self._left.get(place.k, 0) - fuel * place.price)
+        for assignment in assignments:
+            self.free -= self.missing(assignment, fuel)
+            self._left[assignment.k] = max(0, self._left.get(assignment.k, 0) - fuel * assignment.price)

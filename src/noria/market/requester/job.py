@@ -1,6 +1,7 @@
 """The life of one job: opened, assigned, worked on, closed.
 
-A `JobRunner` belongs to one event loop. It holds a `Dispatcher` and, for each drawn miner, a `Place`, has
+A `JobRunner` belongs to one event loop. It holds a `Scheduler` and, for each drawn miner, a
+`AssignmentSession`, has
 `Upkeep` see to their money and their number, and watches the chain.
 """
 
@@ -14,16 +15,11 @@ from contextlib import suppress
 from typing import Final
 
 from noria.market.access import ChainAccessError, Head, InsufficientFunds
-from noria.market.contracts import Job, JobState
-from noria.market.contracts import Place as ChainPlace
-from noria.market.requester.chain import (
-    ASSIGN_AFTER_BLOCKS,
-    ASSIGN_WITHIN_BLOCKS,
-    JobChain,
-    OpenedJob,
-)
-from noria.market.requester.checks import Claimant
-from noria.market.requester.dispatch import Dispatcher
+from noria.market.contracts import ChainAssignment, Job, JobState
+from noria.market.requester.assignment_session import AssignmentSession, JobTerms
+from noria.market.requester.budget import JobBudget
+from noria.market.requester.claim_checks import Claimant
+from noria.market.requester.connection import Connection, WorkTransport
 from noria.market.requester.errors import (
     JobClosed,
     JobError,
@@ -33,19 +29,23 @@ from noria.market.requester.errors import (
     NotFunded,
     OpeningOverdue,
 )
+from noria.market.requester.job_contract import (
+    ASSIGN_AFTER_BLOCKS,
+    ASSIGN_WITHIN_BLOCKS,
+    JobContract,
+    OpenedJob,
+)
 from noria.market.requester.job_setting import JobSetting
 from noria.market.requester.journal import JobJournal, JournalError
-from noria.market.requester.link import WorkLink, WorkTransport
-from noria.market.requester.money import Purse
+from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.needs import Needs
-from noria.market.requester.patience import Patience, first_line, stalled_message
-from noria.market.requester.place import JobTerms, Place
-from noria.market.requester.reasons import JobView, PlaceView, explain
+from noria.market.requester.rebalancing import Upkeep
 from noria.market.requester.record import JobRecord
 from noria.market.requester.reopening import find_reopened
-from noria.market.requester.sampling import OwnRuns
+from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.status import AssignmentView, JobView, explain
+from noria.market.requester.timeouts import Patience, first_line, stalled_message
 from noria.market.requester.units import WorkUnit
-from noria.market.requester.upkeep import Upkeep
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.background import BackgroundTasks
@@ -96,11 +96,11 @@ class JobRunner:
 
     def __init__(
         self,
-        chain: JobChain,
+        chain: JobContract,
         transport: WorkTransport,
         setting: JobSetting,
         *,
-        own_runs: OwnRuns | None = None,
+        local_runs: LocalExecution | None = None,
         journal: JobJournal | None = None,
         needs: Needs | None = None,
         warn: Callable[[str], None] = lambda _: None,
@@ -111,18 +111,18 @@ class JobRunner:
         self.state = "new"
         self.problem = ""
         self.opened: OpenedJob | None = None
-        self.places: list[Place] = []
+        self.assignments: list[AssignmentSession] = []
         plan = setting.plan
         self._chain, self._transport, self._setting = chain, transport, setting
         self._clock, self._tell_wait = clock, tell_wait
         self._record = JobRecord(journal, setting, chain.requester, clock, warn_here)
         self._patience = Patience(setting.patience, clock)
         self._tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
-        self.purse = Purse(budget=plan.budget, free=plan.budget)
-        self.dispatcher = Dispatcher(
+        self.purse = JobBudget(budget=plan.budget, free=plan.budget)
+        self.dispatcher = Scheduler(
             plan.replicas,
             setting.sample,
-            own_runs=own_runs,
+            local_runs=local_runs,
             spawn=self._tasks.spawn,
             purse=self.purse,
             needs=needs,
@@ -135,7 +135,7 @@ class JobRunner:
             plan,
             self.purse,
             self.dispatcher,
-            self.places,
+            self.assignments,
             spawn=self._tasks.spawn,
             warn=warn,
             clock=clock,
@@ -295,11 +295,11 @@ class JobRunner:
         self.problem = ""
         self.opened = found
         self._generation += 1
-        for place in self.places:
-            place.close("a reorganisation took the job back")
-            self.dispatcher.place_lost(place.k)
-        self.places.clear()
-        self.purse.places.clear()
+        for assignment in self.assignments:
+            assignment.close("a reorganisation took the job back")
+            self.dispatcher.assignment_lost(assignment.k)
+        self.assignments.clear()
+        self.purse.assignments.clear()
         self.purse.raising.clear()
         LOGGER.warning("a reorganisation made job %s of job %s", found.number, former.number)
 
@@ -358,28 +358,28 @@ class JobRunner:
 
     async def _look(self, job: Job) -> None:
         """Read the places: new ones begin, caps that have changed are noted."""
-        rows = await self._chain.places(job.number)
+        rows = await self._chain.assignments(job.number)
         if not self.purse.raising:
             self.purse.free = job.free
-        known = {place.who.k: place for place in self.places}
+        known = {assignment.who.k: assignment for assignment in self.assignments}
         for row in rows:
-            place = known.get(row.k)
-            if place is None:
+            assignment = known.get(row.k)
+            if assignment is None:
                 self._begin(job, row)
-            elif place.who.miner != row.miner:
+            elif assignment.who.miner != row.miner:
                 # Drawn anew after a reorganisation.
-                place.close("a reorganisation drew another miner")
-                self.dispatcher.place_lost(place.k)
-                self.places.remove(place)
+                assignment.close("a reorganisation drew another miner")
+                self.dispatcher.assignment_lost(assignment.k)
+                self.assignments.remove(assignment)
                 self._generation += 1
                 self._begin(job, row)
-            elif row.k not in self.purse.raising and row.cap != place.ledger.cap:
-                place.ledger.cap = max(row.cap, place.ledger.allowed)
-                place.raised()
+            elif row.k not in self.purse.raising and row.cap != assignment.ledger.cap:
+                assignment.ledger.cap = max(row.cap, assignment.ledger.allowed)
+                assignment.raised()
         with suppress(ChainAccessError):
             self._balance = await self._chain.balance()
 
-    def _begin(self, job: Job, row: ChainPlace) -> None:
+    def _begin(self, job: Job, row: ChainAssignment) -> None:
         setting = self._setting
         who = Claimant(setting.domain.genesis_root, job.number, row.k, row.miner)
         terms = JobTerms(
@@ -392,13 +392,13 @@ class JobRunner:
             peer=self._transport.peer_id,
             module=setting.module,
         )
-        ledger = self.purse.add_place(row.k, row.price + job.royalty, row.cap)
+        ledger = self.purse.add_assignment(row.k, row.price + job.royalty, row.cap)
 
-        place = Place(
+        assignment = AssignmentSession(
             who,
             terms,
             ledger,
-            WorkLink(self._transport, setting.protocol, self._clock),
+            Connection(self._transport, setting.protocol, self._clock),
             find=lambda: self._chain.contact(row.miner),
             events=self.dispatcher,
             expected_fuel=lambda: self.dispatcher.expected_fuel,
@@ -406,14 +406,14 @@ class JobRunner:
             key=self._generation * KEY_STEP + row.k,
             clock=self._clock,
         )
-        self.places.append(place)
-        self.dispatcher.places[place.k] = place
+        self.assignments.append(assignment)
+        self.dispatcher.assignments[assignment.k] = assignment
         bans = self._record.bans()
         if row.miner in bans:
             ledger.is_banned = True
-            place.close(f"it lied before: {bans[row.miner].reason}")
+            assignment.close(f"it lied before: {bans[row.miner].reason}")
         else:
-            self._tasks.spawn(place.run())
+            self._tasks.spawn(assignment.run())
 
     # ------------------------------------------------------------ patience
 
@@ -425,12 +425,12 @@ class JobRunner:
             is_moving = (
                 not self.dispatcher.live
                 or self.dispatcher.is_running_here
-                or any(place.is_at_work for place in self.places)
+                or any(assignment.is_at_work for assignment in self.assignments)
             )
             # Blocks are progress as long as the job waits for one of them.
             head = 0 if self.state == "running" else self._head
-            pieces = sum(place.pieces for place in self.places)
-            told = (counts.done, counts.failed, counts.stopped, counts.news, pieces, len(self.places))
+            pieces = sum(assignment.pieces for assignment in self.assignments)
+            told = (counts.done, counts.failed, counts.stopped, counts.news, pieces, len(self.assignments))
             self._patience.look((self.state, self.number, head, *told), is_moving=is_moving)
             if self._patience.should_tell():
                 self._tell_wait(first_line(explain(self.view())))
@@ -455,8 +455,8 @@ class JobRunner:
             await self._end_on_chain()
         elif not self._opening_may_come:
             self.state = "failed" if self.problem else "closed"
-        for place in self.places:
-            place.close()
+        for assignment in self.assignments:
+            assignment.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(2.0):
                 await self._tasks.stop()
@@ -466,13 +466,13 @@ class JobRunner:
         """Wait until each miner has the approvals of all that it has released."""
         if self._hurry:
             # What was cancelled must have been told.
-            while any(place.is_usable and place.is_cancelling for place in self.places):
+            while any(assignment.is_usable and assignment.is_cancelling for assignment in self.assignments):
                 await asyncio.sleep(0.01)
             return
-        for place in self.places:
-            if place.is_usable:
-                place.flush()
-        while any(place.is_usable and not place.is_settled for place in self.places):
+        for assignment in self.assignments:
+            if assignment.is_usable:
+                assignment.flush()
+        while any(assignment.is_usable and not assignment.is_settled for assignment in self.assignments):
             await asyncio.sleep(0.01)
 
     async def _end_on_chain(self) -> None:
@@ -492,7 +492,7 @@ class JobRunner:
     def view(self) -> JobView:
         """Return a snapshot."""
         setting, plan, counts = self._setting, self._setting.plan, self.dispatcher.counts
-        places: tuple[PlaceView, ...] = tuple(place.view() for place in self.places)
+        assignments: tuple[AssignmentView, ...] = tuple(assignment.view() for assignment in self.assignments)
         return JobView(
             state=self.state,
             requester=checksum_address(self._chain.requester),
@@ -514,7 +514,7 @@ class JobRunner:
             stopped=counts.stopped,
             waiting=self.dispatcher.waiting,
             fuel=counts.fuel,
-            places=places,
+            places=assignments,
             problem=self.problem,
             seconds=round(self._clock() - self._began_at, 1),
         )

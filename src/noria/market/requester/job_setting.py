@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from noria.market.requester.chain import JobPlan
-from noria.market.requester.checks import ClaimRules
-from noria.market.requester.patience import PATIENCE_SECONDS
+from noria.market.requester.claim_checks import ClaimRules
+from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.typed_data import Domain
 from noria.primitives.keys import PrivateKey
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from noria.market.requester.evidence import SignedReceipt
+from noria.market.requester.verified_result import SignedReceipt
 from noria.primitives.databases import open_database, run_script, transaction
 from noria.primitives.types import Address, Hash32
 
@@ -115,7 +115,7 @@ class StoredJob:
     node
         URL of the node that was used.
     state
-        As `noria.market.requester.reasons.JobView` has it.
+        As `noria.market.requester.status.JobView` has it.
     budget
         Wei as text.
     created, updated

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from noria.market.requester.evidence import Settled, SignedReceipt
-from noria.market.requester.units import Claim, Copy, Key, WorkUnit
+from noria.market.requester.units import Claim, Key, Replica, WorkUnit
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.workers import Outcome
 
@@ -17,9 +17,9 @@ def outcome_of(claim: Claim) -> Outcome:
 
 def settled_unit(
     unit: WorkUnit, outcome: Outcome, signed: tuple[SignedReceipt, ...], seconds: float, own_run: bool
-) -> Settled:
+) -> VerifiedResult:
     """Return a unit's result with everything that shows it."""
-    return Settled(
+    return VerifiedResult(
         unit_id=unit.unit_id,
         program=unit.program,
         input_id=unit.input_id,
@@ -35,7 +35,7 @@ def settled_unit(
     )
 
 
-def difference(copy: Copy, key: Key, accepted: Key) -> str:
+def difference(copy: Replica, key: Key, accepted: Key) -> str:
     """Say in which way a claim is wrong."""
     words = []
     for name, mine, right in zip(("status", "output", "fuel"), key, accepted, strict=True):

@@ -9,10 +9,10 @@ from typing import Final
 
 import msgspec
 
-from noria.market.requester.evidence import Settled, SignedReceipt
 from noria.market.requester.job_setting import JobSetting
 from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
-from noria.market.requester.reasons import JobView
+from noria.market.requester.status import JobView
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
@@ -78,7 +78,7 @@ class JobRecord:
         if self._journal is not None and self._row is not None:
             self._journal.note_opening(self._row, nonce=nonce, block=block)
 
-    def keep(self, settled: Settled) -> None:
+    def keep(self, settled: VerifiedResult) -> None:
         """Keep the receipts of a unit; they are written with the next note."""
         if self._journal is not None:
             log = settled.log[:LOG_BYTES_MAX]

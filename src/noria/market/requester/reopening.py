@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from noria.market.requester.chain import JobChain, OpenedJob
 from noria.market.requester.errors import JobNotOpened
+from noria.market.requester.job_contract import JobContract, OpenedJob
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Address, Wei
 
 
 async def find_reopened(
-    chain: JobChain, former: OpenedJob, session_key: Address, budget: Wei, *, is_synced: bool
+    chain: JobContract, former: OpenedJob, session_key: Address, budget: Wei, *, is_synced: bool
 ) -> OpenedJob | None:
     """Find a job that is not where it was; return None if its transaction waits for a block again.
 

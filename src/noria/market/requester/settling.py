@@ -6,13 +6,13 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
-from noria.market.requester.compare import Verdict, judge
+from noria.market.requester.agreement import Agreement, find_agreement
 from noria.market.requester.errors import NoAgreement
-from noria.market.requester.evidence import Settled
+from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.outcomes import difference, outcome_of, settled_unit
-from noria.market.requester.sampling import OwnRuns
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import Copy, Key, UnitState, WorkUnit, outcome_key
+from noria.market.requester.units import Key, Replica, UnitState, WorkUnit, outcome_key
+from noria.market.requester.verified_result import VerifiedResult
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 
@@ -20,7 +20,7 @@ LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class Office(Protocol):
-    """Who hands units out: `noria.market.requester.dispatch.Dispatcher`."""
+    """Who hands units out: `noria.market.requester.scheduler.Scheduler`."""
 
     def fill(self) -> None:
         """Give out what can be given out now."""
@@ -64,23 +64,23 @@ class Settling:
         self,
         table: UnitTable,
         office: Office,
-        own_runs: OwnRuns | None,
+        local_runs: LocalExecution | None,
         *,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
-        keep: Callable[[Settled], None],
+        keep: Callable[[VerifiedResult], None],
         warn: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self._table, self._office, self._own_runs = table, office, own_runs
+        self._table, self._office, self._local_runs = table, office, local_runs
         self._spawn, self._keep, self._warn, self._clock = spawn, keep, warn, clock
         self._has_warned = False
 
     def judge(self, state: UnitState) -> None:
         """Settle a unit if enough is known."""
         truth = None if state.outcome is None else outcome_key(state.outcome)
-        verdict = judge(state.live(), state.required, truth)
+        verdict = find_agreement(state.live(), state.required, truth)
         self._table.disputes.note(state, is_disputed=truth is None and verdict.is_disputed)
-        can_run = self._own_runs is not None and not state.own_failed
+        can_run = self._local_runs is not None and not state.own_failed
         if truth is None and verdict.is_disputed and (can_run or verdict.key is None):
             # A majority may be of liars: where this machine can run the unit, it decides.
             self._dispute(state)
@@ -92,7 +92,7 @@ class Settling:
             return
         self._accept(state, verdict)
 
-    def compare_late(self, copy: Copy, key: Key, accepted: Key) -> None:
+    def compare_late(self, copy: Replica, key: Key, accepted: Key) -> None:
         """Compare a claim with what was accepted without it."""
         if key == accepted:
             self._table.accept_copy(copy)
@@ -101,7 +101,7 @@ class Settling:
 
     def _dispute(self, state: UnitState) -> None:
         counts = self._table.counts
-        if self._own_runs is not None and not state.own_failed:
+        if self._local_runs is not None and not state.own_failed:
             counts.disputes += not state.own_running
             state.wants_own_run = True
             self._run_here(state)
@@ -111,7 +111,7 @@ class Settling:
             return  # Another opinion is on its way.
         counts.disputes += 1
         if not self._office.has_others(state):
-            self._table.wants_place = True
+            self._table.wants_assignment = True
             others = [copy.k for copy in state.live()]
             self._table.fail(
                 state,
@@ -131,11 +131,11 @@ class Settling:
     def _run_here(self, state: UnitState) -> None:
         if not state.own_running and state.outcome is None:
             state.own_running = True
-            self._table.counts.own_runs += 1
+            self._table.counts.local_runs += 1
             self._spawn(self._own_run(state))
 
     async def _own_run(self, state: UnitState) -> None:
-        unit, runs = state.unit, self._own_runs
+        unit, runs = state.unit, self._local_runs
         if unit is None or runs is None:
             return
         try:
@@ -168,7 +168,7 @@ class Settling:
 
     # ------------------------------------------------------------ results
 
-    def _accept(self, state: UnitState, verdict: Verdict) -> None:
+    def _accept(self, state: UnitState, verdict: Agreement) -> None:
         unit = state.unit
         assert unit is not None
         assert verdict.key is not None

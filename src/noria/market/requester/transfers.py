@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from noria.market.messages import PIECE_BYTES_MAX, Piece, Put, Read, Result, Stored
-from noria.market.requester.checks import Claimant, Lie
-from noria.market.requester.link import WorkLink
+from noria.market.requester.claim_checks import Claimant, InvalidClaim
+from noria.market.requester.connection import Connection
 from noria.work.ids import BlobId, ProgramId
 
 INPUT_KIND = "input"
@@ -12,7 +12,7 @@ PROGRAM_KIND = "program"
 
 
 async def put_blob(
-    link: WorkLink,
+    link: Connection,
     who: Claimant,
     blob: BlobId | ProgramId,
     data: bytes,
@@ -23,7 +23,7 @@ async def put_blob(
 
     Raises
     ------
-    Lie
+    InvalidClaim
         Where the miner counts what it has wrongly.
     """
     answer = await link.ask(
@@ -33,7 +33,7 @@ async def put_blob(
     while not answer.complete:
         have = answer.have
         if have > len(data) or pieces > len(data) // PIECE_BYTES_MAX + 8:
-            raise Lie(f"it says that it has {have} bytes of a blob of {len(data)} and wants more")
+            raise InvalidClaim(f"it says that it has {have} bytes of a blob of {len(data)} and wants more")
         pieces += 1
         piece = data[have : have + PIECE_BYTES_MAX]
         answer = await link.ask(
@@ -43,12 +43,12 @@ async def put_blob(
         )
 
 
-async def fetch_output(link: WorkLink, who: Claimant, result: Result, piece_seconds: float) -> bytes:
+async def fetch_output(link: Connection, who: Claimant, result: Result, piece_seconds: float) -> bytes:
     """Fetch an output that is too long for a message; its name is checked by whoever gets it.
 
     Raises
     ------
-    Lie
+    InvalidClaim
         Where a piece is empty or too long.
     """
     output = bytearray()
@@ -57,6 +57,6 @@ async def fetch_output(link: WorkLink, who: Claimant, result: Result, piece_seco
             Read(who.job, who.k, result.number, len(output)), Piece, timeout_seconds=piece_seconds
         )
         if not piece.data or len(output) + len(piece.data) > result.output_bytes:
-            raise Lie(f"it sends other pieces of unit {result.number}'s output than it has promised")
+            raise InvalidClaim(f"it sends other pieces of unit {result.number}'s output than it has promised")
         output += piece.data
     return bytes(output)

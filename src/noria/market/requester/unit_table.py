@@ -6,11 +6,11 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 
+from noria.market.requester.assignment_link import AssignmentLink, Counts
 from noria.market.requester.backlog import Backlog
 from noria.market.requester.disputes import Disputes
 from noria.market.requester.errors import JobClosed
-from noria.market.requester.place_link import Counts, PlaceLink
-from noria.market.requester.units import Copy, UnitState, WorkUnit
+from noria.market.requester.units import Replica, UnitState, WorkUnit
 
 
 class UnitTable:
@@ -43,8 +43,8 @@ class UnitTable:
 
     def __init__(self, replicas: int, ended: Callable[[WorkUnit], None]) -> None:
         self.replicas, self._ended = replicas, ended
-        self.wants_place = False
-        self.places: dict[int, PlaceLink] = {}
+        self.wants_assignment = False
+        self.assignments: dict[int, AssignmentLink] = {}
         self.counts = Counts()
         self.backlog = Backlog()
         self.again: deque[UnitState] = deque()
@@ -55,9 +55,9 @@ class UnitTable:
     def __len__(self) -> int:
         return len(self._states)
 
-    def usable(self) -> list[PlaceLink]:
+    def usable(self) -> list[AssignmentLink]:
         """Return the places that take units now."""
-        return [place for place in self.places.values() if place.is_usable]
+        return [assignment for assignment in self.assignments.values() if assignment.is_usable]
 
     def under_way(self) -> list[UnitState]:
         """Return the units of which results are to come, the oldest first."""
@@ -147,11 +147,11 @@ class UnitTable:
                 self.accept_copy(copy)
             elif copy.claim is None and not copy.is_verified:
                 copy.is_dropped = True
-                self.places[copy.k].cancel(copy)
+                self.assignments[copy.k].cancel(copy)
 
-    def accept_copy(self, copy: Copy) -> None:
+    def accept_copy(self, copy: Replica) -> None:
         """Note that a copy's claim is right."""
         copy.is_verified = True
-        self.places[copy.k].verified(copy)
+        self.assignments[copy.k].verified(copy)
         # Its receipt is kept by the place; the output is not needed any more.
         copy.claim = None

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
-from noria.market.requester.evidence import Settled, SignedReceipt
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.receipts import Status
@@ -101,11 +101,11 @@ class WorkUnit:
         parts: tuple[Part, ...],
         fuel_limit: int,
         *,
-        settled: Callable[[Settled], None],
+        settled: Callable[[VerifiedResult], None],
         failed: Callable[[Exception], None],
         started: Callable[[], bool] = lambda: True,
         long_limit: int | None = None,
-        again: Callable[[Settled], None] = lambda _: None,
+        again: Callable[[VerifiedResult], None] = lambda _: None,
         kind: Hashable = None,
         calls: int = 1,
         is_next: bool = False,
@@ -170,7 +170,7 @@ def outcome_key(outcome: Outcome) -> Key:
 
 
 @dataclass(slots=True, eq=False)
-class Copy:
+class Replica:
     """A unit at one place.
 
     Attributes
@@ -278,7 +278,7 @@ class UnitState:
     input_bytes: int
     required: int
     wants_own_run: bool
-    copies: list[Copy] = field(default_factory=list)
+    copies: list[Replica] = field(default_factory=list)
     tried: set[int] = field(default_factory=set)
     outcome: Outcome | None = None
     own_running: bool = False
@@ -292,7 +292,7 @@ class UnitState:
     need: int = 0
     trial: Trial | None = None
 
-    def live(self) -> list[Copy]:
+    def live(self) -> list[Replica]:
         """Return the copies that count."""
         return [copy for copy in self.copies if not copy.is_dropped]
 

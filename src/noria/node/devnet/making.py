@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.chain.genesis_work import GenesisBatch, run_genesis_work
-from noria.chain.own_work import OwnWork
+from noria.chain.work_archive import WorkArchive
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.genesis import GenesisMiner, origin_root, possession_message
 from noria.execution.parameters import DEVNET, ChainParameters
@@ -257,7 +257,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
     entry = member.entry
     folder = NodeFolder(network.node_folder(entry))
     folder.write_seed(member.seed)
-    batch.keep(OwnWork(folder.work))
+    batch.keep(WorkArchive(folder.work))
     others = [node.multiaddress for node in network.nodes if node != entry]
     lines = [
         "# Paths are beside this file.",

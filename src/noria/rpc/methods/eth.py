@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Raw
 
 from noria._core import Header
-from noria.chain.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
+from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
 from noria.rpc.context import Context
 from noria.rpc.dispatch import rpc_error
 from noria.rpc.params import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.market.access import ChainAccessError
-from noria.market.miner.journal import JournalError
+from noria.market.miner.journal import MinerJournalError
 from noria.rpc.context import Context, unknown_block
 from noria.rpc.errors import server_error
 from noria.rpc.params import AddressArg, BlockArg, CountArg, an_object, array_of, nullable
@@ -126,5 +126,5 @@ async def earnings(context: Context, jobs: CountArg = LEDGER) -> dict[str, Any] 
     """Return what this node's miner has earned in all, and for its latest jobs."""
     try:
         return await _view(context).earnings(jobs)
-    except JournalError as error:
+    except MinerJournalError as error:
         raise server_error(str(error)) from None
