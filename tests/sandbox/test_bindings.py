@@ -1,4 +1,4 @@
-"""The sandbox as Python sees it: every class, every error."""
+"""The classes and errors of the sandbox's Python bindings."""
 
 import threading
 from pathlib import Path

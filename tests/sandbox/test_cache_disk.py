@@ -1,4 +1,4 @@
-"""The disk of the cache, as it is mounted."""
+"""Mount options of the file system that holds the compilation cache."""
 
 import shlex
 import subprocess
@@ -22,7 +22,7 @@ for engine in sys.argv[2:]:
 
 
 def run_on_a_disk(folder: Path, options: str, *command: str) -> str:
-    """Run a command while a disk of its own, which it alone sees, is mounted at a folder."""
+    """Run a command with a private file system mounted at ``folder``."""
     mount = shlex.join(["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(folder)])
     namespace = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c"]
     try:

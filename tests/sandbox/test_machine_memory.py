@@ -1,4 +1,4 @@
-"""A machine that has no memory left gives no result."""
+"""Running out of system memory is an error, never a unit's result."""
 
 import subprocess
 import sys

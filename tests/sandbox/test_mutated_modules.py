@@ -1,4 +1,4 @@
-"""Programs with bytes that somebody changed: refused by name, or run to a result; nothing else."""
+"""Mutated modules are either rejected with a named error or run to a result."""
 
 import random
 from pathlib import Path

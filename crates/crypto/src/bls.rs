@@ -17,12 +17,12 @@ pub const SECRET_KEY_BYTES: usize = 32;
 pub const PUBLIC_KEY_BYTES: usize = 48;
 /// Bytes of a compressed signature.
 pub const SIGNATURE_BYTES: usize = 96;
-/// Bytes of the random numbers that keep wrong signatures from making up for each other.
+/// Bytes of each random coefficient in batch verification.
 const RANDOM_BYTES: usize = 8;
-/// Least bytes of seed that a secret key is made from.
+/// Minimum seed length in bytes.
 pub const LEAST_SEED_BYTES: usize = 32;
 
-/// Why a seed, a key or a signature was refused.
+/// The reason a seed, key or signature is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlsError {
     /// Fewer than [`LEAST_SEED_BYTES`] bytes.
@@ -40,7 +40,7 @@ pub enum BlsError {
     /// Key and signature are well-formed, but the key did not sign this message.
     #[error("the signature is not this key's for this message")]
     Mismatch,
-    /// No signature or key at all where at least one is needed.
+    /// The list of signatures or keys is empty.
     #[error("at least one BLS signature or key is needed")]
     Nothing,
 }
@@ -50,23 +50,23 @@ pub enum BlsError {
 pub struct SecretKey(min_pk::SecretKey);
 
 impl SecretKey {
-    /// The key that the draft's `KeyGen` (also EIP-2333's master key) derives from a secret `seed`.
+    /// Derives a key from a secret `seed` with the draft's `KeyGen` (the master key of EIP-2333).
     ///
     /// # Errors
-    /// [`BlsError::Seed`] where the seed is too short.
+    /// [`BlsError::Seed`] if the seed is too short.
     pub fn from_seed(seed: &[u8]) -> Result<Self, BlsError> {
         min_pk::SecretKey::key_gen(seed, &[]).map(Self).map_err(|_| BlsError::Seed(seed.len()))
     }
 
-    /// The key with these 32 bytes, most significant first.
+    /// Parses a key from 32 big-endian bytes.
     ///
     /// # Errors
-    /// [`BlsError::SecretKey`].
+    /// [`BlsError::SecretKey`] if the length or the value is out of range.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BlsError> {
         min_pk::SecretKey::from_bytes(bytes).map(Self).map_err(|_| BlsError::SecretKey)
     }
 
-    /// The key as 32 bytes, most significant first. The caller takes over the duty to keep them secret.
+    /// The key as 32 big-endian bytes. The caller must keep them secret.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; SECRET_KEY_BYTES] {
         self.0.to_bytes()
@@ -91,8 +91,8 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// Check that the owner of `public_key` signed `message`. Key and signature may come from anywhere: form,
-/// subgroup and infinity are checked.
+/// Verifies a signature. Inputs may be untrusted: malformed points, points outside the subgroup and infinity are
+/// rejected.
 ///
 /// # Errors
 /// [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
@@ -100,7 +100,7 @@ pub fn verify(public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(),
     verify_points(&decode_public_key(public_key)?, message, &decode_signature(signature)?)
 }
 
-/// Add signatures up. They may come from anywhere: form, subgroup and infinity are checked.
+/// Aggregates signatures, validating each point as [`verify`] does.
 ///
 /// # Errors
 /// [`BlsError::Nothing`] or [`BlsError::Signature`].
@@ -111,8 +111,8 @@ pub fn aggregate(signatures: &[impl AsRef<[u8]>]) -> Result<[u8; SIGNATURE_BYTES
     Ok(sum.to_signature().compress())
 }
 
-/// Check that the owners of all `public_keys` signed `message`, from the sum of their signatures. Sound only for keys
-/// whose owners have proven possession. Keys and signature may come from anywhere.
+/// Verifies an aggregate signature by all `public_keys` over one message, validating each point as [`verify`] does.
+/// Sound only if every key has a proof of possession.
 ///
 /// # Errors
 /// [`BlsError::Nothing`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
@@ -121,16 +121,16 @@ pub fn verify_aggregate(public_keys: &[impl AsRef<[u8]>], message: &[u8], signat
     let points: Vec<_> = public_keys.iter().map(|bytes| decode_public_key(bytes.as_ref())).collect::<Result<_, _>>()?;
     let references: Vec<_> = points.iter().collect();
     let sum = min_pk::AggregatePublicKey::aggregate(&references, false).map_err(|_| BlsError::Nothing)?.to_public_key();
-    // Keys that cancel each other would verify the signature at infinity; nobody owns their sum.
+    // Keys that cancel out sum to infinity, which would verify the signature at infinity.
     sum.validate().map_err(|_| BlsError::PublicKey)?;
     verify_points(&sum, message, &signature)
 }
 
-/// Check many signatures at once, each a key's own over a message of its own: about half the work of checking one after
-/// the other. Says only whether all of them are right.
+/// Batch-verifies (public key, message, signature) triples in about half the time of separate checks. A failure does
+/// not identify the invalid signature.
 ///
-/// Each equation counts a random number of times, so that wrong signatures cannot make up for each other but with a
-/// chance of 2^-64. `seed` must be secret until the signatures are fixed, and used once.
+/// Each equation is multiplied by a random odd 64-bit coefficient, so invalid signatures cancel out with a probability
+/// of at most 2^-63. `seed` must be used only once and stay secret until the signatures are fixed.
 ///
 /// # Errors
 /// [`BlsError::Nothing`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
@@ -151,7 +151,7 @@ pub fn verify_many<B: AsRef<[u8]>>(signed: &[(B, B, B)], seed: &[u8; 32]) -> Res
         let signature_point: &blst_p2_affine = (&signature).into();
         let mut number = [0; RANDOM_BYTES];
         numbers.fill(&mut number);
-        // Zero would count an equation never.
+        // A zero coefficient would skip the equation.
         number[0] |= 1;
         let (bits, message) = (8 * RANDOM_BYTES, message.as_ref());
         let done = pairing.mul_n_aggregate(key_point, false, signature_point, false, &number, bits, message, &[]);
@@ -164,7 +164,7 @@ pub fn verify_many<B: AsRef<[u8]>>(signed: &[(B, B, B)], seed: &[u8; 32]) -> Res
 }
 
 fn decode_public_key(bytes: &[u8]) -> Result<min_pk::PublicKey, BlsError> {
-    // `uncompress` insists on the compressed form, where `from_bytes` would take the uncompressed one too.
+    // Unlike `from_bytes`, `uncompress` rejects the uncompressed form.
     let public_key = min_pk::PublicKey::uncompress(bytes).map_err(|_| BlsError::PublicKey)?;
     public_key.validate().map_err(|_| BlsError::PublicKey)?;
     Ok(public_key)
@@ -176,7 +176,7 @@ fn decode_signature(bytes: &[u8]) -> Result<min_pk::Signature, BlsError> {
     Ok(signature)
 }
 
-/// Check points that are known to lie in their subgroups.
+/// Verifies a signature whose points have passed the subgroup checks.
 fn verify_points(
     public_key: &min_pk::PublicKey,
     message: &[u8],
@@ -308,8 +308,7 @@ mod tests {
 
     #[test]
     fn points_outside_the_subgroup_are_refused() {
-        // The curve points with the least x: a point of the curve lies in the subgroup with a probability of about
-        // 2^-126 (G1) or 2^-250 (G2).
+        // Use the curve points with the smallest x. A curve point lies in the subgroup with negligible probability.
         let on_g1 = (1_u8..50)
             .map(|x| {
                 let mut bytes = vec![0; 48];
@@ -384,7 +383,7 @@ mod tests {
             changed[wrong] = (signed[wrong].0.clone(), vec![], infinity(96));
             assert_eq!(verify_many(&changed, &seed), Err(BlsError::Signature));
         }
-        // Two of one key, exchanged: their sum is right, and each of them wrong.
+        // Swap two signatures by the same key: each is invalid, but their sum is unchanged.
         let mut exchanged = signed.clone();
         exchanged[0].2 = signed[3].2.clone();
         exchanged[3].2 = signed[0].2.clone();

@@ -1,4 +1,4 @@
-//! secp256k1 signatures from which the signer's address can be recovered: the signatures of accounts.
+//! Recoverable secp256k1 signatures, used by accounts.
 //!
 //! A signature is 65 bytes `r ‖ s ‖ y_parity` with `y_parity` 0 or 1 and `s` in the lower half of the group's
 //! order (EIP-2), so that each signed digest has one signature per nonce.
@@ -15,10 +15,10 @@ use crate::hash::keccak256;
 /// Bytes of a signature.
 pub const SIGNATURE_BYTES: usize = 65;
 
-/// Below this many signatures the hand-over to other threads costs more than it saves.
+/// Minimum signatures per parallel task. For fewer, scheduling costs more than it saves.
 const LEAST_PARALLEL: usize = 4;
 
-/// Why a key or a signature was refused.
+/// The reason a key or signature is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EcdsaError {
     /// Not 32 bytes, or not between 1 and the group's order.
@@ -33,7 +33,7 @@ pub enum EcdsaError {
     /// `s` is above half the group's order.
     #[error("s is above half the group order; replace it by the order minus s and flip the y parity")]
     HighS,
-    /// No public key gives this signature for this digest.
+    /// No public key can be recovered from the signature and digest.
     #[error("no public key has this signature for this digest")]
     Unrecoverable,
 }
@@ -43,10 +43,10 @@ pub enum EcdsaError {
 pub struct PrivateKey(SecretKey);
 
 impl PrivateKey {
-    /// The key with these 32 bytes.
+    /// Parses a key from 32 bytes.
     ///
     /// # Errors
-    /// [`EcdsaError::PrivateKey`].
+    /// [`EcdsaError::PrivateKey`] if the length or the value is out of range.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, EcdsaError> {
         SecretKey::from_slice(bytes).map(Self).map_err(|_| EcdsaError::PrivateKey)
     }
@@ -83,10 +83,10 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// Address of the account whose key signed `digest`.
+/// Recovers the address that signed `digest`.
 ///
 /// # Errors
-/// [`EcdsaError`] where the signature is malformed, malleable (high `s`) or belongs to no key.
+/// [`EcdsaError`] if the signature is malformed, malleable (high `s`) or unrecoverable.
 pub fn recover_address(digest: &B256, signature: &[u8]) -> Result<Address, EcdsaError> {
     let signature: &[u8; SIGNATURE_BYTES] = signature.try_into().map_err(|_| EcdsaError::Length(signature.len()))?;
     let parity = match signature[64] {
@@ -108,7 +108,7 @@ pub fn recover_address(digest: &B256, signature: &[u8]) -> Result<Address, Ecdsa
         .map_err(|_| EcdsaError::Unrecoverable)
 }
 
-/// [`recover_address`] of many (digest, signature) pairs on all cores; results stand in the order of the input.
+/// Runs [`recover_address`] on (digest, signature) pairs in parallel. Results are in input order.
 #[must_use]
 pub fn recover_addresses<S: AsRef<[u8]> + Sync>(signed: &[(B256, S)]) -> Vec<Result<Address, EcdsaError>> {
     signed
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn signing_is_the_published_rfc_6979_signature() {
-        // EIP-155's example: digest, key and signature are stated there.
+        // The digest, key and signature come from the example in EIP-155.
         let key = PrivateKey::from_bytes(&[0x46; 32]).unwrap();
         let digest = b256!("daf5a779ae972f972197303d7b574746c7ef83eadac0f2791ad23db92e4c8e53");
         let expected = hex!(

@@ -1,14 +1,13 @@
-//! Hashes, RLP and signatures: the primitives that every other room agrees on.
+//! Hashes, RLP and signatures shared by all other crates.
 //!
-//! Each module is a thin, typed face of one maintained implementation. What this crate adds is strictness
-//! towards bytes from outside (canonical encodings only, bounded depth, no allocation that a length prefix
-//! could inflate) and errors that name what was wrong.
+//! Each module is a thin, typed wrapper around a maintained implementation. It adds specific errors and strict handling
+//! of untrusted input: canonical encodings only, bounded depth, and no allocation based on a length prefix.
 //!
 //! - [`hash`]: Keccak-256 and BLAKE3.
-//! - [`tree`]: BLAKE3 piece by piece, to check a long input while it arrives.
+//! - [`tree`]: BLAKE3 subtrees, for verifying a long input as it arrives.
 //! - [`rlp`]: Ethereum's recursive length prefix, decoded strictly.
-//! - [`ecdsa`]: secp256k1 signatures with recovery, the accounts' signatures.
-//! - [`bls`]: BLS12-381 signatures with keys in G1, the consensus signatures.
+//! - [`ecdsa`]: recoverable secp256k1 signatures, for accounts.
+//! - [`bls`]: BLS12-381 signatures with keys in G1, for consensus.
 
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]

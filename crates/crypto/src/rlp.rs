@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use alloy_rlp::Header;
 
-/// Most lists that may lie inside each other: `[]` has depth 1, `[[]]` depth 2.
+/// Maximum nesting depth of lists: `[]` has depth 1, `[[]]` depth 2.
 pub const MAX_DEPTH: usize = 1024;
 
 /// A byte string or a list of items.
@@ -20,36 +20,36 @@ pub enum Item<'a> {
     List(Vec<Item<'a>>),
 }
 
-/// Why bytes are not RLP, or an item has no encoding. Offsets count bytes from the start of the input.
+/// An RLP encoding or decoding error. Offsets are bytes from the start of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RlpError {
-    /// A prefix announces more bytes than its list or the input holds; also the error of an empty input.
+    /// The input is empty, or a length prefix exceeds the enclosing list or the input.
     #[error("the item at byte {offset} reaches beyond the end of its list or of the input")]
     TooShort {
-        /// Where the item begins.
+        /// Start of the item.
         offset: usize,
     },
-    /// A byte below 0x80 has a length prefix, though it stands for itself.
+    /// A single byte below 0x80 has a length prefix.
     #[error("the item at byte {offset} is one byte below 0x80 and must be encoded as that byte alone")]
     SingleByte {
-        /// Where the item begins.
+        /// Start of the item.
         offset: usize,
     },
     /// A length has leading zeros, or is written in the long form though it is below 56.
     #[error("the length of the item at byte {offset} is not in its shortest form")]
     LongLength {
-        /// Where the item begins.
+        /// Start of the item.
         offset: usize,
     },
-    /// Something follows the item.
+    /// The input has trailing bytes.
     #[error("{count} bytes follow the item, which ends at byte {offset}")]
     Trailing {
-        /// Where the item ends.
+        /// End of the item.
         offset: usize,
-        /// How many bytes are left.
+        /// Number of trailing bytes.
         count: usize,
     },
-    /// More than [`MAX_DEPTH`] lists lie inside each other.
+    /// Lists are nested deeper than [`MAX_DEPTH`].
     #[error("lists lie more than {MAX_DEPTH} deep inside each other")]
     TooDeep,
 }
@@ -111,10 +111,10 @@ fn header_at(input: &[u8], offset: usize, limit: usize) -> Result<(Header, usize
     Ok((header, limit - rest.len()))
 }
 
-/// Encode `item`.
+/// Encodes `item`.
 ///
 /// # Errors
-/// [`RlpError::TooDeep`] where more than [`MAX_DEPTH`] lists lie inside each other.
+/// [`RlpError::TooDeep`] if lists are nested deeper than [`MAX_DEPTH`].
 pub fn encode(item: &Item<'_>) -> Result<Vec<u8>, RlpError> {
     let mut payloads = Vec::new();
     let size = measure(item, 0, &mut payloads)?;
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_million_open_lists_end_in_an_error() {
-        // Each list holds the rest of the input: the depth bound must end this, not the stack.
+        // Each list contains the rest of the input. Decoding must hit the depth limit, not overflow the stack.
         let mut input = Vec::new();
         let mut size = 0_usize;
         let mut headers = Vec::new();

@@ -1,7 +1,7 @@
-//! BLAKE3 is a tree: a long input can be checked piece by piece against nothing but its hash.
+//! Verifies a long input piece by piece against its BLAKE3 hash.
 //!
-//! The pieces are [`LEAF_BYTES`] long, except the last. Every piece has a value of 32 bytes; all values together give
-//! the hash, so a list of them that does is the true one (or a coarser one, of inner nodes, which no piece fits).
+//! Every piece except the last is [`LEAF_BYTES`] long and has a 32-byte chaining value. A list of values that combines
+//! to the expected hash is authentic, or else consists of inner nodes, which no piece matches.
 
 use ::blake3::Hasher;
 use ::blake3::hazmat::{HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root};
@@ -9,21 +9,21 @@ use ::blake3::hazmat::{HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_
 /// The length of a piece: 256 chunks of BLAKE3, so that each piece is a whole subtree.
 pub const LEAF_BYTES: usize = 256 << 10;
 
-/// A list of values, or a piece, that cannot be one.
+/// An invalid piece or list of chaining values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    /// A piece of no bytes, or too many.
+    /// The piece is empty or too long.
     #[error("a piece has 1 to {LEAF_BYTES} bytes, not {0}")]
     Leaf(usize),
-    /// No values, or a cut one.
+    /// The list is empty or its length is not a multiple of 32.
     #[error("the values of the pieces are 32 bytes each and at least one, not {0} bytes")]
     Leaves(usize),
-    /// A place beyond the longest input.
+    /// The piece index is out of range.
     #[error("there is no piece {0}")]
     Place(u64),
 }
 
-/// The value of the piece at a place, counted from 0. The only piece of a short input is the hash itself.
+/// The chaining value of the piece at a zero-based index. If the piece is the whole input (`alone`), returns its hash.
 pub fn leaf(place: u64, data: &[u8], alone: bool) -> Result<[u8; 32], TreeError> {
     if alone && place == 0 && data.len() <= LEAF_BYTES {
         return Ok(*::blake3::hash(data).as_bytes());
@@ -37,7 +37,7 @@ pub fn leaf(place: u64, data: &[u8], alone: bool) -> Result<[u8; 32], TreeError>
     Ok(Hasher::new().set_input_offset(place * LEAF_BYTES as u64).update(data).finalize_non_root())
 }
 
-/// The hash of the input whose pieces have these values.
+/// Combines concatenated chaining values into the hash of the whole input.
 pub fn root(leaves: &[u8]) -> Result<[u8; 32], TreeError> {
     let (values, rest) = leaves.as_chunks::<32>();
     match values {
@@ -59,7 +59,7 @@ fn subtree(values: &[[u8; 32]]) -> [u8; 32] {
     merge_subtrees_non_root(&subtree(left), &subtree(right), Mode::Hash)
 }
 
-/// The left subtree has the most pieces that are a power of two and leave at least one to the right.
+/// Number of pieces in the left subtree: the largest power of two below `count`.
 fn left_count(count: usize) -> usize {
     count.next_power_of_two() / 2
 }

@@ -20,17 +20,17 @@ use crate::transaction::SignedTransaction;
 
 /// EIP-7934: largest RLP encoding of a block.
 pub const MAX_BLOCK_BYTES: usize = 8 * 1024 * 1024;
-/// Least gas limit of a block.
+/// Minimum gas limit of a block.
 const MIN_GAS_LIMIT: u64 = 5_000;
 /// A child's gas limit differs from its parent's by less than 1/1024 of it.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1_024;
-/// Below this much gas left no transaction fits.
+/// Minimum gas of any transaction.
 const LEAST_TRANSACTION_GAS: u64 = 21_000;
 
 /// A contract and the calldata of a call made by the system at block start.
 pub type SystemCall = (Address, Bytes);
 
-/// What the proposer decides about a payload.
+/// Payload attributes chosen by the proposer.
 #[derive(Debug, Clone)]
 pub struct Attributes {
     /// Unix seconds.
@@ -43,13 +43,13 @@ pub struct Attributes {
     pub parent_beacon_block_root: B256,
     /// Gas limit.
     pub gas_limit: u64,
-    /// At most 32 bytes.
+    /// Header extra data, at most 32 bytes.
     pub extra_data: Bytes,
     /// Calls after EIP-4788 and EIP-2935, in order.
     pub system_calls: Vec<SystemCall>,
 }
 
-/// What a transaction left behind.
+/// The result of a transaction, from which its receipt is built.
 #[derive(Debug, Clone, PartialEq, Eq, alloy_rlp::RlpEncodable, alloy_rlp::RlpDecodable)]
 pub struct Outcome {
     /// EIP-2718 type.
@@ -76,7 +76,7 @@ impl Outcome {
     }
 }
 
-/// A block with everything that follows from it; nothing is stored yet.
+/// An executed block with its receipts and state changes, not yet stored.
 #[derive(Debug)]
 pub struct Executed {
     /// Sealed header.
@@ -91,7 +91,7 @@ pub struct Executed {
     pub system_calls: Vec<SystemCall>,
     /// New nodes and code.
     pub change: StateChange,
-    /// Candidates that a build left out as invalid now: hash and reason.
+    /// Hash and error of each candidate that the builder skipped as invalid in this state.
     pub rejected: Vec<(B256, TransactionError)>,
 }
 
@@ -116,7 +116,7 @@ pub fn next_base_fee(parent: &Header) -> u64 {
     parent.next_block_base_fee(BaseFeeParams::ethereum()).unwrap_or_default()
 }
 
-/// An EVM ready for the first transaction of the block: system calls done.
+/// Creates the EVM for a block and runs its system calls.
 pub fn open_block<S: StateSource>(
     spec: &ChainSpec,
     source: S,
@@ -151,7 +151,7 @@ struct Progress {
 
 impl Progress {
     fn new() -> Self {
-        // Header and list prefixes.
+        // Reserve space for the header and the list prefixes.
         Self { transactions: Vec::new(), outcomes: Vec::new(), gas_used: 0, bytes: 1_024 }
     }
 
@@ -197,9 +197,9 @@ fn seal<S: StateSource>(
     })
 }
 
-/// Build a block from candidates in order, until it is full or the deadline passes.
+/// Builds a block from the candidates in order, until it is full or the deadline passes.
 ///
-/// A candidate that is invalid here and now is skipped and reported; so are, silently, those that do not fit any more.
+/// Invalid candidates are skipped and reported. Candidates that do not fit are skipped silently.
 pub fn build<S: StateSource>(
     spec: &ChainSpec,
     source: S,
@@ -241,7 +241,7 @@ pub fn build<S: StateSource>(
     seal(header, machine, progress, attributes.system_calls, rejected)
 }
 
-/// Check a block against its parent and execute it; every stated root must come out the same.
+/// Validates a block against its parent, executes it and checks the results against its header.
 pub fn execute<S: StateSource>(
     spec: &ChainSpec,
     source: S,
@@ -283,7 +283,7 @@ fn compare<T: PartialEq + std::fmt::Display>(kind: &'static str, stated: &T, com
     Err(BlockError::invalid(kind, format!("{kind} is stated as {stated}, execution gives {computed}")))
 }
 
-/// The rules that a header must keep with regard to its parent, cheapest first.
+/// Validates a header against its parent, cheapest checks first.
 fn check_header(spec: &ChainSpec, parent: Parent<'_>, header: &Header) -> Result<(), BlockError> {
     let rules = spec.rules_at(header.timestamp);
     let before = parent.header;

@@ -1,4 +1,4 @@
-//! Blocks and system calls as bytes.
+//! RLP encoding of blocks and system calls.
 
 use alloy_consensus::Header;
 use alloy_primitives::{Address, Bytes};
@@ -7,14 +7,14 @@ use alloy_rlp::{Decodable, Encodable};
 use crate::block::SystemCall;
 use crate::errors::BlockError;
 
-/// A flat list: contract, calldata, contract, calldata, …
+/// Encodes system calls as a flat list: contract, calldata, contract, calldata, …
 pub fn encode_system_calls(calls: &[SystemCall]) -> Vec<u8> {
     let flat: Vec<Bytes> =
         calls.iter().flat_map(|(to, data)| [Bytes::copy_from_slice(to.as_slice()), data.clone()]).collect();
     alloy_rlp::encode(flat)
 }
 
-/// The inverse; `None` for bytes that are not such a list.
+/// The inverse of [`encode_system_calls`]; `None` if the bytes are malformed.
 pub fn decode_system_calls(mut bytes: &[u8]) -> Option<Vec<SystemCall>> {
     let flat = Vec::<Bytes>::decode(&mut bytes).ok()?;
     flat.chunks(2)

@@ -1,4 +1,4 @@
-//! Read-only execution: `eth_call`, gas estimation and access lists, with geth's rules and words.
+//! Read-only execution: `eth_call`, gas estimation and access lists, with geth's rules and error messages.
 
 use alloy_consensus::Header;
 use alloy_eips::eip2930::{AccessList, AccessListResult};
@@ -21,9 +21,9 @@ use crate::spec::ChainSpec;
 
 /// Gas of a plain transfer.
 const TRANSFER_GAS: u64 = 21_000;
-/// Stipend that a call with value hands on; an estimate must leave room for it.
+/// Gas stipend of a call that transfers value. An estimate must allow for it.
 const CALL_STIPEND_GAS: u64 = 2_300;
-/// Rounds after which an access list that keeps changing is returned as it is.
+/// Maximum rounds for an access list to converge. After that, the latest list is returned.
 const ACCESS_LIST_ROUNDS: usize = 8;
 
 /// Outcome of a read-only execution.
@@ -35,7 +35,7 @@ pub struct CallResult {
     pub output: Bytes,
     /// Gas used after refunds.
     pub gas_used: u64,
-    /// geth's words for a halt, else empty.
+    /// geth's error message for a halt; otherwise empty.
     pub error: String,
 }
 
@@ -51,7 +51,7 @@ impl From<ExecutionResult> for CallResult {
     }
 }
 
-/// geth's wording of a halt.
+/// geth's error message for a halt.
 fn halt_words(reason: &HaltReason) -> String {
     match reason {
         HaltReason::OutOfGas(OutOfGasError::InvalidOperand) => "gas uint64 overflow".into(),
@@ -82,13 +82,13 @@ pub struct At<'a, S> {
     pub spec: &'a ChainSpec,
     /// Store snapshot.
     pub source: S,
-    /// The block's header: its environment is the call's.
+    /// The header that defines the call's block environment.
     pub header: &'a Header,
     /// The state after the block.
     pub state: Root,
 }
 
-/// Changes that a caller asks for before the call runs.
+/// State and block overrides for a simulated call.
 #[derive(Debug, Default)]
 pub struct Overrides {
     /// Accounts.
@@ -133,7 +133,7 @@ impl<S: StateSource> At<'_, S> {
         config.tx_gas_limit_cap = Some(u64::MAX);
         let mut block = block_env(self.header, &config);
         if gas_price_is_zero {
-            // As geth: a call that pays nothing sees a base fee of nothing.
+            // As in geth, a call with a zero gas price sees a zero base fee.
             block.basefee = 0;
         }
         let parent = self.header.parent_hash;
@@ -203,7 +203,7 @@ fn override_account<S: StateSource>(
     }
 }
 
-/// A call object of the RPC as a transaction of the EVM with this gas limit.
+/// Converts an RPC call object into an EVM transaction with the given gas limit.
 pub fn call_env(request: &TransactionRequest, chain_id: u64, gas_limit: u64) -> Result<TxEnv, RequestError> {
     let invalid = |what: &str| Err(RequestError::invalid(what));
     if request.gas_price.is_some() && (request.max_fee_per_gas.is_some() || request.max_priority_fee_per_gas.is_some())
@@ -258,7 +258,7 @@ pub fn call_env(request: &TransactionRequest, chain_id: u64, gas_limit: u64) -> 
     })
 }
 
-/// Gas that a request may use: what it asks for, at most the cap.
+/// The requested gas, limited to `gas_cap`. Defaults to `gas_cap`.
 pub fn call_gas(request: &TransactionRequest, gas_cap: u64) -> u64 {
     request.gas.filter(|gas| *gas > 0).unwrap_or(gas_cap).min(gas_cap)
 }
@@ -275,9 +275,9 @@ pub fn call<S: StateSource>(
     Ok(machine.transact_one(tx).map_err(RunError::from)?.into())
 }
 
-/// `eth_estimateGas`: the least gas limit with which the transaction succeeds, found by bisection.
+/// `eth_estimateGas`: finds the lowest gas limit with which the transaction succeeds, by binary search.
 ///
-/// Returns gas 0 and the failing result where no limit up to the allowance succeeds.
+/// Returns 0 and the failed result if the transaction fails even with the highest allowed limit.
 pub fn estimate_gas<S: StateSource>(
     at: At<'_, S>,
     request: &TransactionRequest,
@@ -290,7 +290,7 @@ pub fn estimate_gas<S: StateSource>(
     let mut tx = call_env(request, at.spec.chain_id, high)?;
     let mut machine = at.simulator(overrides, tx.gas_price == 0)?;
     if tx.gas_price > 0 {
-        // A sender that pays cannot buy more gas than it has money for.
+        // Cap the search at the gas that the sender can afford.
         let balance =
             revm::Database::basic(machine.state(), tx.caller).map_err(RunError::Read)?.unwrap_or_default().balance;
         let funds =
@@ -318,20 +318,20 @@ pub fn estimate_gas<S: StateSource>(
         return Ok((0, first));
     }
     let mut low = first.gas_used.saturating_sub(1);
-    // Refunds and the 63/64 rule mean that more than what was used may be needed; try the usual bound first.
+    // Refunds and the 63/64 rule can require a limit above the gas used. Try the usual bound first.
     let likely = (first.gas_used + CALL_STIPEND_GAS).saturating_mul(64) / 63;
     if likely < high {
         if attempt(likely, &mut tx)?.status == "success" { high = likely } else { low = likely }
     }
     while low + 1 < high {
-        // Most estimates are close to what was used, so the bisection leans to the low side.
+        // Most estimates are close to the gas used, so bias the search towards the lower bound.
         let middle = (low + (high - low) / 2).min(low.saturating_mul(2).max(low + 1));
         if attempt(middle, &mut tx)?.status == "success" { high = middle } else { low = middle }
     }
     Ok((high, first))
 }
 
-/// `eth_createAccessList`: run until the list that the run touches is the list that it was given.
+/// `eth_createAccessList`: repeats the call until its access list stops changing.
 pub fn access_list<S: StateSource>(
     at: At<'_, S>,
     request: &TransactionRequest,

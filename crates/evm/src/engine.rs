@@ -1,4 +1,4 @@
-//! One chain's store, rules and EVM behind one object.
+//! The execution engine of one chain: store, rules and EVM.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Sealed {
     }
 }
 
-/// Store, state and EVM of one chain. Safe from every thread; each call reads one consistent snapshot.
+/// Store, state and EVM of one chain. Thread-safe; each call reads one consistent snapshot.
 #[derive(Debug)]
 pub struct Engine {
     spec: ChainSpec,
@@ -80,7 +80,7 @@ impl Engine {
         Ok(Snapshot::new(self.store.reader()?, Arc::clone(&self.codes)))
     }
 
-    /// The store below.
+    /// The underlying store.
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -104,12 +104,12 @@ impl Engine {
 
     // ------------------------------------------------------------------ state
 
-    /// The account after this block; the empty one where none exists.
+    /// The account after this block, or an empty account if it does not exist.
     pub fn account(&self, hash: B256, address: Address) -> Result<TrieAccount, RequestError> {
         Ok(self.accounts(hash, &[address])?[0])
     }
 
-    /// Many accounts in one snapshot.
+    /// Reads several accounts from one snapshot.
     pub fn accounts(&self, hash: B256, addresses: &[Address]) -> Result<Vec<TrieAccount>, RequestError> {
         let reader = self.store.reader()?;
         let state = sealed(&reader, hash)?.state;
@@ -263,16 +263,16 @@ impl Engine {
     }
 }
 
-/// JSON of an object of the RPC.
+/// Serialises an RPC object to JSON.
 pub fn to_json<T: serde::Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("RPC objects have string keys and always serialise")
 }
 
-/// Where the store keeps the rules that its blocks were executed under.
+/// Key in the `extra` table for the rules under which the stored blocks were executed.
 const RULES_KEY: &[u8] = b"rules";
 
-/// The genesis hash says nothing about chain id, precompiles and hardforks: refuse a store whose blocks were executed
-/// under others. Hardforks that lie ahead of the head may still change.
+/// Rejects a store whose blocks were executed with a different chain id, precompiles or hardforks, which the genesis
+/// hash does not cover. Hardforks scheduled after the head may still change.
 fn check_rules(spec: &ChainSpec, store: &Store) -> Result<(), RequestError> {
     let reader = store.reader()?;
     let head = reader.head()?.ok_or(StoreError::NoGenesis)?;

@@ -1,16 +1,16 @@
-//! Named reasons for which the engine refuses a transaction, a block or a request.
+//! Errors for invalid transactions, blocks and requests.
 
 use noria_state::{StateError, StoreError};
 use revm::context::result::InvalidTransaction;
 use revm::database_interface::DBErrorMarker;
 
-/// A transaction that cannot be accepted; `kind` is a stable word for programs, `message` is for people.
+/// The reason a transaction is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct TransactionError {
-    /// Stable word, one of those listed in the Python stub.
+    /// Stable, machine-readable code. The Python stub lists the values.
     pub kind: &'static str,
-    /// One line in geth's words.
+    /// One-line message in geth's wording.
     pub message: String,
 }
 
@@ -72,24 +72,24 @@ impl From<InvalidTransaction> for TransactionError {
 /// A block that breaks a rule, or could not be processed.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockError {
-    /// The block breaks the rule named `kind`, deterministically: it is invalid for ever.
+    /// The block violates the rule `kind` and is permanently invalid.
     #[error("{message}")]
     Invalid {
-        /// Stable word for the rule.
+        /// Stable, machine-readable name of the rule.
         kind: &'static str,
-        /// One line with the values.
+        /// One-line message with the offending values.
         message: String,
     },
     /// The parent is not in the store.
     #[error("unknown parent block {0}")]
     UnknownParent(alloy_primitives::B256),
-    /// The store failed; says nothing about the block.
+    /// The store failed. The block may still be valid.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl BlockError {
-    /// A broken rule.
+    /// The error for a violated rule.
     pub fn invalid(kind: &'static str, message: impl Into<String>) -> Self {
         Self::Invalid { kind, message: message.into() }
     }
@@ -98,7 +98,7 @@ impl BlockError {
 /// A read-only request that cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The request, override or specification cannot be understood.
+    /// The request, override or specification is malformed.
     #[error("{0}")]
     Invalid(String),
     /// A block that the store does not hold.

@@ -1,5 +1,5 @@
-//! revm's EVM with this crate's precompiles and with EIP-7610, which revm leaves out: a contract is not created where
-//! storage lies already. No chain of ours can hold such an account, but official tests and call overrides can.
+//! revm with Noria's precompiles and EIP-7610, which revm omits: contract creation fails at an address that already has
+//! storage. Such an account cannot arise on a Noria chain, but official tests and call overrides can create one.
 
 use revm::context::result::{EVMError, ExecutionResult, HaltReason, InvalidTransaction, ResultAndState};
 use revm::context::{BlockEnv, CfgEnv, Context, ContextSetters, ContextTr, Evm, FrameStack, Journal, JournalTr, TxEnv};
@@ -22,8 +22,8 @@ use crate::errors::ReadError;
 use crate::overlay::{Overlay, StateSource};
 use crate::precompiles::Precompiles;
 
-/// Gas of each system call, a rule of consensus: every chain has had it from its first block. revm's own constant, which it
-/// once was, may change with any version.
+/// Gas limit of each system call, a consensus rule since genesis. It is defined here because revm's own constant may
+/// change between versions.
 pub const SYSTEM_CALL_GAS: u64 = 31_566_720;
 
 /// The context of an EVM over a state overlay.
@@ -33,16 +33,16 @@ type Instructions<S> = EthInstructions<EthInterpreter, MachineContext<S>>;
 type Frame = EthFrame<EthInterpreter>;
 type Inner<S, I> = Evm<MachineContext<S>, I, Instructions<S>, Precompiles, Frame>;
 
-/// An EVM over a state overlay, watched by an inspector.
+/// An EVM over a state overlay, with an optional inspector.
 pub struct Machine<S: StateSource, I = ()>(pub Inner<S, I>);
 
 impl<S: StateSource, I> Machine<S, I> {
-    /// The state as it is now.
+    /// The current state.
     pub fn state(&mut self) -> &mut Overlay<S> {
         &mut self.0.ctx.journaled_state.database
     }
 
-    /// End execution.
+    /// Consumes the machine and returns its state.
     pub fn into_state(self) -> Overlay<S> {
         self.0.ctx.journaled_state.database
     }
@@ -52,7 +52,7 @@ impl<S: StateSource, I> Machine<S, I> {
         Machine(self.0.with_inspector(inspector))
     }
 
-    /// EIP-7610: the result of a creation at an address that has storage; `None` where revm's own rules decide.
+    /// EIP-7610: the failed outcome of a creation at an address with storage. `None` defers to revm's own rules.
     fn storage_collision(
         &mut self,
         inputs: &CreateInputs,
@@ -70,7 +70,7 @@ impl<S: StateSource, I> Machine<S, I> {
         if !journal.database.has_storage(address).map_err(ReadError::from)? {
             return Ok(None);
         }
-        // What a creation has done by the time it finds the address taken: nonce raised, address warm, gas gone.
+        // A collision still increments the nonce, warms the address and consumes the gas.
         journal.load_account_mut(inputs.caller())?.bump_nonce();
         journal.load_account(address)?;
         Ok(Some(CreateOutcome {

@@ -1,4 +1,4 @@
-//! Reading stored blocks: transactions, receipts, logs and fees, most of them as the RPC's JSON.
+//! Queries on stored blocks: transactions, receipts, logs and fees, mostly returned as RPC JSON.
 
 use alloy_consensus::Transaction as _;
 use alloy_primitives::{Address, B256};
@@ -13,12 +13,12 @@ use crate::errors::RequestError;
 use crate::json::{self, Position};
 use crate::transaction::SignedTransaction;
 
-/// Which logs are asked for.
+/// Selects logs by address and topics.
 #[derive(Debug, Default)]
 pub struct LogFilter {
-    /// Any of these; empty means all.
+    /// Accepted addresses. An empty list matches any address.
     pub addresses: Vec<Address>,
-    /// Per position any of these; `None` or an empty list means all.
+    /// Accepted topics for each position. `None` or an empty list matches any topic.
     pub topics: Vec<Option<Vec<B256>>>,
 }
 
@@ -46,7 +46,7 @@ impl Engine {
         transactions(&self.store.reader()?, hash, usize::MAX)
     }
 
-    /// Location on the canonical chain.
+    /// Finds a transaction in the canonical chain.
     pub fn transaction_location(&self, hash: B256) -> Result<Option<TransactionLocation>, RequestError> {
         Ok(self.store.reader()?.transaction_location(hash)?)
     }
@@ -76,21 +76,21 @@ impl Engine {
         Ok(to_json(&json::block(sealed.place(), size, body)))
     }
 
-    /// The RPC's transaction object; `None` past the end.
+    /// The RPC transaction object; `None` if `index` is out of range.
     pub fn transaction_json(&self, hash: B256, index: usize) -> Result<Option<Vec<u8>>, RequestError> {
         let reader = self.store.reader()?;
         let sealed = sealed(&reader, hash)?;
         Ok(transaction(&reader, hash, index)?.map(|tx| to_json(&json::transaction(&tx, sealed.place(), index as u64))))
     }
 
-    /// The network encoding of a transaction; `None` past the end.
+    /// The network encoding of a transaction; `None` if `index` is out of range.
     pub fn raw_transaction(&self, hash: B256, index: usize) -> Result<Option<Vec<u8>>, RequestError> {
         let reader = self.store.reader()?;
         let items = reader.transactions(hash)?.ok_or(RequestError::UnknownBlock(hash))?;
         Ok(items.get(index).map(<[u8]>::to_vec))
     }
 
-    /// The RPC's receipts: one, or all of a block as an array.
+    /// The RPC receipt at index `only`, or an array of all the block's receipts.
     pub fn receipts_json(&self, hash: B256, only: Option<usize>) -> Result<Option<Vec<u8>>, RequestError> {
         let reader = self.store.reader()?;
         let sealed = sealed(&reader, hash)?;

@@ -8,7 +8,7 @@ use alloy_rpc_types_eth::{Block, BlockTransactions, Header as RpcHeader, Log, Tr
 use crate::block::Outcome;
 use crate::transaction::{Envelope, SignedTransaction};
 
-/// Where in the chain an object stands.
+/// The block that contains an RPC object.
 #[derive(Debug, Clone, Copy)]
 pub struct Place<'a> {
     /// The block's header.
@@ -17,7 +17,7 @@ pub struct Place<'a> {
     pub hash: B256,
 }
 
-/// A transaction in a block; the RPC object.
+/// The RPC object for an included transaction.
 pub fn transaction(tx: &SignedTransaction, place: Place<'_>, index: u64) -> Transaction<Envelope> {
     let recovered = Recovered::new_unchecked(tx.envelope.clone(), tx.sender);
     Transaction::from_transaction(
@@ -33,13 +33,13 @@ pub fn transaction(tx: &SignedTransaction, place: Place<'_>, index: u64) -> Tran
     )
 }
 
-/// A transaction that waits in a pool.
+/// The RPC object for a pending transaction.
 pub fn pending_transaction(tx: &SignedTransaction) -> Transaction<Envelope> {
     let recovered = Recovered::new_unchecked(tx.envelope.clone(), tx.sender);
     Transaction::from_transaction(recovered, TransactionInfo { hash: Some(tx.hash), ..TransactionInfo::default() })
 }
 
-/// A header as `newHeads` gives it.
+/// A header in the format of `newHeads`.
 pub fn header(place: Place<'_>, size: Option<usize>) -> RpcHeader {
     RpcHeader { hash: place.hash, inner: place.header.clone(), total_difficulty: None, size: size.map(U256::from) }
 }
@@ -56,11 +56,11 @@ pub fn block(
 /// A transaction's position in its block, for logs.
 #[derive(Debug, Clone, Copy)]
 pub struct Position {
-    /// Its hash.
+    /// Transaction hash.
     pub hash: B256,
-    /// Its index.
+    /// Transaction index in the block.
     pub index: u64,
-    /// Index in the block of its first log.
+    /// Block-wide index of the transaction's first log.
     pub first_log: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Putting the EVM together: rules, block environment, precompiles, and one transaction at a time.
+//! EVM setup (rules, block environment, precompiles) and execution of single transactions.
 
 use alloy_consensus::Header;
 use alloy_primitives::{Address, Bytes, U256};
@@ -22,15 +22,15 @@ pub struct Rules {
     pub spec: SpecId,
     /// EIP-155 chain id.
     pub chain_id: u64,
-    /// Whether this chain's own precompiles exist.
+    /// Whether Noria's precompiles are enabled.
     pub noria_precompiles: bool,
 }
 
 impl Rules {
     /// The EVM configuration under these rules.
     pub fn config(&self) -> CfgEnv {
-        // Our chains refuse blob transactions before they come here; official tests do not. EIP-7691 raised the block's
-        // limit from 6 to 9, EIP-7594 set 6 per transaction.
+        // Only official tests get here with blob transactions; Noria chains reject them earlier. EIP-7691 raised the
+        // limit per block from 6 to 9, and EIP-7594 set a limit of 6 per transaction.
         let per_prague_block = self.spec.is_enabled_in(SpecId::PRAGUE) && !self.spec.is_enabled_in(SpecId::OSAKA);
         CfgEnv::new_with_spec(self.spec).with_chain_id(self.chain_id).with_max_blobs_per_tx(if per_prague_block {
             9
@@ -72,15 +72,15 @@ pub fn machine<S: StateSource>(
         inspector: (),
         instruction,
         precompiles,
-        // A frame is 32 KiB of stack. revm's eight at once are more than the allocator keeps from one call to the next.
+        // Each frame has a 32 KiB stack. revm's default of eight is more than the allocator retains between calls.
         frame_stack: FrameStack::new_prealloc(1),
     })
 }
 
-/// Why one transaction did not run.
+/// The reason a transaction did not run.
 #[derive(Debug)]
 pub enum RunError {
-    /// It is invalid here and now.
+    /// The transaction is invalid in the current state.
     Transaction(TransactionError),
     /// The state could not be read.
     Read(ReadError),
@@ -113,12 +113,12 @@ impl From<ReadError> for BlockError {
     }
 }
 
-/// Run a transaction and keep its effects.
+/// Runs a transaction and commits its changes to the overlay.
 pub fn run_transaction<S: StateSource>(machine: &mut Machine<S>, tx: TxEnv) -> Result<ExecutionResult, RunError> {
     Ok(machine.transact_commit(tx)?)
 }
 
-/// Run a system call and keep its effects; a contract without code is skipped, as EIP-4788 and EIP-2935 say.
+/// Runs a system call and commits its changes. Skips a contract without code, as EIP-4788 and EIP-2935 require.
 pub fn run_system_call<S: StateSource>(
     machine: &mut Machine<S>,
     contract: Address,
@@ -134,7 +134,7 @@ pub fn run_system_call<S: StateSource>(
         let reason = reason.unwrap_or_else(|| outcome.result.to_string());
         return Err(BlockError::invalid("system-call", format!("the system call to {contract} failed: {reason}")));
     }
-    // The caller is no account and the call pays nothing.
+    // The system caller is not a real account and pays no fee.
     outcome.state.remove(&SYSTEM_ADDRESS);
     machine.commit(outcome.state);
     Ok(())

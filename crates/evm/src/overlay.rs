@@ -1,4 +1,4 @@
-//! The state while a block runs: a cache of what was read and written above one stored state root.
+//! The state during block execution: cached reads and pending writes on top of a stored state root.
 
 use std::collections::hash_map::Entry;
 
@@ -12,15 +12,15 @@ use revm::state::{Account, AccountInfo, AccountStatus, Bytecode};
 
 use crate::errors::ReadError;
 
-/// What lies below an overlay: trie nodes, code by hash, and the hashes of earlier blocks.
+/// The backing data of an overlay: trie nodes, contract code and earlier block hashes.
 pub trait StateSource: NodeSource {
     /// Contract code, analysed.
     fn code(&self, hash: &B256) -> Result<Option<Bytecode>, StoreError>;
-    /// Hash and parent hash are enough to walk back; `None` where the chain begins.
+    /// Hash of a block's parent; `None` for genesis.
     fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError>;
 }
 
-/// A state that stands alone: no code, no earlier blocks (genesis).
+/// A source without code or earlier blocks, for building a genesis state.
 impl StateSource for MemoryNodes {
     fn code(&self, _hash: &B256) -> Result<Option<Bytecode>, StoreError> {
         Ok(None)
@@ -40,7 +40,7 @@ pub struct StoredAccount {
     pub storage: Root,
 }
 
-/// Read an account below a state root.
+/// Reads an account from the state at `root`.
 pub fn read_account<S: NodeSource + ?Sized>(
     source: &S,
     root: Root,
@@ -54,7 +54,7 @@ pub fn read_account<S: NodeSource + ?Sized>(
     Ok(Some(StoredAccount { account, storage: Root { hash: account.storage_root, id: aux } }))
 }
 
-/// Read a storage slot of a storage trie; zero where nothing is stored.
+/// Reads a slot from a storage trie. Missing slots are zero.
 pub fn read_slot<S: NodeSource + ?Sized>(source: &S, storage: Root, slot: &U256) -> Result<U256, StoreError> {
     if storage.id == 0 {
         return Ok(U256::ZERO);
@@ -69,18 +69,18 @@ pub fn read_slot<S: NodeSource + ?Sized>(source: &S, storage: Root, slot: &U256)
 
 #[derive(Debug, Default)]
 struct CachedAccount {
-    /// As it was below the overlay.
+    /// The account in the underlying state.
     stored: Option<StoredAccount>,
-    /// As it is now; `None` where no account exists.
+    /// The current account; `None` if it does not exist.
     info: Option<AccountInfo>,
-    /// Slots read or written: (value now, written).
+    /// Accessed slots: the current value and whether it was written.
     slots: U256Map<(U256, bool)>,
-    /// The stored storage no longer counts (destroyed or created anew).
+    /// The underlying storage is void, because the account was destroyed or recreated.
     wiped: bool,
     written: bool,
 }
 
-/// New trie nodes and code that a state change consists of.
+/// The trie nodes and code created by a state change.
 #[derive(Debug)]
 pub struct StateChange {
     /// The state root after the change.
@@ -91,7 +91,7 @@ pub struct StateChange {
     pub codes: Vec<(B256, Bytes)>,
 }
 
-/// Reads through to a stored state, keeps every write.
+/// A read-through cache of a stored state that buffers all writes.
 #[derive(Debug)]
 pub struct Overlay<S> {
     source: S,
@@ -104,9 +104,9 @@ pub struct Overlay<S> {
     next_number: u64,
     /// Overrides of single block hashes for simulated calls.
     pub block_hash_overrides: HashMap<u64, B256>,
-    /// Where block hashes come from when not from the chain (official state tests define their own).
+    /// Replaces the chain as the source of block hashes. Official state tests define their own.
     pub block_hash_rule: Option<fn(u64) -> B256>,
-    /// EIP-161: touched empty accounts vanish.
+    /// EIP-161: delete touched empty accounts.
     state_clear: bool,
 }
 
@@ -144,7 +144,7 @@ impl<S: StateSource> Overlay<S> {
         }
     }
 
-    /// Whether anything is stored at this address.
+    /// Whether the account has any non-zero storage.
     pub fn has_storage(&mut self, address: Address) -> Result<bool, StoreError> {
         let account = self.load(address)?;
         Ok(account.stored.is_some_and(|stored| stored.storage.id != 0 && !account.wiped)
@@ -165,7 +165,7 @@ impl<S: StateSource> Overlay<S> {
         Ok(())
     }
 
-    /// Give an account this code.
+    /// Sets an account's code.
     pub fn set_code(&mut self, address: Address, code: Bytes) -> Result<(), StoreError> {
         let bytecode = bytecode(code.clone());
         let hash = if code.is_empty() { KECCAK256_EMPTY } else { keccak256(&code) };
@@ -193,7 +193,7 @@ impl<S: StateSource> Overlay<S> {
         Ok(())
     }
 
-    /// Codes read from the store stand in `codes` already, so only created ones are new.
+    /// Records code as new, unless it is already cached (as all code read from the store is).
     fn keep_code(&mut self, hash: B256, code: Bytecode) {
         if let alloy_primitives::map::Entry::Vacant(entry) = self.codes.entry(hash) {
             self.new_codes.push((hash, code.original_bytes()));
@@ -201,7 +201,7 @@ impl<S: StateSource> Overlay<S> {
         }
     }
 
-    /// Fold every write into new tries.
+    /// Applies all writes to the tries.
     pub fn finish(self) -> Result<StateChange, StoreError> {
         let mut nodes = NodeBatch::new();
         let mut changes = Vec::with_capacity(self.accounts.len());
@@ -249,7 +249,7 @@ impl<S: StateSource> Overlay<S> {
     }
 }
 
-/// Code as the EVM takes it; bytes that only look like a delegation are plain code.
+/// Analyses code for the EVM. A malformed EIP-7702 delegation is treated as legacy code.
 pub fn bytecode(code: Bytes) -> Bytecode {
     Bytecode::new_raw_checked(code.clone()).unwrap_or_else(|_| Bytecode::new_legacy(code))
 }
@@ -341,7 +341,7 @@ impl<S: StateSource> DatabaseCommit for Overlay<S> {
             let mut info = account.info;
             let code = info.code.take();
             cached.info = if self.state_clear && info.is_empty() {
-                // EIP-161; what storage a state test may have given such an account goes with it.
+                // EIP-161. This also deletes any storage that a state test gave the empty account.
                 cached.wiped = true;
                 cached.slots.clear();
                 None

@@ -1,4 +1,4 @@
-//! Ethereum's precompiles plus this chain's own two: BLAKE3 and BLS signature verification.
+//! Ethereum's precompiles and Noria's two additions: BLAKE3 and BLS signature verification.
 
 use alloy_primitives::{Address, Bytes, address};
 use revm::context::Cfg;
@@ -62,7 +62,7 @@ pub struct Precompiles {
 }
 
 impl Precompiles {
-    /// Ethereum's of this hardfork; with `noria` this chain's own too.
+    /// Ethereum's precompiles for the hardfork, plus Noria's if `noria` is set.
     pub fn new(rules: SpecId, noria: bool) -> Self {
         let ethereum = EthPrecompiles::new(rules);
         let mut warm = AddressSet::default();

@@ -1,4 +1,4 @@
-//! What an execution reads: one snapshot of the store, and contract code that was analysed before.
+//! The state source for execution: a store snapshot and a cache of analysed contract code.
 
 use std::ops::Deref;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,11 +10,11 @@ use revm::state::Bytecode;
 
 use crate::overlay::{StateSource, bytecode};
 
-/// Code kept analysed, at most; past it the cache starts anew.
+/// Maximum bytes of cached code. The cache is cleared when it is full.
 const CACHE_MAX_BYTES: usize = 32 * 1024 * 1024;
 
-/// Analysed contract code by its hash. Finding jump destinations takes about a microsecond per kilobyte, more than most
-/// calls run for, and code never changes under its hash.
+/// Analysed contract code by hash. Jump destination analysis takes about a microsecond per kilobyte, longer than most
+/// calls run. Entries never become stale.
 #[derive(Debug, Default)]
 pub struct CodeCache(RwLock<Kept>);
 
@@ -47,7 +47,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A view through this reader.
+    /// Combines a reader with the shared code cache.
     pub fn new(reader: Reader, codes: Arc<CodeCache>) -> Self {
         Self { reader, codes }
     }

@@ -25,7 +25,7 @@ pub struct GenesisAccount {
     pub storage: BTreeMap<B256, B256>,
 }
 
-/// What the engine needs to know of a chain specification.
+/// The execution-related part of a chain specification.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChainSpec {
@@ -58,7 +58,7 @@ pub struct ChainSpec {
     schedule: Vec<(u64, SpecId)>,
 }
 
-/// What decides the outcome of execution besides the genesis block.
+/// The settings that affect execution but are not part of the genesis block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RulesRecord {
     chain_id: u64,
@@ -67,7 +67,7 @@ pub struct RulesRecord {
 }
 
 impl RulesRecord {
-    /// The same without the hardforks after this time.
+    /// A copy without the hardforks that activate after `timestamp`.
     pub fn until(&self, timestamp: u64) -> Self {
         let mut past = self.clone();
         past.hardforks.retain(|(_, time)| *time <= timestamp);
@@ -75,7 +75,7 @@ impl RulesRecord {
     }
 }
 
-/// The rules of a hardfork by its usual name, in any case.
+/// Looks up a hardfork by its case-insensitive name.
 pub fn hardfork(name: &str) -> Option<SpecId> {
     Some(match name.to_ascii_lowercase().as_str() {
         "frontier" => SpecId::FRONTIER,
@@ -123,7 +123,7 @@ impl ChainSpec {
         Ok(spec)
     }
 
-    /// The rules as a store keeps them.
+    /// The rules in their stored form.
     pub fn rules_record(&self) -> RulesRecord {
         RulesRecord {
             chain_id: self.chain_id,

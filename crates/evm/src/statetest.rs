@@ -1,7 +1,7 @@
-//! Official GeneralStateTests: one transaction on a given state, the resulting root and logs compared.
+//! Runner for the official GeneralStateTests. Each case runs one transaction and checks the state root and logs.
 //!
-//! The signed bytes of the fixture (`txbytes`) go through the same decoder, the same EVM and the same trie as a block
-//! on a chain. Fixtures without them are described by their parts.
+//! A fixture's signed bytes (`txbytes`) go through the same decoder, EVM and trie as a block's transactions. If they
+//! are missing, the runner builds the transaction from its fields.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ use crate::overlay::{Overlay, StateSource, bytecode};
 use crate::spec::hardfork;
 use crate::transaction::SignedTransaction;
 
-/// What became of one case.
+/// The result of one test case.
 #[derive(Debug, Clone)]
 pub struct CaseResult {
     /// Name of the test in its file.
@@ -31,11 +31,11 @@ pub struct CaseResult {
     pub fork: String,
     /// Index of the case under this hardfork.
     pub index: usize,
-    /// Whether everything came out as stated.
+    /// Whether the case passed.
     pub pass: bool,
     /// Computed state root.
     pub state_root: B256,
-    /// Why it failed, or empty.
+    /// The reason for a failure; otherwise empty.
     pub error: String,
 }
 
@@ -88,7 +88,7 @@ struct Indexes {
     value: usize,
 }
 
-/// Numbers stay text here: some fixtures hold values that no transaction can carry.
+/// Transaction fields. Numbers stay strings, because some fixtures contain out-of-range values.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Parts {
@@ -109,7 +109,7 @@ struct Parts {
     authorization_list: Option<Vec<SignedAuthorization>>,
 }
 
-/// The pre-state of a test: a trie in memory and the code beside it.
+/// The pre-state of a test: an in-memory trie and contract code.
 struct Fixture {
     nodes: MemoryNodes,
     codes: BTreeMap<B256, Bytes>,

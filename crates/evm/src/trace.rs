@@ -16,7 +16,7 @@ use crate::overlay::StateSource;
 use crate::spec::ChainSpec;
 use crate::transaction::SignedTransaction;
 
-/// Most bytes of call data that one trace records; past it the trace is refused.
+/// Maximum bytes of call data per trace. A larger trace fails.
 const MAX_RECORDED_BYTES: usize = 64 * 1024 * 1024;
 
 fn traced<S: StateSource>(machine: Machine<S>, tx: TxEnv, config: CallConfig) -> Result<CallFrame, RequestError> {
@@ -31,7 +31,7 @@ fn traced<S: StateSource>(machine: Machine<S>, tx: TxEnv, config: CallConfig) ->
     Ok(inspector.geth_builder().geth_call_traces(config, result.tx_gas_used()))
 }
 
-/// Re-run a stored block up to its last given transaction and trace that one.
+/// Replays the first `transactions` of a stored block and traces the last of them.
 pub fn trace_transaction<S: StateSource>(
     spec: &ChainSpec,
     source: S,

@@ -1,4 +1,4 @@
-//! Signed transactions: strict decoding, sender recovery, and their view for the EVM.
+//! Signed transactions: strict decoding, sender recovery and conversion for the EVM.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub type Envelope = EthereumTxEnvelope<TxEip4844>;
 pub struct SignedTransaction {
     /// The consensus object.
     pub envelope: Envelope,
-    /// Who signed it.
+    /// The address recovered from the signature.
     pub sender: Address,
     /// `keccak256(raw)`.
     pub hash: B256,
@@ -29,9 +29,9 @@ pub struct SignedTransaction {
 }
 
 impl SignedTransaction {
-    /// Decode strictly one network-encoded transaction of a type that this chain accepts and recover its sender.
+    /// Strictly decodes a network-encoded transaction of a supported type and recovers its sender.
     pub fn decode(raw: &[u8]) -> Result<Self, TransactionError> {
-        // The type byte is looked at first so that a blob transaction, sidecar or not, gets its own reason.
+        // Check the type first, so that a blob transaction gets a specific error with or without its sidecar.
         match raw.first() {
             Some(0x03) => {
                 return Err(TransactionError::new(
@@ -59,7 +59,7 @@ impl SignedTransaction {
         if !rest.is_empty() {
             return Err(encoding(format!("{} bytes after the end", rest.len())));
         }
-        // One encoding per transaction: what does not encode back to itself would have two hashes.
+        // Require the canonical encoding; otherwise one transaction could have two hashes.
         if envelope.encode_2718_len() != raw.len() || envelope.encoded_2718() != raw {
             return Err(encoding("not canonical".into()));
         }
@@ -69,7 +69,7 @@ impl SignedTransaction {
         Ok(Self { envelope, sender, hash: keccak256(raw), raw: Bytes::copy_from_slice(raw) })
     }
 
-    /// Restore a stored transaction whose sender is already known to be right.
+    /// Decodes a stored transaction, trusting `sender` instead of recovering it.
     pub fn restore(raw: &[u8], sender: Address) -> Option<Self> {
         let envelope = Envelope::decode_2718(&mut &raw[..]).ok()?;
         Some(Self { envelope, sender, hash: keccak256(raw), raw: Bytes::copy_from_slice(raw) })
@@ -86,12 +86,12 @@ impl SignedTransaction {
         gas.saturating_mul(U256::from(self.envelope.max_fee_per_gas())).saturating_add(self.envelope.value())
     }
 
-    /// Fee cap of the tip; the gas price for types without one.
+    /// The maximum priority fee per gas, or the gas price for types that have none.
     pub fn tip_cap(&self) -> u128 {
         self.envelope.max_priority_fee_per_gas().unwrap_or_else(|| self.envelope.max_fee_per_gas())
     }
 
-    /// The transaction as the EVM takes it.
+    /// Converts the transaction for the EVM.
     pub fn env(&self) -> TxEnv {
         env(&self.envelope, self.sender)
     }
@@ -120,7 +120,7 @@ fn env(tx: &Envelope, caller: Address) -> TxEnv {
     }
 }
 
-/// Decode many on all cores; results stand in the order of the inputs.
+/// Decodes transactions in parallel. Results are in input order.
 pub fn decode_many(raws: &[&[u8]]) -> Vec<Result<Arc<SignedTransaction>, TransactionError>> {
     let one = |raw: &&[u8]| SignedTransaction::decode(raw).map(Arc::new);
     if raws.len() < 4 { raws.iter().map(one).collect() } else { raws.par_iter().map(one).collect() }

@@ -1,7 +1,7 @@
-//! Units without the sandbox: a module that only reads and writes, run by the engine as it is, without any rule.
+//! Benchmark baseline: runs a module that only reads stdin and writes stdout, without instrumentation.
 //!
-//! `cargo run --release --example bare MODULE` reads a line per unit, its input in hexadecimal, runs each in a fresh
-//! instance, and answers each with its output in hexadecimal and the processor time that it took, in nanoseconds.
+//! `cargo run --release --example bare MODULE` reads one hexadecimal input per line and runs each in a fresh instance.
+//! It prints the output in hexadecimal and the CPU time in nanoseconds.
 
 use std::io::{BufRead, Write};
 
@@ -17,7 +17,7 @@ struct Files {
     output: Vec<u8>,
 }
 
-/// The first of the parts that a call names: where it begins in the memory, and its length.
+/// Address and length of a call's first I/O vector.
 fn part(data: &[u8], at: usize) -> (usize, usize) {
     let word = |at: usize| u32::from_le_bytes([data[at], data[at + 1], data[at + 2], data[at + 3]]) as usize;
     (word(at), word(at + 4))

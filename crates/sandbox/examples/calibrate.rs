@@ -1,8 +1,7 @@
-//! Nanoseconds of single instructions, and of programs that try to be slow for little fuel.
+//! Times single instructions and adversarial programs that maximise time per fuel.
 //!
-//! `cargo run --release --example calibrate [RUNS]` prints a JSON object for each: its name, the instruction it repeats (if it
-//! measures one), how often, the best time and the fuel. Every program runs as a unit under all rules; the start of a
-//! unit is measured too and taken off.
+//! `cargo run --release --example calibrate [RUNS]` prints one JSON object per case: name, measured instruction (if
+//! any), repetitions, best time and fuel. Each case runs as a unit under all rules. Start-up time is subtracted.
 
 use std::sync::Arc;
 
@@ -16,23 +15,23 @@ mod instructions;
 #[path = "calibrate/slow.rs"]
 mod slow;
 
-/// A program that repeats something.
+/// A program that repeats an operation in a loop.
 #[derive(Clone)]
 pub struct Case {
     pub name: String,
-    /// The instruction whose price this tells about.
+    /// The instruction that this case calibrates.
     pub instruction: Option<&'static str>,
-    /// Fields of the module beside `_start`: functions, tables, a memory unless there is a small one.
+    /// Module fields other than `_start`: functions, tables, and a memory to replace the small default.
     pub fields: String,
-    /// Before the loop.
+    /// Setup code that runs before the loop.
     pub before: String,
-    /// The loop's body; `copies` of it stand one after the other.
+    /// The loop body, unrolled `copies` times.
     pub body: String,
     pub copies: u32,
     pub turns: u32,
-    /// What is repeated in the body, if more than one.
+    /// Number of operations in the body.
     pub each: u32,
-    /// What happens before the loop belongs to it: the price of the first memory.
+    /// Whether the measurement includes the setup, such as the price of the initial memory.
     pub whole: bool,
 }
 
@@ -102,7 +101,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             continue;
         }
         let (ns, fuel) = measure(&case)?;
-        // What comes before the loop is measured by a single turn of it.
+        // Measure the setup with a single iteration.
         let (turns, ns, fuel) = if case.turns > 1 && !case.whole {
             let (once_ns, once_fuel) = measure(&Case { turns: 1, ..case.clone() })?;
             (case.turns - 1, ns - once_ns, fuel - once_fuel)

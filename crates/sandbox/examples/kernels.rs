@@ -1,8 +1,7 @@
-//! What each rule costs: the kernels of a module without imports, plain and under the rules, on one engine.
+//! Measures the overhead of each rule on the kernels of a module without imports, on one engine.
 //!
-//! `cargo run --release --example kernels MODULE [RUNS]` calls each export that takes nothing and returns an `f64`, and
-//! prints a JSON object for each of them and each set of rules: the best processor time, the result and the fuel. The sets take
-//! turns, so that whatever disturbs the machine disturbs all of them.
+//! `cargo run --release --example kernels MODULE [RUNS]` calls each export of type `() -> f64`. It prints one JSON
+//! object per export and rule set: best CPU time, result and fuel. Runs are interleaved, so noise affects all sets.
 
 use clock::processor_time;
 use noria_sandbox::{COUNTER_EXPORT, Counter, NanRule, Options, fuel_of, instrument_with, with_fuel};

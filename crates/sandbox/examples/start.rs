@@ -1,5 +1,6 @@
-//! What it costs to start: an engine, a program from the cache, a unit. `cargo run --release --example start [FILE]`
-//! takes a program of yours instead of a trivial one; its input is empty.
+//! Measures the start-up time of an engine, a cached program and a unit.
+//!
+//! `cargo run --release --example start [FILE]` runs `FILE`, or a trivial program, with an empty input.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

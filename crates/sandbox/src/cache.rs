@@ -1,13 +1,12 @@
-//! Compiled code on disk, shared by all processes of one user on one machine.
+//! On-disk cache of compiled code, shared by all processes of one user on one machine.
 //!
-//! Compiled code is run as it is, so whoever can write it owns this process. The directory must therefore belong to this
-//! user and nobody else may write to it; entries are opened without following links and checked for the same. That the
-//! bytes are those once written is checked by their hash, which guards against broken disks and half-written files, not
-//! against people.
+//! Compiled code runs unchecked, so write access to the cache gives control of this process. The directory and its
+//! entries must therefore belong to the current user and must not be writable by others. Entries are opened without
+//! following symbolic links. Each entry carries a hash, which detects disk faults and partial writes but not tampering.
 //!
-//! One process builds an entry, holding a lock on its `.lock` file; others wait for it and then read. An entry appears
-//! under its name by renaming, complete, and is never written to again. When all entries together get too large, those that
-//! were not used for longest go.
+//! One process builds an entry while it holds the entry's `.lock` file; other processes wait and then read the result.
+//! An entry is published by an atomic rename and never modified. If the cache exceeds its quota, it evicts the least
+//! recently used entries.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -19,13 +18,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use noria_crypto::B256;
 
-/// The last bytes of an entry before its hash.
+/// Marker between an entry's contents and its hash.
 const MAGIC: &[u8; 8] = b"noria/1\n";
 const TRAILER: u64 = 8 + 32;
 
-/// Bytes of compiled code that are kept: some runtimes and hundreds of programs.
+/// Default size limit in bytes: enough for several runtimes and hundreds of programs.
 const QUOTA: u64 = 8 << 30;
-/// How exactly it is noted when an entry was used last.
+/// Resolution of an entry's last-use time.
 const NOTED_EVERY: Duration = Duration::from_secs(60);
 
 /// A directory of compiled code.
@@ -35,29 +34,29 @@ pub struct Cache {
     quota: u64,
 }
 
-/// A checked entry: its first `length` bytes are what was stored.
+/// A cache entry with a verified hash. The first `length` bytes of the file are its contents.
 #[derive(Debug)]
 pub struct Entry {
-    /// The open file. Its name may be gone or another's by now; its contents stay.
+    /// The open file. It stays readable even if the entry is evicted or replaced.
     pub file: File,
-    /// Bytes that were stored.
+    /// Length of the contents in bytes.
     pub length: u64,
 }
 
-/// What keeps the cache from being used.
+/// An error that prevents use of the cache.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
-    /// The directory, or a file in it, belongs to somebody else or can be written by others.
+    /// The directory, or a file in it, belongs to another user or is writable by others.
     #[error(
         "{path} is not safe for compiled code: {reason}; choose a directory of your own, or remove it and start again"
     )]
     Unsafe {
         /// The directory or file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The check that failed.
         reason: String,
     },
-    /// Code in it cannot be executed.
+    /// The directory is on a file system mounted `noexec`.
     #[error(
         "compiled code cannot run from {0}: its disk forbids execution (mounted noexec); set NORIA_CACHE to a folder on \
          another disk, or mount this one with exec"
@@ -66,17 +65,17 @@ pub enum CacheError {
     /// The disk is full.
     #[error("no space left for compiled code in {0}; free some and retry")]
     Full(PathBuf),
-    /// Another failure of the file system.
+    /// Any other file system error.
     #[error("the cache of compiled code fails at {path}: {error}")]
     Io {
         /// The directory or file.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The operating system's error.
         error: io::Error,
     },
 }
 
-/// What building a missing entry can end in, beside success.
+/// An error while building a missing entry.
 #[derive(Debug)]
 pub enum BuildError<E> {
     /// The cache failed.
@@ -92,17 +91,17 @@ impl<E> From<CacheError> for BuildError<E> {
 }
 
 impl Cache {
-    /// The cache in `directory`, which is made, for this user alone, if it is not there.
+    /// Opens the cache in `directory`, creating it with mode 0700 if necessary.
     ///
     /// # Errors
-    /// [`CacheError::Unsafe`] if others could put code there, [`CacheError::Io`] if it cannot be made.
+    /// [`CacheError::Unsafe`] if other users could write to it, [`CacheError::Io`] if it cannot be created.
     pub fn open(directory: &Path) -> Result<Self, CacheError> {
         let fails = |error| CacheError::Io { path: directory.to_owned(), error };
         if fs::symlink_metadata(directory).is_err() {
             let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
             made.map_err(fails)?;
         }
-        // A link is followed once, here: what counts is who owns the directory behind it.
+        // Resolve symbolic links once, so that the ownership check applies to the real directory.
         let directory = directory.canonicalize().map_err(fails)?;
         let metadata = fs::metadata(&directory).map_err(fails)?;
         if !metadata.is_dir() {
@@ -112,16 +111,16 @@ impl Cache {
         Ok(Self { directory, quota: QUOTA })
     }
 
-    /// The same directory with another limit for the bytes in it. The entry written last is kept even if it is larger.
+    /// Sets the size limit in bytes. The newest entry is kept even if it alone exceeds the limit.
     #[must_use]
     pub fn with_quota(self, quota: u64) -> Self {
         Self { quota, ..self }
     }
 
-    /// Require that code in it can be executed.
+    /// Checks that the file system allows executing code from the cache.
     ///
     /// # Errors
-    /// [`CacheError::NoExec`] if the disk is mounted so that it cannot.
+    /// [`CacheError::NoExec`] if it is mounted `noexec`.
     pub fn check_executable(&self) -> Result<(), CacheError> {
         let mount = rustix::fs::statvfs(&self.directory)
             .map_err(|error| CacheError::Io { path: self.directory.clone(), error: error.into() })?;
@@ -131,10 +130,10 @@ impl Cache {
         Ok(())
     }
 
-    /// The entry of `key`, if it is there and sound. A broken one is as good as none.
+    /// Returns the entry for `key`, or `None` if it is missing or corrupt.
     ///
     /// # Errors
-    /// [`CacheError`] if the file system fails or the file is somebody else's.
+    /// [`CacheError`] if the file system fails or the file belongs to another user.
     pub fn get(&self, key: &B256) -> Result<Option<Entry>, CacheError> {
         let path = self.path(key, "code");
         let fails = |error| CacheError::Io { path: path.clone(), error };
@@ -155,17 +154,17 @@ impl Cache {
         file.seek(SeekFrom::Start(0)).map_err(fails)?;
         let used = metadata.modified().ok().and_then(|used| used.elapsed().ok());
         if used.is_some_and(|used| used > NOTED_EVERY) {
-            // For the choice of what to drop. If it cannot be noted, the choice is a worse one.
+            // The time only orders evictions, so a failure to update it is harmless.
             file.set_modified(SystemTime::now()).ok();
         }
         Ok(sound.then_some(Entry { file, length }))
     }
 
-    /// The entry of `key`; if there is none, what `build` returns becomes it. Of several processes that ask at once, one
-    /// builds; `waiting` is called in the others, again and again.
+    /// Returns the entry for `key`, calling `build` to create it if it is missing. If several processes request the
+    /// same key, one builds it and the others call `waiting` repeatedly until it is ready.
     ///
     /// # Errors
-    /// What `build` returns, or [`CacheError`].
+    /// The error from `build`, or [`CacheError`].
     pub fn get_or_build<E>(
         &self,
         key: &B256,
@@ -176,7 +175,7 @@ impl Cache {
             return Ok(entry);
         }
         let _lock = self.lock(key, &mut waiting)?;
-        // Somebody else may have built it while we waited.
+        // Another process may have built the entry while we waited.
         if let Some(entry) = self.get(key)? {
             return Ok(entry);
         }
@@ -191,7 +190,7 @@ impl Cache {
         })
     }
 
-    /// Hold the lock of `key`; it goes with the file, also when the process dies.
+    /// Acquires the lock for `key`. It is released when the file is closed or the process dies.
     fn lock(&self, key: &B256, waiting: &mut impl FnMut()) -> Result<File, CacheError> {
         let path = self.path(key, "lock");
         let fails = |error| CacheError::Io { path: path.clone(), error };
@@ -203,12 +202,12 @@ impl Cache {
                 Err(TryLockError::WouldBlock) => waiting(),
                 Err(TryLockError::Error(error)) => return Err(fails(error)),
             }
-            // Polled, so that whoever waits can be told; compiling takes seconds to a minute.
+            // Poll so that the caller can report progress: compilation takes seconds to a minute.
             sleep(Duration::from_millis(20));
         }
     }
 
-    /// Write an entry; the lock is held.
+    /// Writes an entry. The caller must hold its lock.
     fn put(&self, key: &B256, contents: &[u8]) -> Result<(), CacheError> {
         let part = self.path(key, "part");
         let written = open(OpenOptions::new().write(true).create(true).truncate(true), &part).and_then(|mut file| {
@@ -219,7 +218,7 @@ impl Cache {
             fs::rename(&part, self.path(key, "code"))
         });
         written.map_err(|error| {
-            // Half an entry is of use to nobody; that it is gone matters less than why.
+            // Remove the partial file if possible, but report the original error.
             let _ = fs::remove_file(&part);
             match error.kind() {
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
@@ -230,7 +229,7 @@ impl Cache {
         })
     }
 
-    /// Remove entries that were not used for longest until the rest fits. Whoever has one loaded keeps it: only its name goes.
+    /// Evicts the least recently used entries until the cache fits its quota. Loaded entries stay usable.
     fn drop_oldest(&self, written: &B256) {
         let Ok(files) = fs::read_dir(&self.directory) else { return };
         let kept = self.path(written, "code");
@@ -248,7 +247,7 @@ impl Cache {
             if total <= self.quota {
                 break;
             }
-            // Another process may have been faster; a failure to make room is no failure of the program.
+            // Ignore failures: another process may have removed the file, and the program can run either way.
             if path != kept && fs::remove_file(&path).is_ok() {
                 total -= length;
             }
@@ -264,7 +263,7 @@ fn hex(key: &B256) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Open a file of ours: never through a link, and for this user alone.
+/// Opens a cache file without following symbolic links. New files get mode 0600.
 fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     options.mode(0o600).custom_flags(rustix::fs::OFlags::NOFOLLOW.bits().cast_signed()).open(path)
 }

@@ -1,6 +1,6 @@
-//! What a reader of a module learns from it: imports, exports, limits, features used.
+//! Module metadata: imports, exports, limits and features used.
 
-/// What kind of thing an import or export is.
+/// The kind of an import or export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExternKind {
     /// A function.
@@ -15,54 +15,54 @@ pub enum ExternKind {
     Tag,
 }
 
-/// A function the module wants from its host. Nothing but functions can be imported.
+/// A function imported from the host. Only functions can be imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
     /// Name of the host module: `wasi_snapshot_preview1` or `noria`.
     pub module: String,
-    /// Name of the function in it.
+    /// Name of the function.
     pub name: String,
 }
 
-/// A name the module offers to its host.
+/// An export of the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
     /// The name, for example `_start` or `memory`.
     pub name: String,
-    /// What stands behind it.
+    /// The kind of the exported item.
     pub kind: ExternKind,
 }
 
-/// A linear memory as delivered, in pages of 64 KiB.
+/// The declared limits of a linear memory, in pages of 64 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// Size at the start.
+    /// Initial size.
     pub initial_pages: u64,
-    /// What the module itself allows, if it says so.
+    /// Maximum size, if the module declares one.
     pub maximum_pages: Option<u64>,
 }
 
-/// A table as delivered, in entries.
+/// The declared limits of a table, in entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableLimits {
-    /// Size at the start.
+    /// Initial size.
     pub initial: u64,
-    /// What the module itself allows, if it says so.
+    /// Maximum size, if the module declares one.
     pub maximum: Option<u64>,
 }
 
-/// What validation found out about a module.
+/// Metadata collected during validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModuleInfo {
-    /// Length of the delivered module in bytes.
+    /// Size of the original module in bytes.
     pub bytes: u64,
     /// Number of functions with a body.
     pub functions: u32,
     /// Number of instructions in all bodies.
     pub instructions: u64,
-    /// Imported functions in the order of their indices.
+    /// Imported functions, in index order.
     pub imports: Vec<Import>,
-    /// Exports in the order of the module.
+    /// Exports, in declaration order.
     pub exports: Vec<Export>,
     /// The linear memory, if there is one.
     pub memory: Option<MemoryLimits>,
@@ -70,11 +70,11 @@ pub struct ModuleInfo {
     pub tables: Vec<TableLimits>,
     /// The module has a start function; the instrumented one exports it as [`START_EXPORT`](crate::START_EXPORT).
     pub start: bool,
-    /// The module declares tags, uses exception instructions or names their types, which not every engine knows.
+    /// The module uses exception tags, instructions or types, which not every engine supports.
     pub exceptions: bool,
-    /// Some instruction is 128-bit SIMD.
+    /// The module uses 128-bit SIMD.
     pub simd: bool,
-    /// Some instruction is relaxed SIMD: the engine must execute it in its deterministic lowering.
+    /// The module uses relaxed SIMD, which the engine must lower deterministically.
     pub relaxed_simd: bool,
     /// The initial memory or a table's initial size is above the limit: a unit of this program ends with status 3
     /// and is never instantiated.

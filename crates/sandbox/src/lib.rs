@@ -1,10 +1,10 @@
-//! The sandbox of the Noria protocol: any program, metered, with the same result on every machine (protocol 2).
+//! A metered WebAssembly sandbox that gives the same result on every machine (protocol 2).
 //!
-//! [`instrument`](instrument::instrument) checks a WebAssembly module as delivered against the determinism profile and
-//! injects what makes its execution countable: fuel, the stack rule and, where the engine does not do it, the NaN rule.
+//! [`instrument`](instrument::instrument) validates a module against the determinism profile. It injects fuel metering,
+//! the stack rule and, unless the engine provides it, NaN canonicalisation.
 //!
-//! [`Sandbox`] compiles the result once per machine and runs units of it: [`engine`] with one of several engines, [`wasi`]
-//! as the only thing that a program sees of the world, [`cache`] with the compiled code of all processes.
+//! [`Sandbox`] compiles the result once per machine and runs its units. [`engine`] contains the engines, [`wasi`] is
+//! the program's only interface to the host, and [`cache`] shares compiled code between processes.
 
 pub mod cache;
 pub mod engine;

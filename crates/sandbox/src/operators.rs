@@ -1,4 +1,4 @@
-//! What the profile, the fuel table and the instrumenter know of each instruction, looked up by a dense number.
+//! Properties of each instruction (feature, price, traps, float behaviour), indexed by a dense id.
 
 use std::sync::LazyLock;
 
@@ -24,7 +24,7 @@ macro_rules! define_operators {
 }
 wasmparser::for_each_operator!(define_operators);
 
-/// How the lanes of a float value lie.
+/// The lane layout of a float value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     F32,
@@ -33,34 +33,34 @@ pub(crate) enum Shape {
     F64x2,
 }
 
-/// What an instruction does with float operands, as far as bit patterns of NaNs are concerned.
+/// How an instruction affects NaN bit patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FloatRole {
-    /// May show the bits of its operands; the bits of its results are determined by them.
+    /// May expose the bits of its operands, which determine the bits of its results.
     Bits,
     /// Takes numbers of the first shape and returns a number of the second, whose NaN bits depend on the processor.
     Arithmetic(Shape, Shape),
-    /// Takes numbers of this shape; no NaN bits are in the result.
+    /// Takes numbers of this shape. The result does not depend on NaN bits.
     Numeric(Shape),
-    /// Shows the bits of its operand; the result has no NaN, whatever the shape in which it is looked at.
+    /// Exposes the bits of its operand. The result contains no NaN in any shape.
     Convert,
-    /// Puts single precision's numbers, or lanes of them, into a vector; shows their bits.
+    /// Puts `f32` values or lanes into a vector, exposing their bits.
     Lanes,
-    /// Changes only the sign: what holds of the operand holds of the result.
+    /// Changes only the sign, so the result inherits the operand's other properties.
     Sign,
-    /// As [`FloatRole::Sign`] for a scalar, and the sign is a canonical NaN's.
+    /// Like [`FloatRole::Sign`] for a scalar, but the result has the sign of a canonical NaN.
     Absolute,
-    /// As [`FloatRole::Sign`] for the first operand; shows the sign of the second.
+    /// Like [`FloatRole::Sign`] for the first operand. Exposes the sign of the second.
     CopySign,
 }
 
-/// What is known of one instruction.
+/// The properties of one instruction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Facts {
     pub price: Price,
-    /// Name of the feature that is off in the profile and brought this instruction.
+    /// The feature that the instruction belongs to, if the profile disables it.
     pub off: Option<&'static str>,
-    /// May trap, so that the fuel counter must be visible from outside before it runs.
+    /// The instruction may trap, so the counter must be published before it runs.
     pub traps: bool,
     pub simd: bool,
     pub relaxed_simd: bool,
@@ -84,17 +84,17 @@ static FACTS: LazyLock<Vec<Facts>> = LazyLock::new(|| {
     NAMES.iter().map(facts).collect()
 });
 
-/// Facts of all instructions, for [`facts`]: fetched once per function, not per instruction.
+/// The lookup table for [`facts`]. Fetch it once per function rather than per instruction.
 pub(crate) fn table() -> &'static [Facts] {
     &FACTS
 }
 
-/// What is known of an instruction.
+/// Looks up the properties of an instruction.
 pub(crate) fn facts(table: &'static [Facts], operator: &Operator<'_>) -> &'static Facts {
     &table[id(operator)]
 }
 
-/// The name under which a proposal is refused; nothing for those that are part of the profile.
+/// The name of a disabled proposal in error messages; `None` if the profile enables it.
 pub(crate) fn feature_that_is_off(proposal: &str) -> Option<&'static str> {
     Some(match proposal {
         "mvp"
@@ -164,7 +164,7 @@ fn float_role(name: &str) -> FloatRole {
         "abs" | "neg" => FloatRole::Sign,
         "copysign" => FloatRole::CopySign,
         "splat" | "replace_lane" if shape == Shape::F32x4 => FloatRole::Lanes,
-        // The low half of a double may look like a NaN of single precision.
+        // The low half of an `f64` may look like an `f32` NaN.
         _ if what.starts_with("convert_") && shape != Shape::F64x2 => FloatRole::Convert,
         _ => FloatRole::Bits,
     }

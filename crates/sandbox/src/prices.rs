@@ -1,21 +1,21 @@
-//! The fuel table of the chain's rules: `prices.csv` beside this file, one row per instruction of the profile.
+//! The fuel table, part of the chain's rules. `prices.csv` has one row per instruction of the profile.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// What one instruction costs: `fuel + length * per / every`, rounded down.
+/// The price of one instruction: `fuel + length * per / every`, rounded down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Price {
-    /// Paid whenever the instruction runs.
+    /// Fixed fuel per execution.
     pub fuel: u32,
-    /// Paid for every [`Price::every`] units of its length, for instructions that have one.
+    /// Fuel per [`Price::every`] units of length, for instructions that have a length.
     pub per: u32,
-    /// Units of length that one portion of [`Price::per`] pays for.
+    /// Units of length that cost [`Price::per`] fuel.
     pub every: u32,
 }
 
 impl Price {
-    /// The price for a length known beforehand.
+    /// The total fuel for the given length.
     pub fn of(self, length: u64) -> u64 {
         u64::from(self.fuel) + length * u64::from(self.per) / u64::from(self.every)
     }
@@ -23,7 +23,7 @@ impl Price {
 
 static TABLE: LazyLock<HashMap<String, Price>> = LazyLock::new(|| read(include_str!("prices.csv")));
 
-/// Reads the table. It is part of the program: a mistake in it is a bug, and the tests below find it first.
+/// Parses the embedded table. Panics on a malformed row, which the tests below would catch.
 fn read(text: &str) -> HashMap<String, Price> {
     let mut table = HashMap::new();
     for row in text.lines().filter(|row| !row.starts_with('#')).skip(1) {
@@ -38,18 +38,18 @@ fn read(text: &str) -> HashMap<String, Price> {
     table
 }
 
-/// Price of an instruction of the profile by its name in the text format, `i32.load8_s`; `function` for entering one.
+/// Looks up a price by the instruction's text format name (`i32.load8_s`), or `function` for function entry.
 pub fn price(name: &str) -> Option<Price> {
     TABLE.get(&name.replace('.', "_")).copied()
 }
 
-/// Price of an instruction by its name with underscores (`i32_load8_s`); nothing for those outside the profile, which
-/// are rejected before anybody pays.
+/// Looks up a price by the name with underscores (`i32_load8_s`). Instructions outside the profile cost zero, because
+/// validation rejects them.
 pub(crate) fn by_name(name: &str) -> Price {
     TABLE.get(name).copied().unwrap_or(Price { fuel: 0, per: 0, every: 1 })
 }
 
-/// Price of entering a function; its length is the number of declared locals beside parameters.
+/// The price of function entry. The length is the number of declared locals, excluding parameters.
 pub(crate) fn function() -> Price {
     by_name("function")
 }

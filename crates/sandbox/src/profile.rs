@@ -1,49 +1,49 @@
-//! The determinism profile (protocol 2): which modules are accepted, as delivered, and why others are not.
+//! The determinism profile: accepted features, limits and validation errors (protocol 2).
 
 use wasmparser::{BinaryReaderError, WasmFeatures};
 
 use crate::info::ModuleInfo;
 
-/// Pages of 64 KiB that a linear memory can have: 1 GiB.
+/// Maximum size of a linear memory in pages of 64 KiB (1 GiB).
 pub const MEMORY_MAX_PAGES: u64 = 16_384;
-/// Entries that a table can have.
+/// Maximum entries per table.
 pub const TABLE_MAX: u64 = 1_000_000;
-/// Tables that a module can have.
+/// Maximum tables per module.
 pub const TABLES_MAX: u64 = 8;
-/// Units of the stack rule that nested calls can use.
+/// Maximum stack units of all nested calls together.
 pub const STACK_MAX: u64 = 65_535;
-/// The most fuel that a unit can use, whatever its limit: about an hour.
+/// Maximum fuel per unit, regardless of its fuel limit: about an hour of computation.
 pub const FUEL_MAX: u64 = 1 << 45;
-/// Bytes of a module, runtimes included; a network's limit for published programs is lower.
+/// Maximum module size in bytes, including runtimes. A network sets a lower limit for published programs.
 pub const MODULE_MAX: u64 = 256 << 20;
-/// Function types. Each gets a second one with the counter, and engines compile something for each.
+/// Maximum function types. Each gets a counter-passing variant, and engines compile code for every type.
 pub const TYPES_MAX: u64 = 50_000;
-/// Globals: what engines agree on, less what the instrumenter adds.
+/// Maximum globals: the engines' common limit, minus the injected one.
 pub const GLOBALS_MAX: u64 = 999_999;
-/// Segments of elements: what engines agree on, less what the instrumenter adds.
+/// Maximum element segments: the engines' common limit, minus the injected one.
 pub const ELEMENTS_MAX: u64 = 99_999;
-/// Functions with a body.
+/// Maximum functions with a body.
 pub const FUNCTIONS_MAX: u64 = 500_000;
-/// Imported functions.
+/// Maximum imported functions.
 pub const IMPORTS_MAX: u64 = 1_000;
-/// Exports.
+/// Maximum exports.
 pub const EXPORTS_MAX: u64 = 10_000;
-/// Parameters of a function or block.
+/// Maximum parameters of a function or block.
 pub const PARAMETERS_MAX: u64 = 256;
-/// Results of a function or block.
+/// Maximum results of a function or block.
 pub const RESULTS_MAX: u64 = 64;
-/// Depth of nested blocks in one function.
+/// Maximum depth of nested blocks in a function.
 pub const NESTING_MAX: u64 = 4_096;
-/// Operands that can wait on the stack of one function.
+/// Maximum operand stack height in a function.
 pub const OPERANDS_MAX: u64 = 16_384;
-/// Bytes of one function, before and after instrumentation: what engines agree on.
+/// Maximum function size in bytes, before and after instrumentation: the engines' common limit.
 pub const FUNCTION_MAX: u64 = 7_654_321;
-/// Bytes of all functions together after instrumentation.
+/// Maximum total size of all instrumented functions, in bytes.
 pub const CODE_MAX: u64 = 1 << 30;
-/// Locals of one function, parameters included: what engines agree on, less what the instrumenter adds.
+/// Maximum locals per function, including parameters: the engines' common limit, minus a reserve for injected ones.
 pub const LOCALS_MAX: u64 = 49_984;
 
-/// Why a module is not accepted. Offsets are bytes from the start of the module; function indices count imports.
+/// The reason a module is rejected. Offsets are bytes from the start of the module; function indices count imports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
     /// The bytes are not a WebAssembly core module.
@@ -51,44 +51,44 @@ pub enum ProfileError {
         "not a WebAssembly module: {reason}; deliver the binary format (.wasm), not text, an archive or a component"
     )]
     NotWebAssembly {
-        /// What was found instead.
+        /// A description of the mismatch.
         reason: String,
     },
     /// The module is truncated or breaks a rule of WebAssembly itself.
     #[error("invalid module: {reason} at offset {offset:#x}{}; rebuild it, or copy it again if it was cut short", in_function(.function))]
     Invalid {
-        /// The rule that is broken.
+        /// The violated rule.
         reason: String,
-        /// Where.
+        /// Byte offset of the error.
         offset: u64,
-        /// In which function, if in one.
+        /// Index of the enclosing function, if any.
         function: Option<u32>,
     },
-    /// The module uses something that is off in the determinism profile.
+    /// The module uses a feature that the determinism profile disables.
     #[error("{feature} are not part of the determinism profile (offset {offset:#x}{}); rebuild without them", in_function(.function))]
     Feature {
         /// Name of the feature, plural.
         feature: &'static str,
-        /// Where.
+        /// Byte offset of the use.
         offset: u64,
-        /// In which function, if in one.
+        /// Index of the enclosing function, if any.
         function: Option<u32>,
     },
-    /// Something is larger than the profile allows.
+    /// The module exceeds a limit of the profile.
     #[error("too many {what}: {found}, limit {limit} (offset {offset:#x}{})", in_function(.function))]
     Limit {
-        /// What is counted.
+        /// Name of the counted items, plural.
         what: &'static str,
-        /// The count found (at least this much).
+        /// A lower bound on their number.
         found: u64,
-        /// The largest allowed.
+        /// The maximum allowed.
         limit: u64,
-        /// Where.
+        /// Byte offset at which the limit was exceeded.
         offset: u64,
-        /// In which function, if in one.
+        /// Index of the enclosing function, if any.
         function: Option<u32>,
     },
-    /// An import that no host offers.
+    /// The host does not provide an import.
     #[error(
         "import {module}.{name}: {reason} (offset {offset:#x}); programs can import functions from wasi_snapshot_preview1 and noria"
     )]
@@ -97,17 +97,17 @@ pub enum ProfileError {
         module: String,
         /// Name of the import.
         name: String,
-        /// What is wrong with it.
+        /// The reason for rejecting it.
         reason: &'static str,
-        /// Where.
+        /// Byte offset of the import or its section.
         offset: u64,
     },
-    /// An export under a name that belongs to the instrumenter.
+    /// An export uses a name reserved for the instrumenter.
     #[error("export {name:?} (offset {offset:#x}) uses the reserved prefix {}; rename it", crate::RESERVED_PREFIX)]
     ReservedExport {
-        /// The name.
+        /// Name of the export.
         name: String,
-        /// Where.
+        /// Byte offset of the export.
         offset: u64,
     },
 }
@@ -116,7 +116,7 @@ fn in_function(function: &Option<u32>) -> String {
     function.map_or_else(String::new, |index| format!(", function {index}"))
 }
 
-/// The features that are on. Everything else is refused, by name where it has one.
+/// The enabled features. Validation rejects all others, by name if possible.
 pub(crate) fn features() -> WasmFeatures {
     WasmFeatures::MUTABLE_GLOBAL
         | WasmFeatures::SATURATING_FLOAT_TO_INT
@@ -131,8 +131,8 @@ pub(crate) fn features() -> WasmFeatures {
         | WasmFeatures::EXCEPTIONS
 }
 
-/// Where the parser's messages speak of a feature instead of a mistake: a part of the message, and the feature.
-/// Instructions are not here: they are recognised before the validator sees them.
+/// Maps fragments of the parser's error messages to disabled features. Disabled instructions need no entry, because
+/// they are rejected before the validator sees them.
 const MESSAGES: &[(&str, &str)] = &[
     ("memory64", "64-bit memories"),
     ("64-bit", "64-bit memories"),
@@ -165,7 +165,7 @@ impl ProfileError {
     }
 }
 
-/// Refuses more of something than the profile allows.
+/// Returns an error if `found` exceeds `limit`.
 pub(crate) fn limit(what: &'static str, found: u64, limit: u64, at: usize) -> Result<(), ProfileError> {
     if found <= limit {
         return Ok(());
@@ -173,7 +173,7 @@ pub(crate) fn limit(what: &'static str, found: u64, limit: u64, at: usize) -> Re
     Err(ProfileError::Limit { what, found, limit, offset: at as u64, function: None })
 }
 
-/// Checks a module as delivered against the determinism profile.
+/// Validates an uninstrumented module against the determinism profile.
 pub fn validate(module: &[u8]) -> Result<ModuleInfo, ProfileError> {
     crate::instrument::instrument(module).map(|done| done.info)
 }

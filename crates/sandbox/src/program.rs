@@ -1,4 +1,4 @@
-//! From a module's bytes to results: checked, instrumented, compiled once per machine, run many times.
+//! Loads and runs programs. Each module is validated, instrumented and compiled once per machine.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,15 +34,15 @@ pub struct Sandbox {
     progress: Arc<Progress>,
 }
 
-/// A program that is ready to run; an instance of it is made for each unit.
+/// A program that is ready to run. Each unit gets a fresh instance.
 pub struct Program {
     id: B256,
-    /// Nothing if the module's initial memory or table exceeds the limit: every unit of it ends with that.
+    /// `None` if the initial memory or a table exceeds the limit, in which case every unit ends with status 3.
     compiled: Option<Arc<dyn Compiled>>,
     files: Arc<Files>,
 }
 
-/// Why a program cannot be loaded.
+/// An error while loading a program.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The module is outside the determinism profile.
@@ -51,7 +51,7 @@ pub enum LoadError {
     /// The engine cannot run it.
     #[error(transparent)]
     Compile(#[from] CompileError),
-    /// The cache fails.
+    /// The cache failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
@@ -65,22 +65,22 @@ impl From<BuildError<LoadError>> for LoadError {
     }
 }
 
-/// What could not be started.
+/// An error while creating a sandbox.
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
-    /// The engine.
+    /// The engine failed to start.
     #[error(transparent)]
     Machine(#[from] MachineError),
-    /// The cache.
+    /// The cache is unusable.
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
 
 impl Sandbox {
-    /// An engine of this kind with its compiled code in `cache`.
+    /// Creates a sandbox that caches compiled code in the directory `cache`.
     ///
     /// # Errors
-    /// [`SandboxError`] if the cache cannot be trusted or the engine cannot be started.
+    /// [`SandboxError`] if the cache cannot be trusted or the engine fails to start.
     pub fn new(cache: &Path, kind: EngineKind) -> Result<Self, SandboxError> {
         let cache = Cache::open(cache)?;
         if kind.runs_machine_code() {
@@ -89,19 +89,19 @@ impl Sandbox {
         Ok(Self { kind, engine: kind.start()?, cache, progress: Arc::new(Progress::default()) })
     }
 
-    /// Which engine this is.
+    /// The engine in use.
     #[must_use]
     pub fn engine(&self) -> EngineKind {
         self.kind
     }
 
-    /// How far the load that is under way is. If several are, they overwrite each other.
+    /// Progress of the current load. Concurrent loads overwrite each other's progress.
     #[must_use]
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Make the module ready to run, with these files. Compiles it unless some process of this machine already has.
+    /// Loads a module with `files` as its file system, compiling it unless it is cached.
     ///
     /// # Errors
     /// [`LoadError`] if the module is outside the profile, cannot run on this engine, or the cache fails.
@@ -121,7 +121,7 @@ impl Sandbox {
         self.ready(id, entry, files)
     }
 
-    /// The program of this name, if some process of this machine has already compiled it.
+    /// Loads a program by id, or returns `None` if it is not cached.
     ///
     /// # Errors
     /// [`LoadError`] if the cache fails.
@@ -133,20 +133,20 @@ impl Sandbox {
     fn ready(&self, id: B256, entry: crate::cache::Entry, files: Arc<Files>) -> Result<Program, LoadError> {
         let compiled = match entry.length {
             0 => None,
-            // SAFETY: the entry has the hash with which it was stored, in a directory that only this user can write to,
-            // under a key that names the module and the engine's fingerprint. Entries are never written to again.
+            // SAFETY: the entry's hash is verified, only this user can write to its directory, and its key covers the
+            // module and the engine's fingerprint. Entries are never modified.
             length => Some(unsafe { self.engine.load(entry.file, length) }?),
         };
         Ok(Program { id, compiled, files })
     }
 
-    /// Compiled code; nothing for a module that is too large to be instantiated.
+    /// Compiles a module. Returns an empty vector if the module is too large to instantiate.
     fn build(&self, module: &[u8]) -> Result<Vec<u8>, LoadError> {
         self.progress.enter(Stage::Instrumenting);
         let options = self.engine.options();
         let mut instrumented = instrument_with(module, options)?;
-        // Where the processor has no fused multiply-add, wasmtime calls a function for the relaxed one and lets the NaN
-        // pass that it returns. Injected code stops it.
+        // On processors without fused multiply-add, wasmtime implements the relaxed instruction with a library call and
+        // does not canonicalise its result. The injected rule does.
         if instrumented.info.relaxed_simd && options.nan == NanRule::Engine {
             instrumented = instrument_with(module, Options { nan: NanRule::Injected, ..options })?;
         }
@@ -161,7 +161,7 @@ impl Sandbox {
         Ok(code)
     }
 
-    /// Names everything that compiled code depends on.
+    /// The cache key, which covers every input of the compilation.
     fn key(&self, id: &B256) -> B256 {
         let mut hasher = blake3::Hasher::new();
         hasher.update(b"noria/compiled/1").update(&id.0).update(&INSTRUMENTER_VERSION.to_be_bytes());
@@ -170,7 +170,7 @@ impl Sandbox {
     }
 }
 
-/// Whether somebody offers every import, asked before a long compilation; their types are checked after it.
+/// Checks that the host provides every import, before the slow compilation. Import types are checked at load.
 fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
     let unknown = info.imports.iter().find(|import| Function::find(&import.module, &import.name).is_none());
     unknown.map_or(Ok(()), |Import { module, name }| {
@@ -179,16 +179,16 @@ fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
 }
 
 impl Program {
-    /// The program's name.
+    /// The program id.
     #[must_use]
     pub fn id(&self) -> B256 {
         self.id
     }
 
-    /// Run it on this input with at most this much fuel.
+    /// Runs the program on `input` with at most `fuel_limit` fuel.
     ///
     /// # Errors
-    /// [`MachineError`]: this machine could not; that says nothing about the unit.
+    /// [`MachineError`] if this machine fails, which implies nothing about the unit.
     pub fn run(&self, input: Arc<[u8]>, fuel_limit: u64) -> Result<Outcome, MachineError> {
         let unit = Unit { program_id: self.id, input, fuel_limit };
         match &self.compiled {

@@ -1,11 +1,11 @@
-//! How far the loading of a program is, for whoever waits for it.
+//! Progress reporting while a program loads.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-/// What is being done.
+/// A stage of loading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Nothing: not started, or done.
+    /// No load is in progress.
     Idle,
     /// Validating and instrumenting.
     Instrumenting,
@@ -33,7 +33,7 @@ impl Stage {
     }
 }
 
-/// Written by the thread that loads and its helpers, read by any other at any time.
+/// Load progress. The loading and compiler threads update it; any thread may read it.
 #[derive(Debug, Default)]
 pub struct Progress {
     stage: AtomicU8,
@@ -42,12 +42,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The stage, and how many of how many functions are compiled.
+    /// Returns the stage, the number of compiled functions and the total number of functions.
     #[must_use]
     pub fn get(&self) -> (Stage, u64, u64) {
         let stage = Stage::ALL[usize::from(self.stage.load(Ordering::Relaxed))];
         let total = self.total.load(Ordering::Relaxed);
-        // Trampolines are compiled too, but nobody knows beforehand how many there are.
+        // The count also includes trampolines, whose number is not known in advance.
         (stage, self.done.load(Ordering::Relaxed).min(total), total)
     }
 

@@ -1,4 +1,4 @@
-//! Reads a delivered module once: checks everything outside function bodies and keeps what is needed to rewrite it.
+//! Validates a module except for its function bodies, and collects the data needed to instrument it.
 
 use std::ops::Range;
 
@@ -18,32 +18,32 @@ use crate::profile::{
 /// Host modules whose functions can be imported.
 const HOST_MODULES: [&str; 2] = ["wasi_snapshot_preview1", "noria"];
 
-/// A section that is taken over: its id and its contents in the delivered module.
+/// A retained section: its id and its byte range in the original module.
 pub(crate) struct Section {
     pub id: u8,
     pub range: Range<usize>,
 }
 
-/// A function body, checked so far only from outside.
+/// A function body whose instructions are not yet validated.
 pub(crate) struct Body<'a> {
     pub validator: FuncToValidate<ValidatorResources>,
     pub body: FunctionBody<'a>,
 }
 
-/// A delivered module, taken apart.
+/// A parsed module.
 #[derive(Default)]
 pub(crate) struct Scan<'a> {
     pub info: ModuleInfo,
     pub sections: Vec<Section>,
-    /// Function types.
+    /// Number of function types.
     pub types: u32,
-    /// Their parameters and results.
+    /// Parameters and results of each function type.
     pub function_types: Vec<(Vec<wasm_encoder::ValType>, Vec<wasm_encoder::ValType>)>,
     /// The type of each function, imports first.
     pub type_of: Vec<u32>,
-    /// For each function type, a block's type with its results and no parameters.
+    /// For each function type, a block type with the same results and no parameters.
     pub block_types: Vec<BlockType>,
-    /// Results of the types that those name beside the module's own.
+    /// Results of the additional types that `block_types` refers to.
     pub more_types: Vec<Vec<wasm_encoder::ValType>>,
     pub tables: Vec<RefType>,
     pub bodies: Vec<Body<'a>>,
@@ -65,7 +65,7 @@ pub(crate) fn scan(module: &[u8]) -> Result<Scan<'_>, ProfileError> {
     let mut validator = Validator::new_with_features(features());
     for payload in parser.parse_all(module) {
         let payload = payload.map_err(|error| ProfileError::of_parser(&error, None))?;
-        // Our own rules first: they name what is wrong better than the validator, which does not know them.
+        // Check the profile first, because its errors are more specific than the validator's.
         scan.check(&payload)?;
         match validator.payload(&payload).map_err(|error| ProfileError::of_parser(&error, None))? {
             ValidPayload::Func(validator, body) => scan.bodies.push(Body { validator, body }),
@@ -86,7 +86,7 @@ pub(crate) fn scan(module: &[u8]) -> Result<Scan<'_>, ProfileError> {
 
 const CUSTOM: u8 = 0;
 
-/// No host function takes or returns anything but integers: no bits of a NaN can reach the host.
+/// Requires imports to take and return only integers, so that NaN bits cannot reach the host.
 fn check_import_types(validator: &Validator, at: usize, imports: &[Import]) -> Result<(), ProfileError> {
     let types = validator.types(0).expect("a module is being validated");
     for (index, import) in imports.iter().enumerate() {
@@ -139,7 +139,7 @@ impl Scan<'_> {
                         }
                     }
                 }
-                // What this does not know was refused or will be.
+                // Validation rejects any type that fails to convert.
                 let known = |types: &[ValType]| types.iter().filter_map(|&ty| ty.try_into().ok()).collect();
                 self.function_types = functions.iter().map(|ty| (known(ty.params()), known(ty.results()))).collect();
                 self.block_types = functions.iter().zip(0..).map(|(ty, index)| self.block_type(ty, index)).collect();
@@ -219,7 +219,7 @@ impl Scan<'_> {
 
     /// The type of a block with the results of a function type.
     fn block_type(&mut self, ty: &FuncType, index: u32) -> BlockType {
-        // What this does not know was refused or will be.
+        // Validation rejects any type that fails to convert.
         let results = ty.results().iter().map(|&ty| wasm_encoder::ValType::try_from(ty)).collect::<Result<Vec<_>, _>>();
         match (ty.params(), results.unwrap_or_default().as_slice()) {
             (_, []) => BlockType::Empty,
@@ -312,7 +312,7 @@ impl Scan<'_> {
     }
 }
 
-/// References to exceptions, which only engines with exceptions can read.
+/// Whether the type is an exception reference, which needs an engine that supports exceptions.
 pub(crate) fn is_exception(ty: &ValType) -> bool {
     let ValType::Ref(reference) = ty else { return false };
     is_exception_heap(reference.heap_type())
@@ -326,7 +326,7 @@ fn off(feature: &'static str, offset: usize) -> ProfileError {
     ProfileError::Feature { feature, offset: offset as u64, function: None }
 }
 
-/// A name from the module, short enough for a message.
+/// Truncates a name for use in an error message.
 fn shown(name: &str) -> String {
     name.chars().take(80).collect()
 }

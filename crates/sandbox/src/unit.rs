@@ -1,22 +1,22 @@
-//! Units of work and what comes out of them (protocol 2).
+//! Units of work, their ids and their outcomes (protocol 2).
 
 use std::sync::Arc;
 
 use noria_crypto::{B256, hash};
 
-/// The name of a program: `H("noria/program/1" ‖ module bytes)`, of the module as delivered.
+/// The id of a program: `H("noria/program/1" ‖ module bytes)`, over the uninstrumented module.
 #[must_use]
 pub fn program_id(module: &[u8]) -> B256 {
     tagged(b"noria/program/1", module)
 }
 
-/// The name of an input, an output or any other bytes: `H("noria/blob/1" ‖ bytes)`.
+/// The id of an input, an output or any other blob: `H("noria/blob/1" ‖ bytes)`.
 #[must_use]
 pub fn blob_id(bytes: &[u8]) -> B256 {
     tagged(b"noria/blob/1", bytes)
 }
 
-/// The name of a unit: `K("noria/unit/1" ‖ program_id ‖ input_id ‖ fuel_limit)`, the limit in 64 bits, big-endian.
+/// The id of a unit: `K("noria/unit/1" ‖ program_id ‖ input_id ‖ fuel_limit)`, with the limit as a big-endian `u64`.
 #[must_use]
 pub fn unit_id(program_id: &B256, input_id: &B256, fuel_limit: u64) -> B256 {
     let parts = [&b"noria/unit/1"[..], &program_id.0, &input_id.0, &fuel_limit.to_be_bytes()];
@@ -27,26 +27,26 @@ fn tagged(tag: &[u8], bytes: &[u8]) -> B256 {
     B256::new(*blake3::Hasher::new().update(tag).update(bytes).finalize().as_bytes())
 }
 
-/// A pure function call: a program, its input, and the most fuel it may use.
+/// A pure function call: a program, its input and a fuel limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unit {
-    /// The program.
+    /// The id of the program to run.
     pub program_id: B256,
-    /// What the program reads from stdin.
+    /// The program's stdin.
     pub input: Arc<[u8]>,
     /// The most fuel that the call may use.
     pub fuel_limit: u64,
 }
 
 impl Unit {
-    /// Its name.
+    /// The unit id.
     #[must_use]
     pub fn id(&self) -> B256 {
         unit_id(&self.program_id, &blob_id(&self.input), self.fuel_limit)
     }
 }
 
-/// How a unit ended, with the protocol's numbers.
+/// The status of a finished unit. The protocol defines the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Status {
@@ -58,22 +58,22 @@ pub enum Status {
     OutOfFuel = 2,
     /// The module's initial memory or table exceeds the limit; it did not run.
     TooLarge = 3,
-    /// The stack counter passed its limit.
+    /// The program exceeded the stack limit.
     StackLimit = 4,
-    /// The program wrote more output than it may.
+    /// The program exceeded the output limit.
     OutputLimit = 5,
 }
 
-/// The result of a unit: the same on every machine. A failure of the machine is never one.
+/// The result of a unit, identical on every machine. Machine failures are errors, never outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// How it ended.
+    /// How the unit ended.
     pub status: Status,
-    /// What it wrote to stdout; of a failed unit the log.
+    /// The program's stdout, or the log if the unit failed.
     pub output: Vec<u8>,
-    /// What it wrote to stderr, cut at [`LOG_MAX`](crate::wasi::LOG_MAX) bytes.
+    /// The program's stderr, truncated to [`LOG_MAX`](crate::wasi::LOG_MAX) bytes.
     pub log: Vec<u8>,
-    /// Fuel used; all of the limit with [`Status::OutOfFuel`].
+    /// Fuel used. Equals the limit for [`Status::OutOfFuel`].
     pub fuel: u64,
 }
 

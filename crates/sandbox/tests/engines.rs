@@ -1,4 +1,4 @@
-//! Small programs on every engine: the same status, output and fuel, good behaviour or bad.
+//! All engines agree on status, output and fuel for small programs, including hostile ones.
 
 mod everywhere;
 
@@ -350,7 +350,7 @@ fn exceptions_work_where_the_engine_knows_them() {
 
     let uncaught = program(r#"(tag $e) (func (export "_start") (throw $e))"#);
     assert_eq!(everywhere.run(&uncaught, b"", PLENTY).status, Status::Failed);
-    // A host call that ends the program passes every handler by.
+    // A host call that ends the program bypasses all exception handlers.
     let exit = program(
         r#"(func (export "_start")
             (block $caught (try_table (catch_all $caught) (call $exit (i32.const 0)))) (call $exit (i32.const 1)))"#,
@@ -412,7 +412,7 @@ fn an_exception_bomb_ends_with_a_status() {
     let everywhere = Everywhere::new();
     let many = "i64 ".repeat(200);
     let arguments = "(i64.const 1) ".repeat(200);
-    // Each holds the one before.
+    // Each exception references the previous one.
     let chain = program(&format!(
         r#"(tag $t (param exnref {many}))
         (func $throw (param exnref) (throw $t (local.get 0) {arguments}))

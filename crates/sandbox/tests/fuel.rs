@@ -1,4 +1,4 @@
-//! Fuel and stack: what is charged, where the limits are looked at, what is left behind.
+//! Fuel and stack metering: charges, limit checks and the final counter.
 
 mod common;
 
@@ -50,7 +50,7 @@ fn an_endless_loop_and_an_endless_recursion_are_stopped() {
     }
 }
 
-/// A loop that calls on every turn leaves the look at the limit to who is called, wherever that is written.
+/// A loop with a call in every iteration relies on the callee's limit check.
 #[test]
 fn an_endless_loop_of_calls_is_stopped_soon() {
     for body in [
@@ -74,13 +74,13 @@ fn an_endless_loop_of_calls_is_stopped_soon() {
             assert_eq!((end.used(fuel), end.host_calls), (global.used(fuel), global.host_calls), "{body}");
         }
     }
-    // Much before the call: the loop looks itself, as it would without a call.
+    // If much fuel is spent before the call, the loop keeps its own check.
     let much = "(drop (i32.load (i32.const 0)))".repeat(200);
     let text = format!(r#"(module (memory 1) (func $f) (func (export "run") (loop {much} (call $f) (br 0))))"#);
     assert!(run(&text, 20_000).fuel_left.unwrap() > -4_000);
 }
 
-/// Functions of the program and of the host have wrappers in places; every way to name one leads to the right one.
+/// Some guest and host functions have wrappers. Every kind of reference must still reach the right function.
 #[test]
 fn whoever_is_called_by_whatever_name_counts_the_same() {
     let text = r#"(module
@@ -134,7 +134,7 @@ fn whoever_is_called_by_whatever_name_counts_the_same() {
     }
 }
 
-/// A program without functions of its own: everything it names is the host's.
+/// A program that defines no functions and references only imports.
 #[test]
 fn a_program_may_be_nothing_but_names_of_the_host() {
     let text = r#"(module (import "noria" "a" (func $a)) (table funcref (elem $a)) (global funcref (ref.func $a))
@@ -187,7 +187,7 @@ fn bulk_operations_pay_their_length_before_they_run() {
     }
     let end = run(&text("(memory.fill (i32.const 0) (i32.const 7) (i32.const 8000))"), 100);
     assert!(end.trapped() && end.memory.iter().all(|byte| *byte == 0), "nothing was written");
-    // The largest length there is: charged without wrapping, whatever the bounds say afterwards.
+    // The maximum length is charged without wrapping, before the bounds check.
     let end = run(&text("(memory.fill (i32.const 0) (i32.const 7) (i32.const -1))"), PLENTY);
     assert_eq!(end.used(PLENTY), Some(three + of("memory.fill", u32::MAX.into())));
     let end = run(&text("(drop (memory.grow (i32.const -1)))"), FUEL_MAX.cast_signed());
@@ -218,7 +218,7 @@ fn a_host_call_sees_the_exact_counter_and_its_price_counts() {
 
 #[test]
 fn no_host_call_happens_beyond_the_limit() {
-    // The host's own price (7 in these tests) takes the counter below zero: the next call must not come through.
+    // The host's price (7 in these tests) makes the counter negative, so the next call must not reach the host.
     let direct = r#"(module (import "noria" "probe" (func $probe (param i32))) (func (export "run")
         (call $probe (i32.const 1)) (call $probe (i32.const 2))))"#;
     let table = r#"(module (import "noria" "probe" (func $probe (param i32))) (table 1 funcref)
@@ -299,7 +299,7 @@ fn fuel_survives_exceptions_and_the_stack_is_given_back() {
     assert_eq!(local.results, Some(vec![250]));
     assert_eq!((&local.results, local.fuel_left), (&global.results, global.fuel_left));
     assert!(local.used(PLENTY).unwrap() > 50 * 50 / 2 * fuel(&["call"]));
-    // More throws than the stack limit would bear if a catch did not restore it.
+    // Enough throws to exceed the stack limit if a catch did not restore the level.
     let often = THROWS.replace("i32.const 50", "i32.const 600");
     assert!(!run(&often, PLENTY).trapped());
 }
@@ -330,8 +330,7 @@ fn a_catch_at_a_loop_or_after_other_branches_counts_the_same() {
     }
 }
 
-/// Each way out of a function and each place where an exception can be caught, taken so often that the stack would end if
-/// any of them did not give back what it took.
+/// Repeats every kind of function exit and catch often enough that leaked stack units would exceed the limit.
 #[test]
 fn every_way_out_gives_the_stack_back() {
     let ways = [

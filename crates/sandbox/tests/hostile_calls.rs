@@ -1,4 +1,4 @@
-//! Host functions called in any order with anything: they answer or stop the program, within their limits, and are paid.
+//! Arbitrary sequences of host calls return or stop the program, stay within their limits and are charged.
 
 mod common;
 
@@ -8,7 +8,7 @@ use noria_sandbox::wasi::{Files, Function, GuestMemory, Host, LOG_MAX, MOST_PARA
 use noria_sandbox::{Unit, program_id};
 use proptest::prelude::*;
 
-/// Small numbers, addresses near both ends of a small memory, and anything.
+/// Small numbers, addresses near both ends of a small memory, and arbitrary values.
 fn argument() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 0_u64..8, 3 => 0_u64..4_100, 1 => 0xffff_fff0_u64..0x1_0000_0000, 1 => any::<u64>()]
 }

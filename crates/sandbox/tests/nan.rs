@@ -1,4 +1,4 @@
-//! The NaN rule, injected: canonical bits wherever they can be seen, and a loaded payload untouched.
+//! The injected NaN rule canonicalises observable bits and preserves loaded payloads.
 
 mod common;
 
@@ -60,7 +60,7 @@ fn the_sign_of_a_nan_is_that_of_a_canonical_one() {
 fn lanes_of_single_precision() {
     let body = "(i32x4.extract_lane 2 (f32x4.div (local.get $v) (local.get $v)))";
     assert_eq!(bits("i32", body), 0x7fc0_0000);
-    // Made as numbers of one shape, used as numbers of the other.
+    // Produced in one shape and consumed in the other.
     let body = "(i64x2.extract_lane 0 (f64x2.abs (f32x4.div (local.get $v) (local.get $v))))";
     assert_eq!(bits("i64", body), 0x7fc0_0000_7fc0_0000);
 }
@@ -70,7 +70,7 @@ fn lanes_that_are_put_together_keep_a_payload_and_no_other_nan() {
     let nan = "(f32.div (global.get $zero32) (global.get $zero32))";
     let payload = "(f32.reinterpret_i32 (i32.const 0x7fa0_0001))";
     let double = "(f64x2.div (local.get $v) (local.get $v))";
-    // The vector goes through a local that may also hold a result, so that what is read may be canonicalised.
+    // Pass the vector through a local that may also hold an arithmetic result, so that reads may be canonicalised.
     let through = |vector: &str| {
         format!(
             "(local.set $v {vector})
@@ -87,7 +87,7 @@ fn lanes_that_are_put_together_keep_a_payload_and_no_other_nan() {
         (format!("(f32x4.replace_lane 1 (v128.const i32x4 0x7fa00001 0 0 0) {nan})"), 0x7fc0_0000_7fa0_0001),
         (format!("(f32x4.replace_lane 0 (f32x4.splat {nan}) {payload})"), 0x7fc0_0000_7fa0_0001),
         (format!("(f32x4.replace_lane 0 (f32x4.splat {payload}) (f32.const 1))"), 0x7fa0_0001_3f80_0000),
-        // The high half of a canonical double is a NaN of single precision with bits of its own.
+        // The high half of a canonical `f64` NaN is a non-canonical `f32` NaN.
         (format!("(f32x4.replace_lane 0 {double} (f32.const 1))"), 0x7ff8_0000_3f80_0000),
     ] {
         assert_eq!(bits("i64", &through(&vector)), expected, "{vector}");
@@ -124,7 +124,7 @@ fn a_local_with_bits_from_both_sides_keeps_both() {
 
 #[test]
 fn integers_made_of_a_vector_of_floats_are_its_bits() {
-    // A conversion looks at lanes that another instruction took for floats.
+    // A conversion reads float lanes as integers.
     for body in [
         "(f64.lt (f64.const 0) (f64x2.extract_lane 1 (f64x2.convert_low_i32x4_s (f64x2.div (local.get $v) (local.get $v)))))",
         "(f32.lt (f32.const 0) (f32x4.extract_lane 1 (f32x4.convert_i32x4_s (f64x2.div (local.get $v) (local.get $v)))))",
@@ -135,7 +135,7 @@ fn integers_made_of_a_vector_of_floats_are_its_bits() {
 
 #[test]
 fn half_a_double_is_no_float() {
-    // As a double this number ends in 0xffa00000, which is a NaN of single precision.
+    // As an `f64`, this number ends in 0xffa00000, which is an `f32` NaN.
     let body = "(local.set $v (f64x2.convert_low_i32x4_u (v128.const i32x4 0x800007fd 0 0 0)))
         (if (i32.eqz (i32.const 1)) (then (local.set $v (f32x4.add (local.get $v) (local.get $v)))))
         (i64x2.extract_lane 0 (local.get $v))";
@@ -160,7 +160,7 @@ fn a_local_is_told_apart_by_what_it_is_set_to() {
     let payload = 0x7ff4_0000_0000_1234;
     let store = "(i64.store (i32.const 0) (i64.const 0x7ff4_0000_0000_1234))";
     for (body, expected) in [
-        // First a payload, then results; the sum starts anew on each turn.
+        // The local holds a payload first and results later. The sum restarts in each iteration.
         (format!("{store} (local.set $x (f64.load (i32.const 0))) (i64.reinterpret_f64 (local.get $x))"), payload),
         (
             format!(
@@ -172,7 +172,7 @@ fn a_local_is_told_apart_by_what_it_is_set_to() {
             ),
             CANONICAL,
         ),
-        // The payload comes back over a branch past the set.
+        // The payload survives along a branch that skips the set.
         (
             format!(
                 "{store} (local.set $x (f64.load (i32.const 0)))

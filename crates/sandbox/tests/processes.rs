@@ -1,4 +1,4 @@
-//! Several processes and one cache; a recursion bomb that must not take its process with it.
+//! Multi-process tests: a shared cache, resource limits, and recursion that must not crash the process.
 
 mod everywhere;
 
@@ -24,7 +24,7 @@ fn large() -> Vec<u8> {
     wat(&format!(r#"(module {functions} (func (export "_start") (drop (call 3 (i32.const 1)))))"#))
 }
 
-/// Run this program again as the process that the test below describes.
+/// Runs `test` in a child process.
 fn again(test: &str, cache: &Path) -> Child {
     Command::new(std::env::current_exe().expect("this program"))
         .args(["--exact", test, "--nocapture", "--ignored"])
@@ -79,7 +79,7 @@ fn compiled_programs_are_found_by_name_and_rebuilt_when_broken() {
             let mut bytes = std::fs::read(&path).expect("an entry");
             let middle = bytes.len() / 2;
             bytes[middle] ^= 0x40;
-            // A new file, as a broken disk would show it: the loaded program above still maps the old one.
+            // Corrupt a new file, because the program loaded above still maps the old one.
             std::fs::remove_file(&path).expect("our file");
             std::fs::write(&path, bytes).expect("our file");
             set_private(&path);
@@ -115,7 +115,7 @@ fn many_threads_run_one_program() {
 
 const KIND: &str = "NORIA_TEST_ENGINE";
 
-/// Run this program's test again in a shell that has set limits first. Nothing if the shell may not.
+/// Runs `test` in a shell that first sets resource limits. Returns `None` if the shell cannot set them.
 fn limited(prepare: &str, test: &str, cache: &Path, kind: EngineKind) -> Option<String> {
     let script = format!("{prepare} || exit 77; exec \"$@\"");
     let output = Command::new("unshare")
@@ -231,7 +231,7 @@ fn run_the_thorough_program() {
 
 #[test]
 fn many_processes_and_processors_with_fewer_features_give_one_result() {
-    // As many as here times what `NORIA_CASES` says: 10 times in `make conformance`.
+    // `NORIA_CASES` multiplies the count; `make conformance` sets it to 10.
     let times: usize = std::env::var("NORIA_CASES").ok().and_then(|times| times.parse().ok()).unwrap_or(1);
     let cache = tempfile::tempdir().expect("a temporary directory");
     let fewer = "glibc.cpu.hwcaps=-AVX512F,-AVX2,-AVX,-FMA,-BMI1,-BMI2,-SSE4_2,-SSE4_1,-SSSE3,-ERMS,-FSRM";

@@ -1,4 +1,4 @@
-//! What is refused, and how the refusal names it.
+//! Rejected modules and their errors.
 
 mod common;
 
@@ -168,14 +168,14 @@ fn of_bodies(bodies: &[&[u8]], results: &[wasm_encoder::ValType]) -> Vec<u8> {
 
 #[test]
 fn a_function_that_grows_past_the_engines_limit_is_refused() {
-    // Three bytes a time, and each loop needs a look at the limit.
+    // Each loop is three bytes and needs a limit check.
     let error = instrument(&of_bodies(&[&[0x03, 0x40, 0x0b].repeat(1_000_000)], &[])).unwrap_err();
     assert!(matches!(error, ProfileError::Limit { function: Some(0), limit: FUNCTION_MAX, .. }), "{error:?}");
 }
 
 #[test]
 fn limits_are_the_same_whoever_applies_the_nan_rule() {
-    // `0.0; sqrt; drop` with and without injected code: sqrt is seen by nobody, `i32.reinterpret_f32` sees it.
+    // `0.0; sqrt; drop` needs no injected code, because the result is unobserved. `i32.reinterpret_f32` observes it.
     let unseen = [&[0x43, 0, 0, 0, 0, 0x91, 0x1a], &[0x01][..]].concat().repeat(400_000);
     let seen = [0x43, 0, 0, 0, 0, 0x91, 0xbc, 0x1a].repeat(400_000);
     for nan in [NanRule::Engine, NanRule::Injected] {
@@ -188,7 +188,7 @@ fn limits_are_the_same_whoever_applies_the_nan_rule() {
 
 #[test]
 fn all_code_together_has_a_limit() {
-    // A dead `return` is one byte, and more than ten when it pays and gives the counter back.
+    // A dead `return` is one byte, but more than ten once instrumented.
     let body = [&[0x00][..], &vec![0x0f; 450_000]].concat();
     let bodies: Vec<&[u8]> = (0..250).map(|_| &body[..]).collect();
     assert!(instrument(&of_bodies(&bodies[..1], &[])).is_ok());

@@ -1,4 +1,4 @@
-//! Random modules: what is written is valid, computes the same, and costs what a naive count says.
+//! Instrumented random modules are valid, compute the same results and match the reference fuel count.
 
 mod common;
 
@@ -11,14 +11,14 @@ use wasm_smith::Config;
 
 const FUEL: i64 = 20_000;
 
-/// What a module may import: each takes fuel of its own.
+/// The available imports. Each charges fuel.
 const IMPORTS: &str = r#"(module
     (import "noria" "a" (func))
     (import "noria" "b" (func (param i32) (result i32)))
     (import "noria" "c" (func (param i64 i32) (result i64 i32))))"#;
 
-/// Everything of the profile; exceptions where the naive count is not asked: it does not pay for the rest of a block that a
-/// callee leaves by throwing.
+/// Enables the whole profile. Disable exceptions when comparing with the naive count, which does not charge for the
+/// rest of a block after a callee throws.
 fn config(traps: bool, exceptions: bool) -> Config {
     Config {
         disallow_traps: !traps,
@@ -57,15 +57,15 @@ fn module(bytes: &[u8], exceptions: bool) -> Option<Vec<u8>> {
     Some(wasm_smith::Module::new(config(bytes[0] < 64, exceptions), &mut random).ok()?.to_bytes())
 }
 
-/// Rewrites a module, and checks that an engine would take it.
+/// Instruments a module and validates the result.
 fn rewrite(module: &[u8], options: Options) -> Instrumented {
     let done = instrument_with(module, options).expect("wasm-smith stays within the profile");
     wasmparser::validate(&done.bytes).expect("what is written is valid");
     done
 }
 
-/// Calls all exported functions in turn on one instance; stops after the first that one of our rules ends, since what it
-/// left behind depends on where it stopped. A module that cannot be instantiated ends before it begins.
+/// Calls each export on one instance. Stops after the first call that hits a limit, because the state then depends on
+/// where it stopped. Makes no calls if instantiation fails.
 fn call_all(wasm: &[u8], start: &str) -> Vec<End> {
     let Ok(mut guest) = Guest::try_new(wasm) else { return Vec::new() };
     let mut ends = Vec::new();
@@ -88,7 +88,7 @@ fn call_all(wasm: &[u8], start: &str) -> Vec<End> {
     ends
 }
 
-/// What of an end counts: beyond the fuel limit not how far beyond, nor who found out.
+/// Normalises a result: beyond the fuel limit, neither the overshoot nor the detecting check matters.
 fn seen(end: &End) -> End {
     let beyond = end.fuel_left < Some(0);
     End {
@@ -98,7 +98,7 @@ fn seen(end: &End) -> End {
     }
 }
 
-/// Seed of a module; too long to be shown when a test fails.
+/// Seed of a module, too long to print when a test fails.
 #[derive(Clone)]
 struct Bytes(Vec<u8>);
 
@@ -147,7 +147,7 @@ proptest! {
         let local = call_all(&rewrite(&module, Options::default()).bytes, noria_sandbox::START_EXPORT);
         let options = Options { fuel: Counter::Global, ..Options::default() };
         let global = call_all(&rewrite(&module, options).bytes, noria_sandbox::START_EXPORT);
-        // Everything: also the fuel at a trap in the middle of a block, and what each host call saw.
+        // This includes the fuel at a trap in the middle of a block and at each host call.
         prop_assert!(local.iter().zip(&global).all(|(local, global)| seen(local) == seen(global)), "{local:?} {global:?}");
     }
 

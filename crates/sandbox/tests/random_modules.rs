@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use wasm_smith::Module;
 
-/// Random bytes that are too long to be shown.
+/// Random bytes, too long to print.
 #[derive(Clone)]
 struct Seed(Vec<u8>);
 
@@ -27,8 +27,7 @@ fn seed() -> impl Strategy<Value = Seed> {
     })
 }
 
-/// As with the Python properties, CI sees the same examples on every run; elsewhere each run sees others. `NORIA_CASES`
-/// says how many times as many.
+/// As in the Python property tests, only CI uses a fixed seed. `NORIA_CASES` multiplies the number of cases.
 fn examples() -> ProptestConfig {
     let times = std::env::var("NORIA_CASES").ok().and_then(|times| times.parse().ok()).unwrap_or(1);
     let rng_seed = if std::env::var_os("CI").is_some() { RngSeed::Fixed(1) } else { RngSeed::Random };
@@ -43,7 +42,7 @@ proptest! {
     fn every_engine_agrees_on_random_modules(seed in seed(), exceptions in any::<bool>(), limit in 0_u64..400_000) {
         let Ok(module) = Module::new(config(exceptions), &mut Unstructured::new(&seed.0)) else { return Ok(()) };
         let module = module.to_bytes();
-        // Some of what is generated lies outside the profile.
+        // Some generated modules are outside the profile.
         if noria_sandbox::validate(&module).is_ok() {
             Everywhere::new().run(&module, b"some input", limit);
         }
@@ -52,6 +51,6 @@ proptest! {
 
 #[test]
 fn every_engine_agrees_on_modules_that_once_told_them_apart() {
-    // A vector of floats that `f64x2.convert_low_i32x4_s` takes for integers.
+    // A vector of floats that `f64x2.convert_low_i32x4_s` reads as integers.
     Everywhere::new().run(include_bytes!("modules/integers_of_a_nan.wasm"), b"some input", 200_000);
 }

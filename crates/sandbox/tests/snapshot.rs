@@ -1,4 +1,4 @@
-//! Snapshots: what a module knew goes on, on every engine, and what cannot be written down is refused.
+//! Snapshots preserve a module's state on every engine and reject state that they cannot capture.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ const REACTOR: &str = r#"
     (i32.const 0)))
 "#;
 
-/// Indices in it: four imports, then these.
+/// Function indices in the reactor, after its four imports.
 const CONSTRUCTORS: u32 = 4;
 const UNWANTED: std::ops::Range<u32> = 5..7;
 
@@ -117,7 +117,7 @@ fn a_function_that_was_cut_traps_where_a_table_named_it() {
 
 #[test]
 fn a_padded_function_takes_more_of_the_stack_until_it_ends() {
-    // `deep` notes the stack pointer, and leaves in four ways: by return, out of a loop, by a branch, at its end.
+    // `deep` records the stack pointer and has four exits: a return, one from a loop, a branch and its end.
     const PADDED: &str = r#"
 (module
   (import "wasi_snapshot_preview1" "fd_write" (func $fd_write (param i32 i32 i32 i32) (result i32)))

@@ -1,4 +1,4 @@
-//! V8 as one more engine: what wasmtime did is recorded and done again by node. Runs where node is installed.
+//! Records runs on wasmtime and replays them on V8. Skipped unless Node.js is installed.
 
 mod common;
 mod everywhere;
@@ -16,7 +16,7 @@ use noria_sandbox::{
 };
 use wasmtime::{Caller, Config, Engine, Error, Extern, Func, Linker, Memory, Module, Store, Val};
 
-/// Random modules of each kind, as many as here times what `NORIA_CASES` says.
+/// Number of random modules of each kind, multiplied by `NORIA_CASES`.
 const RANDOM: u64 = 40;
 
 struct State {
@@ -55,7 +55,7 @@ fn writes(before: &[u8], after: &[u8]) -> String {
     format!("[{}]", found.join(", "))
 }
 
-/// Runs a module on wasmtime and writes down what could be seen of it.
+/// Runs a module on wasmtime and records its observable behaviour.
 fn record(folder: &Path, name: &str, wasm: &[u8], entry: &str, input: &[u8], limit: u64) -> Result<(), Error> {
     let instrumented = instrument_with(wasm, Options { nan: NanRule::Injected, ..Options::default() })?;
     let mut settings = Config::new();
@@ -113,7 +113,7 @@ fn record(folder: &Path, name: &str, wasm: &[u8], entry: &str, input: &[u8], lim
     Ok(())
 }
 
-/// One host call, as the engines of the sandbox do it, written down.
+/// Performs a host call like the sandbox's engines, and records it.
 fn call(mut caller: Caller<'_, State>, function: Function, given: &[Val], results: &mut [Val]) -> Result<(), Error> {
     let counter = caller.get_export(COUNTER_EXPORT).and_then(Extern::into_global).expect("a counter");
     let before = counter.get(&mut caller).i64().expect("an integer");
@@ -195,7 +195,7 @@ fn v8_does_what_wasmtime_did() {
         std::thread::Builder::new().stack_size(128 << 20).spawn_scoped(scope, work).expect("a thread");
     });
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/v8/replay.mjs");
-    // Twice the stack that is used by default, for recursion that the stack counter ends.
+    // Double the default stack, so that recursion reaches the protocol's stack limit.
     let node = Command::new("sh")
         .arg("-c")
         .arg("ulimit -s 200000 2>/dev/null; exec node --stack-size=150000 \"$@\"")

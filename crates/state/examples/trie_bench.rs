@@ -1,9 +1,9 @@
-//! Times of the trie and of commits: a state of 100,000 accounts, then blocks that change 4,000 of them.
+//! Benchmarks the trie and commits: a state of 100,000 accounts, then blocks that change 4,000 of them.
 //!
 //! ```text
 //! cargo run --release -p noria-state --example trie_bench [DIRECTORY]
 //! ```
-//! The directory (a fresh one under the system's temporary directory without it) decides what a sync costs.
+//! The cost of a sync depends on the directory, which defaults to a new temporary one.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

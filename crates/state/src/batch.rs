@@ -1,14 +1,14 @@
-//! Nodes made by updates and not stored yet.
+//! Uncommitted trie nodes.
 
 use crate::encode::{branch_record, branch_rlp, extension_record, extension_rlp, leaf_record, leaf_rlp};
 use crate::errors::StateError;
 use crate::nibbles::Nibbles;
 use crate::node::{Branch, LOCAL, Link, NodeId, NodeSource};
 
-/// Nodes made by one or more [`crate::update`]s and not stored yet.
+/// Uncommitted nodes from one or more calls to [`crate::update`].
 ///
-/// Their ids carry a mark and count from 0; [`crate::Store::commit`] and [`crate::MemoryNodes::absorb`] give them
-/// their final ids. One batch may hold the storage tries of many accounts and the account trie above them.
+/// Their ids are provisional: they count from 0 and have the top bit set. [`crate::Store::commit`] and
+/// [`crate::MemoryNodes::absorb`] assign the final ids. One batch may hold an account trie and many storage tries.
 #[derive(Clone, Debug, Default)]
 pub struct NodeBatch {
     data: Vec<u8>,
@@ -49,7 +49,7 @@ impl NodeBatch {
         (0..self.len()).filter_map(|index| self.at(index))
     }
 
-    /// Add a node by appending to the bytes.
+    /// Adds a node whose encoding `write` appends to the buffer.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         write(&mut self.data);
         self.ends.push(self.data.len());
@@ -60,7 +60,7 @@ impl NodeBatch {
         self.data.truncate(self.ends.last().copied().unwrap_or(0));
     }
 
-    /// Add the nodes of `next`, whose ids continue this batch's.
+    /// Appends the nodes of `next`, whose ids must follow this batch's.
     pub(crate) fn append(&mut self, next: &NodeBatch) {
         let offset = self.data.len();
         self.data.extend_from_slice(&next.data);
@@ -77,7 +77,7 @@ impl NodeSource for NodeBatch {
     }
 }
 
-/// Makes nodes whose ids continue those of a batch.
+/// Creates nodes whose ids follow those of a batch.
 pub(crate) struct Writer {
     pub(crate) made: NodeBatch,
     first: usize,
@@ -89,7 +89,7 @@ impl Writer {
         Self { made: NodeBatch::new(), first: batch.len(), rlp: Vec::with_capacity(600) }
     }
 
-    /// The node of this id, if it was made here.
+    /// Returns a node if this writer created it.
     pub(crate) fn node(&self, id: NodeId) -> Option<&[u8]> {
         if id & LOCAL == 0 {
             return None;
@@ -101,7 +101,7 @@ impl Writer {
         LOCAL | (self.first + self.made.len()) as u64
     }
 
-    /// Forget this node if it was the last one made: its parent swallows it.
+    /// Discards a node that is being merged into its parent, if it is the most recent one.
     pub(crate) fn retract(&mut self, id: NodeId) {
         if id & LOCAL != 0 && id + 1 == self.next_id() && !self.made.is_empty() {
             self.made.pop();

@@ -11,8 +11,8 @@ use crate::schema::{HeaderRecord, MAX_EXTRA_KEY_BYTES, Part, Tables, damaged, en
 use crate::store::{Failure, Store};
 
 impl Store {
-    /// Write the genesis block and make it head if the store is new; else check that it has the same one
-    /// ([`StoreError::Foreign`]).
+    /// Writes the genesis block to a new store and makes it the head. For an existing store, returns
+    /// [`StoreError::Foreign`] if the stored genesis differs.
     pub fn init_genesis(&self, genesis: &NewBlock) -> Result<(), StoreError> {
         genesis.check()?;
         if genesis.number != 0 {
@@ -34,12 +34,11 @@ impl Store {
         })
     }
 
-    /// Store a block in one atomic transaction; with `make_head` the same transaction makes it the canonical head.
+    /// Stores a block in one atomic transaction, which also makes it the canonical head if `make_head` is set.
     ///
-    /// A block that is stored already is left alone (and made head if asked). Its nodes may refer to every node that
-    /// was stored when the block was made, also by other blocks. When this returns, the block survives a kill of the
-    /// process, and with [`crate::Options::sync`] a power loss. On an error nothing is kept, and the store goes on
-    /// working.
+    /// A known block is not rewritten, but can still become the head. The block's nodes may refer to any node that was
+    /// stored when it was built. Once this returns, the block survives a process crash, and with
+    /// [`crate::Options::sync`] a power loss. On error, the store is unchanged and remains usable.
     pub fn commit(&self, block: &NewBlock, make_head: bool) -> Result<HeadChange, StoreError> {
         block.check()?;
         let tables = &self.shared.tables;
@@ -59,7 +58,7 @@ impl Store {
         })
     }
 
-    /// Make a stored block the canonical head; rewrites the indices where the branches differ, in one transaction.
+    /// Makes a stored block the canonical head and updates the indices, in one transaction.
     pub fn set_head(&self, hash: B256) -> Result<HeadChange, StoreError> {
         self.shared.write(|txn| self.shared.tables.move_head(txn, hash))
     }
@@ -88,7 +87,7 @@ impl NewBlock {
 }
 
 impl Tables {
-    /// Store everything of a block except what makes it canonical.
+    /// Writes a block without updating the canonical indices.
     fn write_block(&self, txn: &mut RwTxn<'_>, block: &NewBlock) -> Result<(), Failure> {
         let first = self.next_node(txn)?;
         if block.state_root.id & LOCAL == 0 && block.state_root.id >= first {
@@ -143,7 +142,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Make a stored block head: number and transaction indices follow the new branch.
+    /// Sets the head and switches the number and transaction indices to its branch.
     fn move_head(&self, txn: &mut RwTxn<'_>, hash: B256) -> Result<HeadChange, Failure> {
         let change = self.head_change(txn, hash)?;
         for &removed in &change.removed {
@@ -164,7 +163,7 @@ impl Tables {
         Ok(change)
     }
 
-    /// The blocks between the present head and `hash`.
+    /// The blocks to remove and add to move from the current head to `hash`.
     fn head_change(&self, txn: &RoTxn<'_>, hash: B256) -> Result<HeadChange, StoreError> {
         let mut change = HeadChange::default();
         let parent = |(number, parent): (u64, B256)| match number {
@@ -175,7 +174,7 @@ impl Tables {
         let head = self.meta_hash(txn, "head")?;
         let mut old = head.map(|head| self.stored(txn, head).map(|found| (head, found))).transpose()?;
         while old.map(|(hash, _)| hash) != new.map(|(hash, _)| hash) {
-            // The higher one goes down; at equal height both do, in two turns.
+            // Step back on the higher branch. At equal height, both step back over two iterations.
             let height = |block: Option<(B256, (u64, B256))>| block.map(|(_, (number, _))| number);
             if height(old) >= height(new) {
                 let Some((removed, at)) = old else { break };

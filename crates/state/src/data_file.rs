@@ -1,7 +1,7 @@
-//! The LMDB data file, looked at before and beside LMDB.
+//! Direct checks of the LMDB data file.
 //!
-//! LMDB maps the file: a page behind its end would kill the process instead of giving an error. So its length is
-//! compared with the last page that its head names before anything is mapped.
+//! LMDB maps the file into memory, so reading a page beyond its end would crash the process. Before mapping it, the
+//! store compares the file's length with the last page number in its meta pages.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,7 +14,7 @@ const META_BYTES: usize = 152;
 const MAGIC: u32 = 0xBEEF_C0DE;
 const META_PAGE_FLAG: u16 = 0x08;
 
-/// The parts of a meta page that say how long the file must be.
+/// The fields of a meta page that determine the required file length.
 struct Meta {
     page_size: u64,
     last_page: u64,
@@ -45,7 +45,7 @@ impl Meta {
     }
 }
 
-/// Refuse a data file that LMDB could not map safely. `complete` says that a store was finished here before.
+/// Rejects a data file that LMDB could not map safely. `complete` means that the store was fully initialised.
 pub(crate) fn check(path: &Path, complete: bool) -> Result<(), StoreError> {
     let damaged = |reason: String| Err(StoreError::Truncated { path: path.to_owned(), reason });
     let failed = |error: io::Error| StoreError::io("cannot read the data file", &error);
@@ -58,7 +58,7 @@ pub(crate) fn check(path: &Path, complete: bool) -> Result<(), StoreError> {
     };
     let length = file.metadata().map_err(failed)?.len();
     if length == 0 && !complete {
-        // Creation was cut off before the first write; LMDB takes an empty file as a new one.
+        // Creation was interrupted before the first write. LMDB treats an empty file as new.
         return Ok(());
     }
     let Some(first) = Meta::read(&mut file, 0).map_err(failed)? else {
@@ -76,8 +76,8 @@ pub(crate) fn check(path: &Path, complete: bool) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Lengthen the file to `needed` bytes if it is shorter: LMDB leaves the last pages unwritten when a transaction freed
-/// them again, and [`check`] must not take that for a truncated file.
+/// Extends the file to at least `needed` bytes. LMDB does not write trailing pages that a transaction allocated and
+/// then freed, and [`check`] would mistake that for truncation.
 pub(crate) fn settle_length(path: &Path, needed: u64, sync: bool) -> io::Result<()> {
     if fs::metadata(path)?.len() >= needed {
         return Ok(());
@@ -87,8 +87,8 @@ pub(crate) fn settle_length(path: &Path, needed: u64, sync: bool) -> io::Result<
     if sync { file.sync_all() } else { Ok(()) }
 }
 
-/// Whether the file cannot grow: LMDB says only "input/output error" when a write is cut short by a full disk.
-/// Call with no other writer around.
+/// Tests whether the disk is full, because LMDB reports a short write only as "input/output error". The caller must
+/// hold the writer lock.
 pub(crate) fn cannot_grow(path: &Path) -> bool {
     let grow = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).open(path)?;

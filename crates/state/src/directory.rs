@@ -1,4 +1,4 @@
-//! The data directory: one process at a time, and never somebody else's files.
+//! Locking and marker files of the data directory.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 
 use crate::errors::StoreError;
 
-/// Held locked while the store is open. Its presence also says that the directory is ours.
+/// Locked while the store is open. Its presence identifies the directory as a store.
 const LOCK: &str = "noria.lock";
-/// Written when a new store is complete: from then on a missing or empty data file is damage.
+/// Written once a new store is initialised. After that, a missing or empty data file indicates damage.
 const MARK: &str = "noria.store";
 const MARK_TEXT: &[u8] = b"This directory holds a Noria chain store. Do not edit, move or copy single files of it.\n";
 const DATA: &str = "data.mdb";
-/// There while commits do not wait for the disk: which run of the system they belong to.
+/// Exists while syncing is deferred, and contains the boot id.
 const UNSETTLED: &str = "noria.unsettled";
-/// Where the system says which run it is. Not there: nobody can tell whether there was a power loss.
+/// Source of the boot id. Without it, the store cannot detect a power loss.
 const RUN: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A locked data directory; dropping it releases the lock.
 #[derive(Debug)]
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
-    /// Whether a store was completed here before.
+    /// Whether the store was fully initialised.
     pub(crate) complete: bool,
     _lock: File,
 }
 
 impl Directory {
-    /// Create the directory if needed, see that it is ours, lock it.
+    /// Creates the directory if necessary, checks that it is empty or a store, and locks it.
     pub(crate) fn acquire(path: &Path) -> Result<Self, StoreError> {
         let foreign = |reason: &str| StoreError::Foreign { path: path.to_owned(), reason: reason.to_owned() };
         if path.exists() && !path.is_dir() {
@@ -56,7 +56,7 @@ impl Directory {
         self.path.join(DATA)
     }
 
-    /// Record, durably, that the store is complete.
+    /// Durably records that the store is initialised.
     pub(crate) fn mark_complete(&mut self) -> Result<(), StoreError> {
         if !self.complete {
             self.write_mark().map_err(|error| StoreError::io("cannot mark the new store", &error))?;
@@ -65,8 +65,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Record, durably, that commits do not wait for the disk from now on. `false`: they must, for after a power loss
-    /// nobody could tell that there was one.
+    /// Durably records that syncing is deferred. Returns `false` if there is no boot id; commits must then keep
+    /// syncing, because a power loss would go undetected.
     pub(crate) fn unsettle(&self) -> Result<bool, StoreError> {
         let Ok(run) = fs::read(RUN) else { return Ok(false) };
         let write = || {
@@ -79,7 +79,7 @@ impl Directory {
         Ok(true)
     }
 
-    /// What the mark of [`Self::unsettle`] says: `None` without one, else whether the system has run since.
+    /// Reads the marker of [`Self::unsettle`]: `None` if it is absent, otherwise whether it is from the current boot.
     pub(crate) fn unsettled(&self) -> Result<Option<bool>, StoreError> {
         match fs::read(self.path.join(UNSETTLED)) {
             Ok(run) => Ok(Some(fs::read(RUN).is_ok_and(|now| now == run))),
@@ -88,7 +88,7 @@ impl Directory {
         }
     }
 
-    /// Everything is on the disk: remove the mark.
+    /// Removes the marker. All commits must already be on disk.
     pub(crate) fn settle(&self) -> Result<(), StoreError> {
         let remove = || {
             fs::remove_file(self.path.join(UNSETTLED))?;

@@ -1,4 +1,4 @@
-//! Writing nodes: their RLP, whose hash the protocol knows, and the form they have on disk.
+//! Node encodings: RLP for hashing, and records for storage.
 
 use alloy_rlp::{EMPTY_STRING_CODE, Encodable, Header};
 

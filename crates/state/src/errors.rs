@@ -1,4 +1,4 @@
-//! What can go wrong, in words that say what to do.
+//! Errors of the trie and the store.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,23 +7,23 @@ use alloy_primitives::B256;
 
 use crate::node::NodeId;
 
-/// A trie that cannot be read or changed as asked.
+/// An error while reading or updating a trie.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// A node that a parent refers to is not in the source.
     #[error("trie node {0:#x} is missing; the state is damaged, restore the data directory or sync it anew")]
     MissingNode(NodeId),
-    /// A stored node has no meaning.
+    /// A stored node cannot be decoded.
     #[error("trie node {0:#x} is malformed; the state is damaged, restore the data directory or sync it anew")]
     MalformedNode(NodeId),
-    /// A stored node does not hash to what its parent says.
+    /// A stored node does not match the hash in its parent.
     #[error("trie node {id:#x} hashes to {found}, expected {expected}; restore the data directory or sync it anew")]
     WrongHash {
-        /// The node.
+        /// Id of the node.
         id: NodeId,
-        /// What the parent (or the root) promises.
+        /// The hash in the parent or root.
         expected: B256,
-        /// What the stored bytes give.
+        /// The hash of the stored node.
         found: B256,
     },
     /// Changes must be in ascending key order, each key once.
@@ -32,23 +32,23 @@ pub enum StateError {
     /// A key longer than [`crate::MAX_KEY_BYTES`].
     #[error("trie key of {0} bytes; the longest allowed has {max}", max = crate::update::MAX_KEY_BYTES)]
     KeyTooLong(usize),
-    /// The database under the source failed.
+    /// The underlying database failed.
     #[error("cannot read the state: {0}")]
     Database(String),
 }
 
-/// A store that cannot be opened, read or written.
+/// An error while opening, reading or writing a store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process (or another [`crate::Store`] of this one) holds the directory.
     #[error("the data directory {} is in use by another process; stop it or choose another directory", .0.display())]
     Locked(PathBuf),
-    /// The directory holds something else.
+    /// The directory contains unrelated files or a different chain.
     #[error("the data directory {} {reason}; choose another directory or an empty one", .path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// What was found.
+        /// A description of the mismatch.
         reason: String,
     },
     /// The store was written by another version.
@@ -62,21 +62,21 @@ pub enum StoreError {
         /// [`crate::SCHEMA_VERSION`].
         expected: u32,
     },
-    /// The data file is shorter than its own page table says, or no data file at all.
+    /// The data file is missing, truncated or not an LMDB file.
     #[error("the data file {} {reason}; restore it from a copy, or delete the directory to sync anew", .path.display())]
     Truncated {
         /// The data file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         reason: String,
     },
-    /// The machine lost power, or its system ended, while commits did not wait for the disk.
+    /// The machine lost power or rebooted while syncing was deferred.
     #[error(
         "the store {} was catching up when the machine stopped, and may be damaged; delete the directory to sync anew",
         .0.display()
     )]
     Unsettled(PathBuf),
-    /// No room. Nothing of the commit was kept.
+    /// The disk is full or the size limit is reached. The commit was rolled back.
     #[error("the store is full ({0}); free disk space or raise the maximum size, nothing of this commit was kept")]
     Full(String),
     /// The parent of a block is not stored.
@@ -89,36 +89,36 @@ pub enum StoreError {
         /// Number of the block to be stored.
         number: u64,
     },
-    /// A block that is not stored was to become head.
+    /// The requested head is not stored.
     #[error("block {0} is not stored; import it first")]
     UnknownBlock(B256),
     /// The store holds no genesis yet.
     #[error("the store has no genesis block yet; write it first")]
     NoGenesis,
-    /// A block whose parts do not fit together: a mistake of the caller.
+    /// The caller passed a block with inconsistent fields.
     #[error("block {block} cannot be stored: {reason}")]
     Inconsistent {
         /// The block to be stored.
         block: B256,
-        /// Which parts disagree.
+        /// A description of the inconsistency.
         reason: String,
     },
-    /// A key of the `extra` table that LMDB cannot hold.
+    /// A key for the `extra` table is empty or too long for LMDB.
     #[error("a key of the extra table has {0} bytes; 1 to {max} are allowed", max = crate::schema::MAX_EXTRA_KEY_BYTES)]
     ExtraKey(usize),
     /// The stored state cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
-    /// A record in the store has no meaning.
+    /// A stored record cannot be decoded.
     #[error("the store is damaged: {0}; restore the data directory or sync it anew")]
     Damaged(String),
-    /// The operating system or the database refused.
+    /// Any other operating system or database error.
     #[error("the store cannot be used: {0}; check the disk and the permissions of the data directory")]
     Io(String),
 }
 
 impl StoreError {
-    /// An error of the operating system while doing `what`.
+    /// Wraps an I/O error, with `what` as context.
     pub(crate) fn io(what: &str, error: &io::Error) -> Self {
         if Self::is_full(error) { Self::Full(format!("{what}: {error}")) } else { Self::Io(format!("{what}: {error}")) }
     }

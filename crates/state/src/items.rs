@@ -1,4 +1,4 @@
-//! A list of byte strings in one value, each readable without the others.
+//! A list of byte strings stored as one value, with random access.
 
 /// A list of byte strings stored as `count u32 | ends u32.. | bytes`: item `i` is a slice of it.
 #[derive(Clone, Copy, Debug)]
@@ -8,7 +8,7 @@ pub struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// View the stored form; `None` if it is not one.
+    /// Parses the stored form without copying; `None` if it is malformed.
     pub(crate) fn parse(raw: &'a [u8]) -> Option<Self> {
         let (count, rest) = raw.split_at_checked(4)?;
         let count = u32::from_le_bytes(count.try_into().ok()?) as usize;
@@ -86,7 +86,7 @@ mod tests {
         {
             assert!(Items::parse(raw).is_none(), "{raw:?}");
         }
-        // Ends that do not ascend give no item, and no panic.
+        // Offsets that do not ascend yield `None` rather than a panic.
         let mut crossed = good;
         crossed[4] = 200;
         assert_eq!(Items::parse(&crossed).unwrap().get(0), None);

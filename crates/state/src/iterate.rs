@@ -1,4 +1,4 @@
-//! Walking over all entries.
+//! Iteration over the entries of a trie.
 
 use crate::errors::StateError;
 use crate::nibbles::pack;
@@ -20,11 +20,11 @@ pub struct LeafEntry {
 #[derive(Debug)]
 pub struct Leaves<'a, S: ?Sized> {
     source: &'a S,
-    /// Nodes still to visit, the next one last, each with its path in nibbles.
+    /// Stack of nodes to visit, each with its path in nibbles.
     pending: Vec<(NodeId, Vec<u8>)>,
 }
 
-/// All entries of the trie at `root` in ascending key order. After an error the walk ends.
+/// Iterates over the trie at `root` in ascending key order, stopping after the first error.
 pub fn leaves<S: NodeSource + ?Sized>(source: &S, root: Root) -> Leaves<'_, S> {
     let pending = if root.id == 0 { Vec::new() } else { vec![(root.id, Vec::new())] };
     Leaves { source, pending }
@@ -32,7 +32,7 @@ pub fn leaves<S: NodeSource + ?Sized>(source: &S, root: Root) -> Leaves<'_, S> {
 
 impl<S: NodeSource + ?Sized> Leaves<'_, S> {
     fn visit(&mut self, id: NodeId, mut path: Vec<u8>) -> Result<Option<LeafEntry>, StateError> {
-        // Damaged ids could form a circle.
+        // Corrupt ids could form a cycle.
         if path.len() > 2 * MAX_KEY_BYTES {
             return Err(StateError::MalformedNode(id));
         }

@@ -1,9 +1,9 @@
 //! Persistent state of a chain: a Merkle-Patricia trie that keeps every past state, and the block store around it.
 //!
 //! **Trie.** Nodes are never changed. An update ([`update`]) writes the nodes on the changed paths under fresh,
-//! ascending [`NodeId`]s into a [`NodeBatch`] and hands back a new [`Root`]; the old root keeps working. Forks and
-//! reorganisations are therefore only a matter of which root is read. Nodes come from a [`NodeSource`]: a
-//! [`Reader`] of the store, [`MemoryNodes`], or a batch that is not stored yet on top of either ([`Layered`]).
+//! ascending [`NodeId`]s into a [`NodeBatch`] and returns a new [`Root`]; the old root keeps working. Forks and
+//! reorganisations therefore only need to select a different root. Nodes come from a [`NodeSource`]: a
+//! [`Reader`] of the store, [`MemoryNodes`], or an uncommitted batch on top of either ([`Layered`]).
 //!
 //! **Store.** [`Store`] keeps nodes, code, headers, bodies, receipts and indices in one LMDB environment. A block is
 //! written by one atomic transaction ([`Store::commit`]), readers see immutable snapshots ([`Store::reader`]).

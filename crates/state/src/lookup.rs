@@ -3,12 +3,12 @@
 use crate::errors::StateError;
 use crate::node::{NodeId, NodeSource, Root, Step, step};
 
-/// What a trie holds under a key.
+/// The entry stored under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaf<'a> {
     /// The value.
     pub value: &'a [u8],
-    /// The number kept beside the value and not hashed: for an account the node of its storage root, else 0.
+    /// An unhashed id stored with the value: the storage root's node for an account, otherwise 0.
     pub aux: NodeId,
 }
 

@@ -31,7 +31,7 @@ impl MemoryNodes {
         self.nodes.is_empty()
     }
 
-    /// Take over a batch that was made against this source; returns `root` with its final id.
+    /// Stores a batch that was built on this source. Returns `root` with its final id.
     pub fn absorb(&mut self, batch: NodeBatch, root: Root) -> Root {
         let first = self.nodes.len() as NodeId + 1;
         for node in batch.iter() {
@@ -48,7 +48,7 @@ impl NodeSource for MemoryNodes {
     }
 }
 
-/// Root of the trie after these writes in order; an empty value deletes, `secure` hashes the keys.
+/// The root hash after applying `items` in order. An empty value deletes its key; `secure` hashes the keys.
 pub fn trie_root<K: AsRef<[u8]>, V: AsRef<[u8]>>(items: &[(K, V)], secure: bool) -> Result<B256, StateError> {
     let key = |key: &[u8]| {
         if secure { keccak256(key).to_vec() } else { key.to_vec() }

@@ -15,7 +15,7 @@ pub(crate) fn nibble(bytes: &[u8], index: usize) -> u8 {
     if index.is_multiple_of(2) { byte >> 4 } else { byte & 15 }
 }
 
-/// For every nibble a byte that holds it, so that a single one can be viewed as [`Nibbles`].
+/// Backing bytes for [`Nibbles::single`].
 const SINGLE: [u8; 16] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15];
 
 impl<'a> Nibbles<'a> {
@@ -32,7 +32,7 @@ impl<'a> Nibbles<'a> {
         Nibbles { bytes: &SINGLE[at..=at], start: 1, end: 2 }
     }
 
-    /// The path inside a hex-prefix encoding, and whether it says leaf. `None` if it is not one.
+    /// Decodes a hex-prefix encoding into its path and leaf flag; `None` if it is malformed.
     pub(crate) fn from_hex_prefix(bytes: &'a [u8]) -> Option<(Self, bool)> {
         let flag = bytes.first()? >> 4;
         let start = match flag {
@@ -64,7 +64,7 @@ impl<'a> Nibbles<'a> {
         Self { end: (self.start + count).min(self.end), ..self }
     }
 
-    /// Number of leading nibbles that both share.
+    /// Length of the common prefix in nibbles.
     pub(crate) fn common(&self, other: &Nibbles<'_>) -> usize {
         let most = self.len().min(other.len());
         (0..most).find(|&index| self.at(index) != other.at(index)).unwrap_or(most)
@@ -78,13 +78,13 @@ impl<'a> Nibbles<'a> {
         self.len() == other.len() && self.starts_with(other)
     }
 
-    /// Append to `out` one byte per nibble.
+    /// Appends one byte per nibble to `out`.
     pub(crate) fn unpack_into(&self, out: &mut Vec<u8>) {
         out.extend((0..self.len()).map(|index| self.at(index)));
     }
 }
 
-/// Bytes that the hex-prefix encoding of a path of `nibbles` nibbles takes.
+/// Length in bytes of the hex-prefix encoding of `nibbles` nibbles.
 pub(crate) fn hex_prefix_len(nibbles: usize) -> usize {
     1 + nibbles / 2
 }

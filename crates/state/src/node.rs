@@ -1,7 +1,7 @@
 //! Node ids, roots, and the encoding of nodes on disk.
 //!
 //! Byte 0 holds the kind (low two bits) and flags. A branch puts its children's ids in front, so that a lookup touches
-//! one of them and skips the references (what a parent's RLP holds: a hash, or the child's own RLP below 32 bytes).
+//! one of them and skips the references (a child's hash, or its RLP if that is shorter than 32 bytes).
 //!
 //! ```text
 //! branch     0 | children mask u16 | ids u64.. | (length u8, reference).. | [aux u64 | value]
@@ -16,13 +16,13 @@ use crate::batch::NodeBatch;
 use crate::errors::StateError;
 use crate::nibbles::Nibbles;
 
-/// Sequence number of a node in its source. 0 is no node; the top bit marks nodes of a [`NodeBatch`].
+/// Sequence number of a node in its source. 0 means none; the top bit marks nodes of a [`NodeBatch`].
 pub type NodeId = u64;
 
 /// Marks the id of a node that is still in a batch.
 pub(crate) const LOCAL: NodeId = 1 << 63;
 
-/// A trie: the hash that the protocol knows and the node it is read from.
+/// The root of a trie: its hash and the id of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Root {
     /// Keccak-256 of the root node's RLP.
@@ -43,7 +43,7 @@ impl Default for Root {
     }
 }
 
-/// Where nodes are read from.
+/// Read access to trie nodes.
 pub trait NodeSource {
     /// The encoded node of this id, or [`StateError::MissingNode`].
     fn node(&self, id: NodeId) -> Result<&[u8], StateError>;
@@ -55,12 +55,12 @@ impl<S: NodeSource + ?Sized> NodeSource for &S {
     }
 }
 
-/// A batch that is not stored yet, on top of the source it was made against.
+/// An uncommitted batch on top of the source that it was built on.
 #[derive(Clone, Copy, Debug)]
 pub struct Layered<'a, S: ?Sized> {
-    /// Answers for the ids that are not the batch's.
+    /// Provides the committed nodes.
     pub base: &'a S,
-    /// Answers for its own ids.
+    /// Provides the uncommitted nodes.
     pub batch: &'a NodeBatch,
 }
 
@@ -81,12 +81,12 @@ pub(crate) const KIND: u8 = 3;
 pub(crate) const BRANCH: u8 = 0;
 pub(crate) const EXTENSION: u8 = 1;
 pub(crate) const LEAF: u8 = 2;
-/// Flag of a branch that has a value (its aux in front).
+/// Flag of a branch that has a value, preceded by its aux.
 pub(crate) const HAS_VALUE: u8 = 4;
 /// Flag of a leaf whose aux is not 0.
 pub(crate) const HAS_AUX: u8 = 8;
 
-/// A child as its parent knows it: where it is, and what stands for it in the parent's RLP.
+/// A parent's link to a child: the child's id and its reference in the parent's RLP.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
     pub(crate) id: NodeId,
@@ -121,7 +121,7 @@ impl Link {
         &self.reference[..usize::from(self.length)]
     }
 
-    /// Hash of the node behind the link; a root is hashed even where a child would be inlined.
+    /// Hash of the linked node. A root is hashed even if it is short enough to inline.
     pub(crate) fn hash(&self) -> B256 {
         if self.is_hash() { B256::new(self.reference) } else { keccak256(self.reference()) }
     }
@@ -158,7 +158,7 @@ pub(crate) enum Node<'a> {
     Leaf { path: Nibbles<'a>, value: &'a [u8], aux: NodeId },
 }
 
-/// Where a lookup goes from a node.
+/// The result of one lookup step.
 pub(crate) enum Step<'a> {
     Child { id: NodeId, nibbles: usize },
     Found { value: &'a [u8], aux: NodeId },
@@ -220,7 +220,7 @@ fn read_leaf(bytes: &[u8], tag: u8) -> Option<(Nibbles<'_>, &[u8], NodeId)> {
     leaf.then_some((path, value, aux))
 }
 
-/// One step of a lookup of `key`, of which `depth` nibbles are spent. Reads only what the step needs.
+/// Advances a lookup of `key` that has consumed `depth` nibbles, decoding as little of the node as possible.
 pub(crate) fn step<'a>(id: NodeId, bytes: &'a [u8], key: &[u8], depth: usize) -> Result<Step<'a>, StateError> {
     let malformed = || StateError::MalformedNode(id);
     let tag = *bytes.first().ok_or_else(malformed)?;
@@ -252,7 +252,7 @@ pub(crate) fn step<'a>(id: NodeId, bytes: &'a [u8], key: &[u8], depth: usize) ->
     }
 }
 
-/// Append a copy of an encoded node in which ids of a batch became final ids counting from `first`.
+/// Appends a copy of an encoded node, replacing provisional ids with final ids that start at `first`.
 pub(crate) fn push_resolved(out: &mut Vec<u8>, node: &[u8], first: NodeId) {
     let start = out.len();
     out.extend_from_slice(node);

@@ -6,10 +6,10 @@ use crate::encode::node_rlp;
 use crate::errors::StateError;
 use crate::node::{Node, NodeSource, Root, Step, step};
 
-/// RLP of the nodes from the root towards `key`, as `eth_getProof` lists them.
+/// RLP of the nodes on the path from the root to `key`, as in `eth_getProof`.
 ///
-/// The last node holds the entry or shows that there is none. Nodes inlined in their parent are not listed by
-/// themselves; the empty trie has an empty proof.
+/// The last node contains the entry or proves its absence. Inlined nodes are not listed separately. The empty trie has
+/// an empty proof.
 pub fn prove<S: NodeSource + ?Sized>(source: &S, root: Root, key: &[u8]) -> Result<Vec<Bytes>, StateError> {
     let mut proof = Vec::new();
     let (mut id, mut depth) = (root.id, 0);

@@ -13,12 +13,12 @@ use crate::node::{NodeId, NodeSource};
 use crate::schema::{MAX_EXTRA_KEY_BYTES, Part, Tables, addresses_of, damaged, hashes_of, parse_location};
 use crate::store::Shared;
 
-/// An immutable snapshot of a [`crate::Store`]: what was committed before it was taken.
+/// An immutable snapshot of a [`crate::Store`].
 ///
-/// Owns what it needs (it keeps the directory open and locked while it lives), may be sent to another thread, not
-/// shared between threads: take one per thread, it costs about a microsecond.
+/// A reader keeps the store open and its directory locked. It is `Send` but not `Sync`: create one per thread, which
+/// takes about a microsecond.
 pub struct Reader {
-    // Before `shared`, so that the snapshot ends before the environment and the lock go.
+    // Declared before `_shared`, so that it is dropped before the environment and the lock.
     txn: RoTxn<'static, WithoutTls>,
     tables: Tables,
     _shared: Arc<Shared>,
@@ -51,7 +51,7 @@ impl Reader {
         self.tables.header(&self.txn, hash)
     }
 
-    /// The canonical block of this number.
+    /// Hash of the canonical block with this number.
     pub fn canonical(&self, number: u64) -> Result<Option<B256>, StoreError> {
         self.tables.canonical(&self.txn, number)
     }
@@ -62,7 +62,7 @@ impl Reader {
         Ok(self.canonical(header.number)? == Some(hash))
     }
 
-    /// Network encodings of a block's transactions; each can be read without the others.
+    /// Network encodings of a block's transactions.
     pub fn transactions(&self, hash: B256) -> Result<Option<Items<'_>>, StoreError> {
         let raw = self.tables.body(&self.txn, hash, Part::Transactions)?;
         raw.map(|raw| Items::parse(raw).ok_or_else(|| damaged("list of transactions"))).transpose()
@@ -78,18 +78,18 @@ impl Reader {
         self.tables.body(&self.txn, hash, Part::Senders)?.map(addresses_of).transpose()
     }
 
-    /// System calls of a block, as they were given.
+    /// System calls of a block, in the caller's encoding.
     pub fn system_calls(&self, hash: B256) -> Result<Option<&[u8]>, StoreError> {
         self.tables.body(&self.txn, hash, Part::SystemCalls)
     }
 
-    /// Receipts of a block, as they were given; each can be read without the others.
+    /// Receipts of a block, in the caller's encoding.
     pub fn receipts(&self, hash: B256) -> Result<Option<Items<'_>>, StoreError> {
         let raw = self.tables.receipts.get(&self.txn, hash.as_slice())?;
         raw.map(|raw| Items::parse(raw).ok_or_else(|| damaged("list of receipts"))).transpose()
     }
 
-    /// Where a transaction of the canonical chain is.
+    /// Finds a transaction in the canonical chain.
     pub fn transaction_location(&self, hash: B256) -> Result<Option<TransactionLocation>, StoreError> {
         let Some(raw) = self.tables.transactions.get(&self.txn, hash.as_slice())? else { return Ok(None) };
         let (block_number, index) = parse_location(raw).ok_or_else(|| damaged("transaction location"))?;

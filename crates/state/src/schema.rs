@@ -1,4 +1,4 @@
-//! Tables of the store and what their records look like.
+//! Tables and record formats of the store.
 //!
 //! | table          | key                    | record |
 //! |----------------|------------------------|--------|
@@ -12,7 +12,7 @@
 //! | `transactions` | transaction hash       | block number u64, index u32; canonical chain only |
 //! | `extra`        | any                    | any |
 //!
-//! Nodes that a block replaces are not recorded yet; a table of their own, by block hash, has room beside these.
+//! The store does not record the nodes that a block replaces. A later version can add a table for them.
 
 use alloy_primitives::{Address, B256};
 use heed::byteorder::NativeEndian;
@@ -23,13 +23,13 @@ use crate::block::StoredHeader;
 use crate::errors::StoreError;
 use crate::node::Root;
 
-/// Version of the layout; another one is refused.
+/// Version of the layout. A store with another version does not open.
 pub const SCHEMA_VERSION: u32 = 1;
 
-/// Longest key that LMDB takes.
+/// LMDB's maximum key length.
 pub(crate) const MAX_EXTRA_KEY_BYTES: usize = 511;
 
-/// Room for tables of later versions.
+/// Maximum number of tables, with headroom for later versions.
 pub(crate) const MAX_TABLES: u32 = 32;
 
 type ByBytes = Database<'static, Bytes, Bytes>;
@@ -50,7 +50,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// Open the tables, or create them in an environment that has none. Another schema is refused, untouched.
+    /// Opens the tables, creating them if necessary. Rejects a store with another schema without modifying it.
     pub(crate) fn open(env: &Env<WithoutTls>) -> Result<Self, StoreError> {
         let txn = env.write_txn()?;
         let opened = env.create_databases_and_commit(txn, |opener, txn| {
@@ -111,13 +111,13 @@ impl Tables {
         Ok(self.bodies.get(txn, &part.key(hash))?)
     }
 
-    /// The canonical block of a number.
+    /// Hash of the canonical block with this number.
     pub(crate) fn canonical(&self, txn: &RoTxn<'_>, number: u64) -> Result<Option<B256>, StoreError> {
         self.canonical.get(txn, &number)?.map(|raw| hash_of(raw, "canonical record")).transpose()
     }
 }
 
-/// A record that cannot be read.
+/// The error for a malformed record.
 pub(crate) fn damaged(what: &str) -> StoreError {
     StoreError::Damaged(format!("a {what} is malformed"))
 }
@@ -126,13 +126,13 @@ fn hash_of(raw: &[u8], what: &str) -> Result<B256, StoreError> {
     B256::try_from(raw).map_err(|_| damaged(what))
 }
 
-/// Hashes stored one after the other.
+/// Decodes concatenated hashes.
 pub(crate) fn hashes_of(raw: &[u8]) -> Result<Vec<B256>, StoreError> {
     let (hashes, []) = raw.as_chunks::<32>() else { return Err(damaged("list of hashes")) };
     Ok(hashes.iter().copied().map(B256::new).collect())
 }
 
-/// Addresses stored one after the other.
+/// Decodes concatenated addresses.
 pub(crate) fn addresses_of(raw: &[u8]) -> Result<Vec<Address>, StoreError> {
     let (addresses, []) = raw.as_chunks::<20>() else { return Err(damaged("list of addresses")) };
     Ok(addresses.iter().copied().map(Address::new).collect())
@@ -195,7 +195,7 @@ pub(crate) fn encode_location(number: u64, index: u32) -> [u8; 12] {
     raw
 }
 
-/// Read what [`encode_location`] wrote.
+/// The inverse of [`encode_location`].
 pub(crate) fn parse_location(raw: &[u8]) -> Option<(u64, u32)> {
     let (number, index) = raw.split_at_checked(8)?;
     Some((u64::from_le_bytes(number.try_into().ok()?), u32::from_le_bytes(index.try_into().ok()?)))

@@ -14,19 +14,19 @@ use crate::errors::StoreError;
 use crate::reader::Reader;
 use crate::schema::{MAX_TABLES, Tables};
 
-/// Slots for snapshots that are open at once.
+/// Maximum number of concurrent snapshots.
 const MAX_READERS: u32 = 4096;
-/// The size of the map must be a multiple of the page size of any machine.
+/// The map size is rounded down to a multiple of this, which suits every page size.
 const SIZE_STEP: u64 = 1 << 16;
 const LEAST_BYTES: u64 = 1 << 20;
 
-/// How a store is opened.
+/// Options for opening a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Whether a commit returns only when it is on the disk. `false` gives up the last commits on a power loss (and,
-    /// in the worst case, the store), never on a killed process.
+    /// Whether each commit waits for the disk. If `false`, a power loss can lose recent commits or corrupt the store,
+    /// but a process crash still loses nothing.
     pub sync: bool,
-    /// The most bytes that the data file may take, at least 1 MiB. Address space, not memory.
+    /// Maximum size of the data file in bytes, at least 1 MiB. Reserves address space, not memory.
     pub max_bytes: u64,
 }
 
@@ -36,9 +36,9 @@ impl Default for Options {
     }
 }
 
-/// What the handles and the snapshots of one open store share.
+/// State shared by the handles and snapshots of one open store.
 pub(crate) struct Shared {
-    // In this order: the environment is closed before the directory is unlocked.
+    // Field order matters: the environment must close before the directory is unlocked.
     pub(crate) env: Env<WithoutTls>,
     pub(crate) tables: Tables,
     directory: Directory,
@@ -46,10 +46,10 @@ pub(crate) struct Shared {
     writer: Mutex<()>,
 }
 
-/// Blocks, state and indices of one chain in one directory. Cheap to clone, safe from every thread.
+/// Blocks, state and indices of one chain in one directory. Thread-safe and cheap to clone.
 ///
-/// Writers wait for each other, readers for nobody. The directory is unlocked when the last clone and the last
-/// [`Reader`] are gone.
+/// Writes are serialised; reads never block. The directory is unlocked when the last clone and the last [`Reader`] are
+/// dropped.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) shared: Arc<Shared>,
@@ -62,7 +62,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Why a write did not happen; what LMDB says is looked at once more before it is told.
+/// A failed write. LMDB errors stay separate so that they can be checked for a full disk.
 pub(crate) enum Failure {
     Store(StoreError),
     Database(heed::Error),
@@ -98,7 +98,7 @@ impl Store {
         shared.settle_length();
         let store = Self { shared: Arc::new(shared) };
         if unsettled.is_some() {
-            // The process was killed, and the system has kept what it wrote.
+            // The process died without a reboot, so its writes are still in the page cache.
             store.settle()?;
         }
         Ok(store)
@@ -114,7 +114,7 @@ impl Store {
         self.reader()?.head()
     }
 
-    /// A snapshot of the store as it is now. Keep it no longer than needed: pages that it can see are not reused.
+    /// Takes a snapshot. Drop it promptly, because LMDB cannot reuse pages that it references.
     pub fn reader(&self) -> Result<Reader, StoreError> {
         Reader::new(self.shared.clone())
     }
@@ -129,10 +129,11 @@ impl Store {
         Ok(self.shared.env.force_sync()?)
     }
 
-    /// Let commits return before they are on the disk, until [`Store::settle`]. A killed process loses nothing by it; after
-    /// a power loss in between the store does not open ([`StoreError::Unsettled`]). For blocks that others have.
+    /// Lets commits return before they reach the disk, until [`Store::settle`]. Use this only for blocks that peers can
+    /// supply again: a process crash loses nothing, but after a power loss the store does not open
+    /// ([`StoreError::Unsettled`]).
     ///
-    /// Without effect where the store was opened without `sync`, or where the system does not say which run it is.
+    /// Has no effect if the store was opened without `sync`, or if the system provides no boot id.
     pub fn relax(&self) -> Result<(), StoreError> {
         let _alone = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync && self.shared.directory.unsettle()? {
@@ -141,7 +142,7 @@ impl Store {
         Ok(())
     }
 
-    /// Bring all commits to the disk, and let each wait for it again.
+    /// Flushes all commits to disk and makes later commits synchronous again.
     pub fn settle(&self) -> Result<(), StoreError> {
         let _alone = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync {
@@ -168,13 +169,13 @@ fn open_environment(directory: &Directory, options: Options) -> Result<Env<Witho
     let map_size = usize::try_from(max_bytes).unwrap_or(usize::MAX / 2 / SIZE_STEP as usize * SIZE_STEP as usize);
     let mut settings = EnvOpenOptions::new().read_txn_without_tls();
     settings.map_size(map_size).max_readers(MAX_READERS).max_dbs(MAX_TABLES);
-    // State is read at random: reading ahead would fill the memory with pages that nobody asked for.
+    // State access is random, so read-ahead would fill memory with unused pages.
     let mut flags = EnvFlags::NO_READ_AHEAD;
     if !options.sync {
         flags |= EnvFlags::NO_SYNC | EnvFlags::NO_META_SYNC;
     }
-    // SAFETY: the directory is locked, so that no other process maps or changes the files; their length was checked.
-    // Without syncing, a killed process loses nothing, and a power loss is what the caller chose to risk.
+    // SAFETY: the directory lock keeps other processes from mapping or changing the files, and the length is checked.
+    // Disabling sync is safe against process crashes, and the caller has accepted the risk of a power loss.
     let opened = unsafe { settings.flags(flags).open(&directory.path) };
     opened.map_err(|error| {
         let damaged = |reason: &str| StoreError::Truncated { path: directory.data_file(), reason: reason.to_owned() };
@@ -191,9 +192,9 @@ fn open_environment(directory: &Directory, options: Options) -> Result<Env<Witho
 }
 
 impl Shared {
-    /// Run `change` in one transaction: all of it is kept, or nothing.
+    /// Runs `change` in one atomic transaction.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut RwTxn<'_>) -> Result<T, Failure>) -> Result<T, StoreError> {
-        // A panic of another writer has aborted its transaction; there is nothing to repair.
+        // Poisoning is harmless: a writer that panicked has aborted its transaction.
         let _alone = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = self.env.write_txn().map_err(Failure::from).and_then(|mut txn| {
             let done = change(&mut txn)?;
@@ -208,13 +209,13 @@ impl Shared {
         Ok(done)
     }
 
-    /// Let commits not wait for the disk, or wait again. Only for whoever holds `writer`.
+    /// Enables or disables LMDB's no-sync flags. The caller must hold `writer`.
     fn set_sync(&self, not: FlagSetMode) -> Result<(), StoreError> {
-        // SAFETY: the lock of the writers keeps other threads out. What may be lost is known: see `Store::relax`.
+        // SAFETY: the writer lock excludes other threads. `Store::relax` describes the risk of data loss.
         Ok(unsafe { self.env.set_flags(EnvFlags::NO_SYNC | EnvFlags::NO_META_SYNC, not) }?)
     }
 
-    /// LMDB reports a write that a full disk cut short as an input/output error.
+    /// Converts an LMDB error, detecting a full disk behind a generic input/output error.
     fn explain(&self, error: heed::Error) -> StoreError {
         match error {
             heed::Error::Mdb(MdbError::MapFull) => {
@@ -229,8 +230,7 @@ impl Shared {
         }
     }
 
-    /// See [`data_file::settle_length`]. A failure is passed over: what was committed is committed, and the next commit
-    /// tries again.
+    /// See [`data_file::settle_length`]. Ignores errors, because the commit has succeeded and the next one retries.
     fn settle_length(&self) {
         let pages = self.env.info().last_page_number as u64 + 1;
         let needed = pages * u64::from(self.env.unnamed_database_stat().page_size);

@@ -1,8 +1,7 @@
-//! Changing many entries in one pass.
+//! Batched trie updates.
 //!
-//! The recursion goes down with the slice of changes below a node, and comes back with the node that replaces it.
-//! Every changed node is written and hashed once, when everything below it is known. Where a deletion leaves a branch
-//! with one child, that child is read again and joined with the path above it.
+//! Each recursive call takes the changes below a node and returns the node's replacement, so every changed node is
+//! written and hashed once. If a deletion leaves a branch with one child, the child is merged with the path above it.
 
 use std::borrow::Cow;
 
@@ -14,11 +13,11 @@ use crate::node::{Branch, LOCAL, Link, Node, NodeId, NodeSource, Root};
 /// The longest key in bytes.
 pub const MAX_KEY_BYTES: usize = 256;
 
-/// Write `changes` into the trie at `root`; the new nodes go into `batch`, the old trie stays as it is.
+/// Applies `changes` to the trie at `root`, adding new nodes to `batch`. The old trie stays readable.
 ///
-/// A change is a key and either `None` (delete) or a value with its [`crate::Leaf::aux`]. An empty value deletes too.
-/// Keys ascend, each once. `root` may be one that an earlier update put into the same batch. Each changed node is
-/// hashed once; changes that change nothing make no node. On an error the batch is as before.
+/// A change is a key with either a value and its [`crate::Leaf::aux`], or `None` to delete it. An empty value also
+/// deletes. Keys must be strictly ascending. `root` may come from an earlier update in the same batch. Each changed
+/// node is hashed once, and changes without effect create no nodes. On error, the batch is unchanged.
 pub fn update<S, K, V>(
     source: &S,
     root: Root,
@@ -77,7 +76,7 @@ impl<'k> Change<'k> {
     }
 }
 
-/// What became of a node.
+/// The effect of an update on a node.
 enum Outcome {
     Same,
     Gone,
@@ -91,7 +90,7 @@ struct Pass<'a, S: ?Sized> {
 }
 
 impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
-    /// A node; owned where it was made in this very pass.
+    /// Reads a node, copying it if this pass created it.
     fn read(&self, id: NodeId) -> Result<Cow<'a, [u8]>, StateError> {
         if id & LOCAL == 0 {
             return self.source.node(id).map(Cow::Borrowed);
@@ -111,7 +110,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         }
     }
 
-    /// `changed` says that the branch is not stored as it is.
+    /// `changed` means that `branch` already differs from its stored form.
     fn apply_to_branch<'n>(
         &mut self,
         mut branch: Branch<'n>,
@@ -144,7 +143,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         if changed { self.settle(&branch) } else { Ok(Outcome::Same) }
     }
 
-    /// Write a changed branch, or what is left of it.
+    /// Writes a changed branch, collapsing it if it has fewer than two entries.
     fn settle(&mut self, branch: &Branch<'_>) -> Result<Outcome, StateError> {
         let mut children = (0u8..16).filter(|&at| branch.links[usize::from(at)].exists());
         let link = match (children.next(), children.next(), branch.value) {
@@ -156,7 +155,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         Ok(Outcome::New(link))
     }
 
-    /// Put `head` in front of a node.
+    /// Prepends `head` to a node's path.
     fn join(&mut self, head: Nibbles<'_>, link: Link) -> Result<Link, StateError> {
         let bytes = self.read(link.id)?;
         Ok(match Node::decode(link.id, &bytes)? {
@@ -185,7 +184,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         };
         let mut kept = Cow::Borrowed(changes);
         if shared(&kept) < path.len() {
-            // What is not below the path is not there: deleting it must not split the path.
+            // Keys outside the path do not exist, so deleting them must not split it.
             kept.to_mut().retain(|change| !change.deletes() || change.path(depth).starts_with(&path));
         }
         if kept.is_empty() {
@@ -244,7 +243,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         self.build(&merged, depth)
     }
 
-    /// A trie of `entries` alone, below `depth` nibbles that they share. Deletions among them are passed over.
+    /// Builds a new subtrie from `entries`, which share their first `depth` nibbles. Skips deletions.
     fn build(&mut self, entries: &[Change<'_>], depth: usize) -> Outcome {
         let mut live = entries.iter().filter(|entry| !entry.deletes());
         let Some(first) = live.next() else {
@@ -253,7 +252,7 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
         let Some(last) = live.next_back() else {
             return Outcome::New(self.writer.leaf(first.path(depth), Nibbles::EMPTY, first.value, first.aux));
         };
-        // First and last fork below what all share, so the branch there has two live entries at least.
+        // The first and last keys diverge after the common prefix, so the branch has at least two entries.
         let shared = first.path(depth).common(&last.path(depth));
         let fork = depth + shared;
         let mut branch = Branch::EMPTY;

@@ -1,4 +1,4 @@
-//! Checking a stored trie by hashing it anew.
+//! Integrity check of a stored trie.
 
 use alloy_primitives::{B256, keccak256};
 
@@ -9,7 +9,7 @@ use crate::nibbles::pack;
 use crate::node::{Link, Node, NodeId, NodeSource, Root};
 use crate::update::MAX_KEY_BYTES;
 
-/// What [`verify`] has seen.
+/// Counts from a run of [`verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     /// Nodes hashed.
@@ -21,9 +21,9 @@ pub struct Verified {
 /// Called with every key and entry by [`verify`].
 type OnLeaf<'f> = &'f mut dyn FnMut(&[u8], Leaf<'_>) -> Result<(), StateError>;
 
-/// Read the whole trie at `root` and check every reference by hashing the node behind it.
+/// Rehashes every node of the trie at `root` and compares the result with its parent's reference.
 ///
-/// `on_leaf` sees every key and entry, so that the caller can go on into storage tries.
+/// Calls `on_leaf` with every key and entry, so that the caller can verify storage tries too.
 pub fn verify<S: NodeSource + ?Sized>(source: &S, root: Root, on_leaf: OnLeaf<'_>) -> Result<Verified, StateError> {
     let mut walk = Walk { source, on_leaf, seen: Verified::default(), path: Vec::new() };
     if root.id == 0 {
@@ -69,10 +69,10 @@ impl<S: NodeSource + ?Sized> Walk<'_, S> {
         self.below(link.id)
     }
 
-    /// Check what is below a node that has been checked itself.
+    /// Checks the descendants of an already checked node.
     fn below(&mut self, id: NodeId) -> Result<(), StateError> {
         let depth = self.path.len();
-        // Damaged ids could form a circle.
+        // Corrupt ids could form a cycle.
         if depth > 2 * MAX_KEY_BYTES {
             return Err(StateError::MalformedNode(id));
         }

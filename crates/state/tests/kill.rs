@@ -1,6 +1,6 @@
-//! A process that is killed at any moment loses no acknowledged block, and a full disk loses nothing that was stored.
+//! Neither a kill at any moment nor a full disk loses an acknowledged block.
 //!
-//! Without the test harness: this program starts itself as the process that commits, and kills it.
+//! This test has no harness: it starts itself as the committing process and then kills that process.
 
 mod common;
 
@@ -13,7 +13,7 @@ use alloy_primitives::B256;
 use common::{QUICK, assert_complete, assert_stored, child, genesis, open};
 use noria_state::{NewBlock, Options, Store, StoreError};
 
-/// Where the committing process works, and whether it syncs.
+/// Environment variables for the child process: its directory and whether it syncs.
 const DIRECTORY: &str = "NORIA_TEST_DIRECTORY";
 const SYNC: &str = "NORIA_TEST_SYNC";
 
@@ -21,7 +21,7 @@ fn main() {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         return commit_until_stopped(Path::new(&directory), std::env::var_os(SYNC).is_some());
     }
-    // Understand the questions of test runners that list tests.
+    // Support test runners that list tests first.
     if std::env::args().any(|argument| argument == "--list") {
         return;
     }
@@ -35,7 +35,7 @@ fn main() {
     }
 }
 
-/// The other process: extend the chain as fast as it goes, and print the number of every block that is committed.
+/// The child process: commits blocks as fast as possible and prints each one's number.
 fn commit_until_stopped(directory: &Path, sync: bool) {
     let store = match open(directory, Options { sync, ..QUICK }) {
         Ok(store) => store,
@@ -48,7 +48,7 @@ fn commit_until_stopped(directory: &Path, sync: bool) {
         match store.commit(&block, true) {
             Ok(_) => writeln!(out, "{} {}", block.number, block.hash).unwrap(),
             Err(StoreError::Full(reason)) => {
-                // Still usable for reading, and the failed block is not there.
+                // The store is still readable and does not contain the failed block.
                 let reader = store.reader().unwrap();
                 assert_eq!(reader.head().unwrap(), Some(parent));
                 assert!(reader.header(block.hash).unwrap().is_none());
@@ -82,7 +82,7 @@ fn last_acknowledged(lines: &[String]) -> Option<(u64, B256)> {
     Some((number.parse().expect("the writer prints numbers"), hash.parse().expect("and hashes")))
 }
 
-/// Every block up to the head is there, with a state that hashes right.
+/// Asserts that every block up to the head is stored with a valid state.
 fn assert_consistent(directory: &Path, acknowledged: (u64, B256), check_all: bool) -> u64 {
     let store = Store::open(directory, QUICK).unwrap();
     let reader = store.reader().unwrap();
@@ -108,7 +108,7 @@ fn killed_writers_lose_no_acknowledged_block() {
     let mut acknowledged = (0, genesis(0).hash);
     let start = Instant::now();
     let mut rounds = 0u64;
-    // Moments spread over the start, the first commits and the steady run; half with syncing.
+    // Spread the kills over start-up, the first commits and steady state. Half of the rounds sync.
     while rounds < 16 && start.elapsed() < Duration::from_secs(20) {
         rounds += 1;
         let mut process = writer(directory.path(), rounds.is_multiple_of(2)).spawn().unwrap();
@@ -153,8 +153,8 @@ fn another_process_is_locked_out() {
 }
 
 fn a_full_disk_is_named_and_loses_nothing() {
-    // A limit on the size of files acts as a full disk, for the one process: the shell counts it in blocks of 512 or
-    // 1024 bytes. Several limits, so that it strikes at different offsets within a page.
+    // A file size limit simulates a full disk for one process. The shell counts it in blocks of 512 or 1024 bytes.
+    // Several limits make the write fail at different offsets within a page.
     for blocks in [1500, 2001, 3003] {
         let directory = tempfile::tempdir().unwrap();
         drop(open(directory.path(), QUICK).unwrap());
@@ -167,7 +167,7 @@ fn a_full_disk_is_named_and_loses_nothing() {
         let (full, committed) = lines.split_last().expect("the writer says why it ends");
         assert!(full.starts_with("full "), "{full} {}", String::from_utf8_lossy(&output.stderr));
         let acknowledged = last_acknowledged(committed).expect("blocks before the disk was full");
-        // With room again, the store goes on.
+        // The store works again without the limit.
         let head = assert_consistent(directory.path(), acknowledged, true);
         assert_eq!(head, acknowledged.0);
         let store = Store::open(directory.path(), QUICK).unwrap();

@@ -1,6 +1,6 @@
-//! The public trie tests (`TrieTests` of ethereum/tests), where they are at hand.
+//! The public trie tests (`TrieTests` of ethereum/tests), if they are available.
 //!
-//! `NORIA_FIXTURES` names the folder that holds `ethereum-tests`; without it, `fixtures` beside the checkout is tried.
+//! `NORIA_FIXTURES` is the folder that contains `ethereum-tests`. It defaults to `fixtures` beside the checkout.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ fn bytes(text: &Value) -> Vec<u8> {
     }
 }
 
-/// Runs every case of a file; says how many, or `None` where the files are not at hand.
+/// Runs every case of a file. Returns their number, or `None` if the fixtures are missing.
 fn run(file: &str, secure: bool) -> Option<usize> {
     let Some(folder) = folder() else {
         eprintln!("skipped: no TrieTests found; set NORIA_FIXTURES");
@@ -64,7 +64,7 @@ fn tries_of_hashed_keys() {
 
 type Change = (Vec<u8>, Option<(Vec<u8>, NodeId)>);
 
-/// The keys before and after any given one, as a walk over the trie finds them.
+/// Iteration finds the keys before and after any given key.
 #[test]
 fn neighbours() {
     let Some(folder) = folder() else {

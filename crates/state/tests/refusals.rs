@@ -1,4 +1,4 @@
-//! Directories and files that must be refused, each with its own error, and full stores.
+//! Errors for foreign directories, damaged files and full stores.
 
 mod common;
 
@@ -11,7 +11,7 @@ use heed::types::{Bytes, Str, U64};
 use heed::{CommitOrAbort, DefaultComparator, EnvOpenOptions, IntegerComparator};
 use noria_state::{NewBlock, Options, SCHEMA_VERSION, StateError, Store, StoreError, get, verify};
 
-/// A directory with a store of a few blocks in it, closed.
+/// A directory with a closed store of a few blocks.
 fn stored() -> (tempfile::TempDir, NewBlock) {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), QUICK).unwrap();
@@ -56,9 +56,9 @@ fn other_directories_are_foreign_and_left_alone() {
     assert!(matches!(refusal(&file), StoreError::Foreign { .. }));
     assert_eq!(fs::read_to_string(file).unwrap(), "precious");
 
-    // A bare LMDB environment of somebody else.
+    // Another application's LMDB environment.
     let other = tempfile::tempdir().unwrap();
-    // SAFETY: a fresh directory that nobody else knows.
+    // SAFETY: no other process uses this new directory.
     drop(unsafe { EnvOpenOptions::new().open(other.path()) }.unwrap());
     assert!(matches!(refusal(other.path()), StoreError::Foreign { .. }));
 }
@@ -144,7 +144,7 @@ fn another_schema_is_refused() {
     assert!(error.to_string().contains(&format!("schema {}", SCHEMA_VERSION + 1)), "{error}");
 }
 
-/// Open the closed store in `directory` behind its back and change one of its tables.
+/// Modifies a table of the closed store in `directory` directly through LMDB.
 fn tamper<KC: 'static, C: heed::Comparator + 'static>(
     directory: &Path,
     table: &str,

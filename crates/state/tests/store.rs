@@ -23,7 +23,7 @@ fn a_new_store_is_empty_until_genesis() {
     assert_eq!((reader.genesis().unwrap(), reader.head().unwrap()), (Some(genesis(0).hash), Some(genesis(0).hash)));
     assert_eq!(reader.canonical(0).unwrap(), Some(genesis(0).hash));
     assert_complete(&reader, &genesis(0));
-    // Again: nothing happens.
+    // A second call has no effect.
     store.init_genesis(&genesis(0)).unwrap();
 }
 
@@ -47,7 +47,7 @@ fn blocks_survive_reopening() {
     for block in &blocks {
         assert_complete(&reader, block);
         assert_canonical(&reader, block);
-        // The nodes of every state stay, each block's in a range of its own.
+        // Every state keeps its nodes, in a separate id range per block.
         let header = reader.header(block.hash).unwrap().unwrap();
         assert_eq!(header.nodes.start, next);
         next = header.nodes.end;
@@ -82,7 +82,7 @@ fn a_reorganisation_moves_numbers_and_transactions() {
     assert_eq!(store.head().unwrap(), Some(a3.hash));
     assert!(!store.reader().unwrap().is_canonical(b3.hash).unwrap());
 
-    // The block that makes the branch longer takes the head over.
+    // The block that makes this branch the longer one becomes the head.
     let (b4, change) = grow(b3.hash, 14, true);
     assert_eq!(change, HeadChange { removed: vec![a3.hash, a2.hash], added: vec![b2.hash, b3.hash, b4.hash] });
     let reader = store.reader().unwrap();
@@ -93,7 +93,7 @@ fn a_reorganisation_moves_numbers_and_transactions() {
     for block in [&a2, &a3] {
         assert_complete(&reader, block);
         assert!(!reader.is_canonical(block.hash).unwrap());
-        // Transaction 0 is in the new branch too, the others are in no canonical block any more.
+        // Transaction 0 is also in the new branch; the others are no longer canonical.
         assert_ne!(reader.transaction_location(block.transaction_hashes[0]).unwrap().unwrap().block_hash, block.hash);
         assert_eq!(reader.transaction_location(block.transaction_hashes[1]).unwrap(), None);
     }
@@ -222,7 +222,7 @@ fn threads_read_while_one_writes() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Random trees of blocks and random head moves, against a plain model of what is canonical.
+    /// Compares random block trees and head changes with a simple model of the canonical chain.
     #[test]
     fn indices_follow_every_sequence_of_heads(
         steps in proptest::collection::vec((any::<prop::sample::Index>(), any::<bool>(), 0u64..4, any::<bool>()), 1..30),
@@ -300,7 +300,7 @@ fn commits_that_did_not_wait_are_there_after_a_kill_and_refused_after_a_power_lo
     assert!(!mark.exists());
     drop(store);
 
-    // Another run of the system: what it had not written is gone.
+    // Simulate a reboot, which loses unsynced writes.
     std::fs::write(&mark, b"another run\n").unwrap();
     let error = Store::open(&path, options).unwrap_err();
     assert!(matches!(error, StoreError::Unsettled(_)), "{error}");

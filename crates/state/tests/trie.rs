@@ -13,7 +13,7 @@ use proptest::prelude::*;
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 type Writes = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Root from scratch by another implementation. Wants keys none of which is the beginning of another.
+/// Computes the root with another implementation. No key may be a prefix of another.
 fn oracle_root(model: &Model) -> B256 {
     let mut builder = HashBuilder::default();
     for (key, value) in model {
@@ -28,7 +28,7 @@ fn changes(writes: &Writes) -> Changes<'_> {
     writes.iter().map(|(key, value)| (&key[..], (!value.is_empty()).then(|| (&value[..], aux_of(value))))).collect()
 }
 
-/// A number beside the value that a wrong copy would show; 0 for some.
+/// Derives an aux from the value (sometimes 0), so that a mix-up is detectable.
 fn aux_of(value: &[u8]) -> u64 {
     u64::from(value[0]) % 3
 }
@@ -62,7 +62,7 @@ fn assert_holds<S: NodeSource>(nodes: &S, root: Root, model: &Model) {
     assert_eq!(seen, model.len());
 }
 
-/// Keys of one length that share many beginnings, so that all shapes of nodes appear.
+/// Fixed-length keys with many shared prefixes, so that all node shapes occur.
 fn key(length: usize) -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![Just(0x00u8), Just(0x01), Just(0x10), Just(0x11), Just(0xf1), any::<u8>()];
     proptest::collection::vec(byte, length)
@@ -157,8 +157,8 @@ proptest! {
         check_proofs(&writes, &absent);
     }
 
-    /// Keys of any length, some the beginning of others (values in branches): the order of writes does not matter
-    /// and the contents are right. `alloy-trie` has no such keys, so that the oracle is a build in one go.
+    /// With keys that are prefixes of others (values in branches), the contents are correct and independent of write
+    /// order. `alloy-trie` does not support such keys, so the oracle is a single batch update.
     #[test]
     fn keys_that_begin_other_keys(
         rounds in proptest::collection::vec(
@@ -236,7 +236,7 @@ fn one_batch_holds_storage_and_account_tries() {
     assert_eq!(leaves(&nodes, storage).map(|entry| entry.unwrap().value).collect::<Vec<_>>(), vec![b"slot value"; 50]);
     verify(&nodes, storage, &mut |_, _| Ok(())).unwrap();
 
-    // A second block on top, in which the new storage root is known by its batch.
+    // A second block, whose new storage root exists only in its batch.
     let mut batch = NodeBatch::new();
     let next = update(&nodes, storage, &[(slots[0].0, Some((b"other", 0)))], &mut batch).unwrap();
     let again = update(&nodes, next, &[(slots[1].0, Some((b"other", 0)))], &mut batch).unwrap();

@@ -1,8 +1,8 @@
-//! The clock of the measurements.
+//! The benchmark clock.
 
 use std::time::Duration;
 
-/// Processor time of this process: what else the machine does is not counted.
+/// CPU time of this process, which excludes other load on the machine.
 pub fn processor_time() -> Duration {
     #[repr(C)]
     struct Time {

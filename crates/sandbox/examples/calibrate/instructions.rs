@@ -1,8 +1,8 @@
-//! Single instructions, each waiting for the one before it, with all they need in the nearest cache.
+//! Instruction latencies: chains of dependent instructions whose data is in the L1 cache.
 
 use crate::Case;
 
-/// The loop alone.
+/// An empty loop.
 pub fn nothing() -> Case {
     case("nothing", None, "", "", "", 1)
 }

@@ -1,4 +1,4 @@
-//! Programs that try to take long for little fuel.
+//! Adversarial programs that maximise time per fuel.
 
 #![allow(clippy::vec_init_then_push)] // a list of cases, some of which need preparation
 
@@ -20,8 +20,8 @@ fn case(name: &str, fields: &str, before: &str, body: &str, turns: u32, each: u3
 
 /// One memory of 1 GiB.
 const LARGE: &str = r#"(memory (export "memory") 16384)"#;
-/// Where the next access goes: a full-period generator over 2^24 lines of 64 bytes, so that caches and address
-/// translation miss. Cheaper in fuel than a chain through memory, but accesses do not wait for each other.
+/// Picks the next address with a full-period generator over 2^24 lines of 64 bytes, to miss the caches and the TLB.
+/// This uses less fuel than pointer chasing, but the accesses can overlap.
 const NEXT: &str = "(local.set $k (i32.add (i32.mul (local.get $k) (i32.const 1664525)) (i32.const 1013904223)))";
 
 pub fn all() -> Vec<Case> {
@@ -31,8 +31,8 @@ pub fn all() -> Vec<Case> {
     cases
 }
 
-/// A chain through memory: the word at each line of `1 << shift` bytes names the next, in the order of a generator with
-/// full period, so that no prefetcher can know it.
+/// Builds a pointer chain with one link per `1 << shift` bytes. A full-period generator orders the links to defeat the
+/// prefetcher.
 fn chain(lines: u32, shift: u32, offset: u32) -> String {
     format!(
         "(local.set $i (i32.const 0)) (local.set $k (i32.const 0)) (local.set $turn (i32.const {lines}))

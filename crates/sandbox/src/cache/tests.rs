@@ -154,7 +154,7 @@ fn what_was_not_used_for_longest_goes_when_the_quota_is_passed() {
     let add = |number: u8| {
         let built = cache.get_or_build::<Infallible>(&key(number), || (), || Ok(vec![number; size as usize]));
         let file = built.expect("a working cache").file;
-        // An hour for each step back.
+        // Space the entries one hour apart.
         file.set_modified(SystemTime::now() - Duration::from_secs(3_600 * (100 - u64::from(number))))
             .expect("our file");
         file

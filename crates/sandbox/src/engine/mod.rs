@@ -1,16 +1,16 @@
-//! Engines: what compiles an instrumented module and runs units of it.
+//! Engines compile an instrumented module and run its units.
 //!
-//! Every engine gives a unit the same status, output and fuel. What differs is speed and what each can compile:
+//! All engines produce the same status, output and fuel. They differ in speed and in the features they support:
 //!
-//! | engine | what it is | for |
+//! | engine | implementation | use |
 //! |---|---|---|
-//! | [`EngineKind::Wasmtime`] | machine code for this processor | work |
-//! | [`EngineKind::Baseline`] | machine code for any processor of this architecture | checking that features do not matter |
-//! | [`EngineKind::Pulley`] | wasmtime's portable interpreter, compiled by the same front end | a second opinion on everything |
-//! | [`EngineKind::Wasmi`] | an interpreter by other authors | a second opinion on modules without exceptions, in tests only: it has crashed on random modules |
+//! | [`EngineKind::Wasmtime`] | machine code for this processor | production |
+//! | [`EngineKind::Baseline`] | machine code for any processor of this architecture | checking that processor features do not affect results |
+//! | [`EngineKind::Pulley`] | wasmtime's portable interpreter, with the same compiler front end | cross-checking any module |
+//! | [`EngineKind::Wasmi`] | an independent interpreter | cross-checking modules without exceptions; tests only, because it has crashed on random modules |
 //!
-//! **Time.** A unit ends by its fuel. Nothing here watches a clock: checks in compiled code cost time on every loop, so
-//! whoever needs a limit in seconds runs units in a worker process and kills it.
+//! Only fuel bounds a unit. There is no timeout, because deadline checks would slow down every loop. To limit
+//! wall-clock time, run units in a worker process and kill it.
 
 pub(crate) mod state;
 mod wasmi;
@@ -32,12 +32,12 @@ pub use self::wasmi::Wasmi;
 pub use self::wasmtime::Wasmtime;
 pub(crate) use self::wasmtime::{THREAD_STACK, snapshot_settings};
 
-/// The engines.
+/// The available engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EngineKind {
     /// wasmtime with Cranelift, for this processor.
     Wasmtime,
-    /// wasmtime with Cranelift, using no optional feature of the processor.
+    /// wasmtime with Cranelift, without optional processor features.
     Baseline,
     /// wasmtime's Pulley interpreter.
     Pulley,
@@ -46,7 +46,7 @@ pub enum EngineKind {
 }
 
 impl EngineKind {
-    /// All of them, the fastest first.
+    /// All engines, fastest first.
     pub const ALL: [Self; 4] = [Self::Wasmtime, Self::Baseline, Self::Pulley, Self::Wasmi];
 
     /// The engine's name.
@@ -60,16 +60,16 @@ impl EngineKind {
         }
     }
 
-    /// Whether it runs code for the processor, and not for an interpreter.
+    /// Whether the engine runs native code rather than an interpreter.
     #[must_use]
     pub fn runs_machine_code(self) -> bool {
         matches!(self, Self::Wasmtime | Self::Baseline)
     }
 
-    /// The engine itself.
+    /// Creates the engine.
     ///
     /// # Errors
-    /// [`MachineError`] if the operating system does not give what it needs.
+    /// [`MachineError`] if the operating system cannot provide the resources it needs.
     pub fn start(self) -> Result<Arc<dyn Engine>, MachineError> {
         Ok(match self {
             Self::Wasmtime | Self::Baseline | Self::Pulley => Arc::new(Wasmtime::new(self)?),
@@ -84,7 +84,7 @@ impl fmt::Display for EngineKind {
     }
 }
 
-/// A name that is no engine's.
+/// An unrecognised engine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no engine; choose wasmtime, baseline, pulley or wasmi")]
 pub struct UnknownEngine(pub String);
@@ -97,55 +97,55 @@ impl FromStr for EngineKind {
     }
 }
 
-/// What compiles and runs. Compiling and loading are two steps so that compiled code can be kept on disk.
+/// A WebAssembly engine. Compiling and loading are separate steps so that compiled code can be cached on disk.
 pub trait Engine: Send + Sync {
-    /// What must be injected for this engine.
+    /// The instrumentation that this engine needs.
     fn options(&self) -> Options;
 
-    /// Everything that compiled code depends on beside the module: version, settings, processor features.
+    /// Identifies the compiler's inputs other than the module: version, settings and processor features.
     fn fingerprint(&self) -> String;
 
-    /// Whether the engine knows everything that the module uses.
+    /// Checks that the engine supports every feature that the module uses.
     ///
     /// # Errors
-    /// [`CompileError::Unsupported`] names what it does not know.
+    /// [`CompileError::Unsupported`] names the missing feature.
     fn supports(&self, info: &ModuleInfo) -> Result<(), CompileError>;
 
-    /// Compile an instrumented module.
+    /// Compiles an instrumented module.
     ///
     /// # Errors
-    /// [`CompileError`] if the engine cannot.
+    /// [`CompileError`] if compilation fails.
     fn compile(&self, module: &[u8], info: &ModuleInfo, progress: &Arc<Progress>) -> Result<Vec<u8>, CompileError>;
 
-    /// Make what [`compile`](Engine::compile) returned ready to run.
+    /// Loads the output of [`compile`](Engine::compile).
     ///
     /// # Errors
-    /// [`CompileError`] if this is no command: its exports or imports are not those of one.
+    /// [`CompileError`] if the module's imports or exports are not those of a WASI command.
     ///
     /// # Safety
-    /// The first `length` bytes of `code` are, unmodified, what `compile` of an engine with the same
-    /// [`fingerprint`](Engine::fingerprint) returned, and nobody changes the file while the program is in use.
+    /// The first `length` bytes of `code` must be the unmodified output of `compile` on an engine with the same
+    /// [`fingerprint`](Engine::fingerprint). The file must not change while the program is in use.
     unsafe fn load(&self, code: File, length: u64) -> Result<Arc<dyn Compiled>, CompileError>;
 }
 
 /// A program that is ready to run.
 pub trait Compiled: Send + Sync {
-    /// Run a unit of this program in a fresh instance.
+    /// Runs a unit of this program in a fresh instance.
     ///
     /// # Errors
-    /// [`MachineError`]: this machine could not; another may, or this one later.
+    /// [`MachineError`] if this machine fails. A retry or another machine may succeed.
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError>;
 }
 
-/// A program that an engine cannot run.
+/// The reason an engine cannot run a program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// The module uses what this engine does not know.
+    /// The module uses a feature that this engine does not support.
     #[error("the engine {engine} does not know {what}; run it with wasmtime or pulley")]
     Unsupported {
         /// The engine.
         engine: EngineKind,
-        /// What it does not know.
+        /// The unsupported feature.
         what: String,
     },
     /// The module is not a WASI command.
@@ -153,12 +153,12 @@ pub enum CompileError {
         "not a command: {0}; a program exports `_start` without parameters and results, and `memory` if it calls its host"
     )]
     NotACommand(String),
-    /// The compiler gave up.
+    /// Compilation failed.
     #[error("the engine {engine} cannot compile the module: {reason}")]
     Failed {
         /// The engine.
         engine: EngineKind,
-        /// In its words.
+        /// The compiler's message.
         reason: String,
     },
 }
@@ -169,7 +169,7 @@ pub enum MachineError {
     /// The operating system refused memory or a thread.
     #[error("no memory for the unit: {0}; free memory or run fewer units at once, then retry")]
     NoMemory(String),
-    /// The processor's stack ended before the stack counter did.
+    /// The native stack overflowed before the program reached the protocol's stack limit.
     #[error("the machine's stack ended before the stack limit of the protocol; this is a defect of the engine")]
     Stack,
     /// The engine failed in a way that no unit can cause.

@@ -1,4 +1,4 @@
-//! What every engine keeps beside a running instance, and how it reads the end of a run.
+//! Per-run state and outcome rules shared by all engines.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use crate::unit::{Outcome, Status, Unit};
 use crate::wasi::{Files, Function, GuestMemory, Host, MOST_PARAMETERS, Meter, Stop};
 use crate::{FUEL_MAX, MEMORY_MAX_PAGES, STACK_MAX, TABLE_MAX};
 
-/// Bytes of linear memory that an instance may have.
+/// Maximum size of an instance's linear memory, in bytes.
 pub(super) const MEMORY_MAX: usize = MEMORY_MAX_PAGES as usize * 65_536;
 
-/// One run: the host, the fuel limit, and what stopped the program if it was the host.
+/// The state of one run: its host, its fuel limit, and the reason if the host stopped it.
 pub(super) struct Run {
     host: Host,
     limit: i64,
@@ -19,7 +19,7 @@ pub(super) struct Run {
     failure: Option<MachineError>,
 }
 
-/// How the engine saw the program end.
+/// How the program ended, as reported by the engine.
 pub(super) enum End {
     /// `_start` returned.
     Returned,
@@ -37,12 +37,12 @@ impl Run {
         }
     }
 
-    /// What is added to the counter after instantiation.
+    /// The amount to add to the counter after instantiation.
     pub(super) fn granted(&self) -> i64 {
         with_fuel(self.limit)
     }
 
-    /// A host call. Returns the counter after it, and the error number unless the program must stop.
+    /// Performs a host call. Returns the new counter and the error number, which is `None` if the program must stop.
     pub(super) fn call(
         &mut self,
         function: Function,
@@ -53,7 +53,7 @@ impl Run {
         let limit = self.limit.cast_unsigned();
         let mut meter = Meter::new(self.limit.saturating_sub(fuel_of(counter)).max(0).cast_unsigned(), limit);
         let answer = self.host.call(function, arguments, &mut GuestMemory::new(memory), &mut meter);
-        // One below zero stands for everything beyond the limit.
+        // -1 represents any amount beyond the limit.
         let left = limit.checked_sub(meter.used()).map_or(-1, u64::cast_signed);
         let counter = set_fuel(counter, left);
         match answer {
@@ -75,12 +75,12 @@ impl Run {
         desired as u64 <= TABLE_MAX
     }
 
-    /// Note that the machine failed, whatever the engine makes of it.
+    /// Records a machine failure, which overrides the engine's result.
     pub(super) fn fail(&mut self, failure: MachineError) {
         self.failure.get_or_insert(failure);
     }
 
-    /// The result, from how the program ended and what the counter holds.
+    /// Derives the outcome from the way the program ended and the final counter.
     pub(super) fn finish(self, end: &End, counter: i64) -> Result<Outcome, MachineError> {
         if let Some(failure) = self.failure {
             return Err(failure);
@@ -101,7 +101,7 @@ impl Run {
     }
 }
 
-/// An argument as 64 bits without a sign.
+/// Zero-extends an argument to 64 bits.
 pub(crate) trait Unsigned {
     fn unsigned(self) -> u64;
 }
@@ -118,8 +118,8 @@ impl Unsigned for i64 {
     }
 }
 
-/// Define every host function in a linker. What is named here but not defined here is the calling file's: its
-/// `Caller`, `State` and `Error`, and its `call` for the engine's part of a host call.
+/// Defines every host function in a linker. The calling module must provide the types `Caller`, `State` and `Error`,
+/// and a function `call` with the engine-specific part of a host call.
 macro_rules! offer {
     ($linker:ident $($variant:ident $module:literal $name:literal ($($parameter:ident),*) -> $result:ident;)*) => {
         $(offer!(@named $linker, $variant, $module, $name, $result, ($($parameter),*), (a b c d e f g h i), ());)*

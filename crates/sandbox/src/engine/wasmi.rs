@@ -1,4 +1,4 @@
-//! wasmi: an interpreter by other authors, for a second opinion. It does not know exceptions.
+//! wasmi, an independent interpreter for cross-checking. It does not support exceptions.
 
 use std::fmt;
 use std::fs::File;
@@ -24,7 +24,7 @@ use crate::unit::{Outcome, Unit};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Files, Function, MOST_PARAMETERS, Type};
 
-/// Values that fit on the interpreter's stack: the stack counter must always end first.
+/// Capacity of the interpreter's value stack. A program must always reach the protocol's stack limit first.
 const STACK_VALUES: usize = 64 << 20;
 
 /// The wasmi interpreter.
@@ -33,10 +33,10 @@ pub struct Wasmi {
 }
 
 impl Wasmi {
-    /// The interpreter with the settings of the profile.
+    /// Creates an interpreter configured for the determinism profile.
     ///
     /// # Errors
-    /// None at present.
+    /// Currently never fails.
     pub fn new() -> Result<Self, MachineError> {
         let mut config = Config::default();
         config
@@ -65,7 +65,7 @@ fn engine_failed(error: impl fmt::Display) -> MachineError {
 
 impl Engine for Wasmi {
     fn options(&self) -> Options {
-        // The NaN rule by injected code, so that the engines' own rule is checked against another.
+        // Use the injected NaN rule, so that tests compare it with the compiler's own.
         Options { nan: NanRule::Injected, ..Options::default() }
     }
 
@@ -78,11 +78,11 @@ impl Engine for Wasmi {
         if info.exceptions { Err(unsupported("exceptions")) } else { Ok(()) }
     }
 
-    /// The interpreter translates functions when they are first called; there is nothing to keep but the module.
+    /// Returns the module unchanged, because the interpreter translates each function on its first call.
     fn compile(&self, module: &[u8], info: &ModuleInfo, progress: &Arc<Progress>) -> Result<Vec<u8>, CompileError> {
         progress.expect(u64::from(info.functions));
-        // The module is valid, so what this engine cannot read is something that it does not know, such as a type of
-        // exceptions that no instruction uses.
+        // The module is already validated, so an error means an unsupported feature, such as an exception type that no
+        // instruction uses.
         let unsupported =
             |error: Error| CompileError::Unsupported { engine: EngineKind::Wasmi, what: error.to_string() };
         Module::new(&self.interpreter, module).map_err(unsupported)?;
@@ -124,14 +124,14 @@ fn is_offered(import: &ImportType) -> bool {
         && wanted.results() == results
 }
 
-/// What a store holds beside the instance.
+/// Host data of a wasmi store.
 struct State {
     run: Run,
     counter: Option<Global>,
     memory: Option<Memory>,
 }
 
-/// The error that ends interpretation when the host stopped the program.
+/// Unwinds the interpreter when the host stops the program.
 #[derive(Debug)]
 struct Stopped;
 
@@ -143,7 +143,7 @@ impl fmt::Display for Stopped {
 
 impl HostError for Stopped {}
 
-/// A host call: the engine's part of it.
+/// The engine-specific part of a host call.
 fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOST_PARAMETERS]) -> Result<i32, Error> {
     let counter = caller.data().counter.ok_or_else(|| Error::host(Stopped))?;
     let before = counter.get(&caller).i64().unwrap_or(-1);
@@ -194,7 +194,7 @@ impl ResourceLimiter for State {
     }
 }
 
-/// Offer every host function.
+/// Defines every host function.
 fn link(linker: &mut Linker<State>) -> Result<(), Error> {
     host_functions!(offer linker);
     Ok(())
@@ -243,7 +243,7 @@ impl Compiled for Program {
     }
 }
 
-/// How the program ended. What no program can cause is noted as the machine's failure.
+/// Classifies the end of a run. Errors that a program cannot cause are recorded as machine failures.
 fn end(result: Result<(), Error>, state: &mut State) -> End {
     let Err(error) = result else { return End::Returned };
     match error.kind() {
@@ -255,7 +255,7 @@ fn end(result: Result<(), Error>, state: &mut State) -> End {
         ErrorKind::TrapCode(TrapCode::OutOfFuel | TrapCode::GrowthOperationLimited) => {
             state.run.fail(engine_failed(error));
         }
-        // Initial segments that do not fit are traps of the program.
+        // An out-of-bounds active segment counts as a trap.
         ErrorKind::TrapCode(_)
         | ErrorKind::Instantiation(InstantiationError::ElementSegmentDoesNotFit { .. })
         | ErrorKind::Memory(MemoryError::OutOfBoundsAccess) => {}

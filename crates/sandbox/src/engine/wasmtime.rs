@@ -1,4 +1,4 @@
-//! wasmtime, for machine code and for Pulley.
+//! The wasmtime engines: native code and Pulley.
 
 use std::any::Any;
 use std::fs::File;
@@ -21,14 +21,14 @@ use crate::unit::{Outcome, Unit};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Files, Function, MOST_PARAMETERS};
 
-/// Stack for compiled code. The stack counter must always end first: its 65,535 units stand for frames that hold eight
-/// values each, at most 16 bytes a value, and what the compiler adds of its own.
+/// Bytes of stack for guest code. A program must always reach the protocol's stack limit first: 65,535 units of eight
+/// values each, at most 16 bytes per value, plus the compiler's frame overhead.
 const GUEST_STACK: usize = 256 << 20;
-/// Stack for host functions above it.
+/// Additional bytes of stack for host functions.
 const HOST_STACK: usize = 1 << 20;
-/// Stack of a thread that runs compiled code.
+/// Stack size of a thread that runs guest code.
 pub(crate) const THREAD_STACK: usize = GUEST_STACK + HOST_STACK;
-/// Stack of a compiling thread: functions are nested as deep as the profile allows.
+/// Stack size of a compiler thread: enough for the deepest nesting that the profile allows.
 const COMPILER_STACK: usize = 64 << 20;
 
 /// wasmtime with one set of settings.
@@ -38,10 +38,10 @@ pub struct Wasmtime {
 }
 
 impl Wasmtime {
-    /// The engine of this kind.
+    /// Creates an engine of the given kind.
     ///
     /// # Errors
-    /// [`MachineError::Engine`] if the processor or operating system is not one it knows.
+    /// [`MachineError::Engine`] if wasmtime does not support this processor or operating system.
     pub fn new(kind: EngineKind) -> Result<Self, MachineError> {
         let settings = settings(kind).map_err(engine_failed)?;
         Ok(Self { kind, compiler: Compiler::new(&settings).map_err(engine_failed)? })
@@ -56,12 +56,12 @@ fn engine_failed(error: Error) -> MachineError {
     MachineError::Engine(format!("{error:#}"))
 }
 
-/// The settings that results may depend on are fixed here; none comes from outside.
+/// Fixes every setting that could affect results. None is configurable.
 fn settings(kind: EngineKind) -> Result<Config, Error> {
     let mut config = Config::new();
     match kind {
         EngineKind::Pulley => config.target(if cfg!(target_endian = "big") { "pulley64be" } else { "pulley64" })?,
-        // A named target is compiled for without its optional features.
+        // An explicit target disables optional processor features.
         EngineKind::Baseline => config.target(&baseline())?,
         EngineKind::Wasmtime | EngineKind::Wasmi => &mut config,
     };
@@ -72,7 +72,7 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
         .wasm_relaxed_simd(true)
         .relaxed_simd_deterministic(true)
         .wasm_exceptions(true)
-        // The profile decides what is accepted; what it turns off stays off here too.
+        // Disable the features that the profile rejects.
         .wasm_tail_call(false)
         .wasm_function_references(false)
         .wasm_gc(false)
@@ -84,23 +84,23 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
         .max_wasm_stack(GUEST_STACK)
         .async_stack_size(THREAD_STACK)
         .memory_init_cow(true)
-        // Traces of the guest's functions are never shown; their tables only make compiled code larger.
+        // Guest backtraces are never shown, and their tables would enlarge the compiled code.
         .wasm_backtrace_max_frames(None)
         .generate_address_map(false)
         .native_unwind_info(false);
     Ok(config)
 }
 
-/// Settings for running a module once: what it computes is the same, and it is compiled in less time.
+/// Settings for a module that runs only once: the same results with faster compilation.
 pub(crate) fn snapshot_settings() -> Result<Config, Error> {
     let mut config = settings(EngineKind::Wasmtime)?;
-    // The module runs as it is, so the compiler has the NaN rule.
+    // The module is not instrumented, so the compiler must canonicalise NaNs.
     config.cranelift_opt_level(OptLevel::None).cranelift_nan_canonicalization(true);
     Ok(config)
 }
 
-/// Machine code is made with the injected rule, which costs a fraction of the compiler's own; Pulley keeps the compiler's, so
-/// that each is checked against the other.
+/// Native code uses the injected NaN rule, which is much cheaper than the compiler's. Pulley uses the compiler's, so
+/// that tests compare the two.
 fn nan_rule(kind: EngineKind) -> NanRule {
     if kind == EngineKind::Pulley { NanRule::Engine } else { NanRule::Injected }
 }
@@ -127,7 +127,7 @@ impl Engine for Wasmtime {
 
     fn compile(&self, module: &[u8], info: &ModuleInfo, progress: &Arc<Progress>) -> Result<Vec<u8>, CompileError> {
         progress.expect(u64::from(info.functions));
-        // Threads of its own for this compilation, so that each can count the functions it has finished.
+        // Use a dedicated pool, so that its threads can report progress for this compilation.
         let counted = progress.clone();
         rayon::ThreadPoolBuilder::new()
             .stack_size(COMPILER_STACK)
@@ -141,7 +141,7 @@ impl Engine for Wasmtime {
     }
 
     unsafe fn load(&self, code: File, _length: u64) -> Result<Arc<dyn Compiled>, CompileError> {
-        // SAFETY: the caller vouches for the file; wasmtime checks that version and settings are its own.
+        // SAFETY: the caller guarantees the file's contents; wasmtime checks its version and settings.
         let module =
             unsafe { Module::deserialize_open_file(&self.compiler, code) }.map_err(|error| self.failed(&error))?;
         let mut linker = Linker::new(&self.compiler);
@@ -156,7 +156,7 @@ impl Engine for Wasmtime {
     }
 }
 
-/// Feeds what wasmtime hashes about itself into BLAKE3, so that it is the same in every process.
+/// Feeds wasmtime's compatibility hash into BLAKE3, so that every process gets the same value.
 struct Fingerprint(blake3::Hasher);
 
 impl Hasher for Fingerprint {
@@ -169,7 +169,7 @@ impl Hasher for Fingerprint {
     }
 }
 
-/// Counts compiled functions: the compiler reports its passes, of which one is the whole function's.
+/// Counts compiled functions through Cranelift's profiler, which reports one `compile` pass per function.
 struct CountFunctions(Arc<Progress>);
 
 impl Profiler for CountFunctions {
@@ -181,12 +181,12 @@ impl Profiler for CountFunctions {
     }
 }
 
-/// What a store holds beside the instance.
+/// Host data of a wasmtime store.
 struct State {
     run: Run,
     counter: Option<Global>,
     memory: Option<Memory>,
-    /// Whether the memory that the program asked for last is within its limits: the machine owes it.
+    /// Whether the latest request for memory was within the limits, so that the machine must satisfy it.
     memory_is_due: bool,
 }
 
@@ -198,7 +198,7 @@ impl ResourceLimiter for State {
     }
 
     fn memory_grow_failed(&mut self, error: Error) -> Result<(), Error> {
-        // Also called where the program asks for more than it may have, which is no failure of the machine.
+        // wasmtime also calls this for requests beyond the limit, which are not machine failures.
         if self.memory_is_due {
             self.run.fail(MachineError::NoMemory(format!("{error:#}")));
             return Err(error);
@@ -211,12 +211,12 @@ impl ResourceLimiter for State {
     }
 }
 
-/// The error that ends compiled code when the host stopped the program.
+/// Unwinds guest code when the host stops the program.
 #[derive(Debug, thiserror::Error)]
 #[error("the host stopped the program")]
 struct Stopped;
 
-/// A host call: the engine's part of it.
+/// The engine-specific part of a host call.
 fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOST_PARAMETERS]) -> Result<i32, Error> {
     let counter = caller.data().counter.ok_or(Stopped)?;
     let before = counter.get(&mut caller).i64().unwrap_or(-1);
@@ -231,13 +231,13 @@ fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOS
     Ok(errno.ok_or(Stopped)?)
 }
 
-/// Offer every host function.
+/// Defines every host function.
 fn link(linker: &mut Linker<State>) -> Result<(), Error> {
     host_functions!(offer linker);
     Ok(())
 }
 
-/// A loaded module with its imports resolved: an instance of it is one mapping of memory away.
+/// A loaded module with resolved imports. Instantiating it takes one memory mapping.
 struct Program {
     instance: InstancePre<State>,
 }
@@ -245,7 +245,7 @@ struct Program {
 impl Compiled for Program {
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
         let run = Run::new(unit, files);
-        // A thread of its own, because compiled code needs more stack than any caller has.
+        // Guest code needs a larger stack than the caller's thread has.
         thread::scope(|scope| {
             let thread = thread::Builder::new()
                 .name("unit".into())
@@ -265,7 +265,7 @@ impl Program {
         store.limiter(|state| state);
         let instance = match self.instance.instantiate(&mut store) {
             Ok(instance) => instance,
-            // An initial segment outside its memory or table: a trap before the first instruction.
+            // An out-of-bounds active segment traps before the first instruction.
             Err(error) => {
                 let end = end(Err(error), store.data_mut());
                 return store.into_data().run.finish(&end, granted);
@@ -296,7 +296,7 @@ impl Program {
     }
 }
 
-/// How the program ended. What no program can cause is noted as the machine's failure.
+/// Classifies the end of a run. Errors that a program cannot cause are recorded as machine failures.
 fn end(result: Result<(), Error>, state: &mut State) -> End {
     let Err(error) = result else { return End::Returned };
     match error.downcast_ref::<Trap>() {
@@ -306,8 +306,8 @@ fn end(result: Result<(), Error>, state: &mut State) -> End {
         }
         Some(_) => {}
         None if error.is::<Stopped>() || error.is::<wasmtime::ThrownException>() => {}
-        // Exceptions live in a memory of their own, with the same limit. Where the operating system has none left for
-        // it, the limiter has noted that.
+        // Exceptions have their own heap, with the same limit as linear memory. If the operating system ran out of
+        // memory instead, the limiter has already recorded the failure.
         None if error.is::<GcHeapOutOfMemory<()>>() => {}
         None if error.is::<std::io::Error>() => state.run.fail(MachineError::NoMemory(format!("{error:#}"))),
         None => state.run.fail(engine_failed(error)),

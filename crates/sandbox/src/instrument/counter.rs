@@ -1,40 +1,40 @@
-//! The one counter of a running program: fuel that is left and stack units in use, in one 64-bit integer.
+//! The counter of a running program: remaining fuel and used stack units, packed into one 64-bit integer.
 //!
-//! Two counters in memory would cost a chain of stores and loads each at every call. The fuel is above, so that the
-//! number is negative once the limit was passed; the stack units are the lowest [`STACK_BITS`], the highest of which
-//! is set once there are more than [`STACK_MAX`].
+//! Two counters in memory would each add dependent stores and loads to every call. Fuel occupies the high bits, so the
+//! counter is negative once the fuel limit is exceeded. Stack units occupy the low [`STACK_BITS`] bits; the highest of
+//! these is set once they exceed [`STACK_MAX`].
 
 use crate::profile::{FUEL_MAX, STACK_MAX};
 
-/// Bits of the stack units.
+/// Number of bits that hold stack units.
 pub(super) const STACK_BITS: u32 = 17;
-/// The stack units.
+/// Mask of the stack units.
 pub(super) const STACK_MASK: i64 = (1 << STACK_BITS) - 1;
-/// The bits of which none is set while both limits are kept.
+/// At least one of these bits is set if either limit is exceeded.
 pub(super) const BEYOND: i64 = i64::MIN | BEYOND_STACK;
 const BEYOND_STACK: i64 = 1 << (STACK_BITS - 1);
 
 const _: () = assert!(STACK_MAX + 1 == BEYOND_STACK.cast_unsigned() && FUEL_MAX << STACK_BITS < 1 << 63);
 
-/// The counter of a program with this much fuel, none of whose functions runs.
+/// A counter with the given fuel and an empty stack.
 #[must_use]
 pub const fn with_fuel(fuel: i64) -> i64 {
     fuel << STACK_BITS
 }
 
-/// The fuel that is left; negative if the limit was passed.
+/// The remaining fuel; negative if the limit was exceeded.
 #[must_use]
 pub const fn fuel_of(counter: i64) -> i64 {
     counter >> STACK_BITS
 }
 
-/// The counter with other fuel and the same stack units.
+/// Replaces the fuel and keeps the stack units.
 #[must_use]
 pub const fn set_fuel(counter: i64, fuel: i64) -> i64 {
     with_fuel(fuel) | (counter & STACK_MASK)
 }
 
-/// The stack units in use, of the function that trapped too.
+/// The stack units in use. After a trap, they include those of the trapping function.
 #[must_use]
 pub const fn stack_of(counter: i64) -> u64 {
     (counter & STACK_MASK).cast_unsigned()

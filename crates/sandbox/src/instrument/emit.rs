@@ -1,4 +1,4 @@
-//! Second pass over a function: copies its bytes and writes what was planned between them.
+//! Second pass over a function: copies its code and inserts the planned instructions.
 
 use wasm_encoder::{BlockType, Encode, InstructionSink, ValType};
 
@@ -15,7 +15,7 @@ const CANONICAL_F64: u64 = 0x7ff8_0000_0000_0000;
 /// Injected locals, created when first needed.
 #[derive(Default)]
 struct Locals {
-    /// Index of the first of them.
+    /// Index of the first injected local.
     first: u32,
     types: Vec<ValType>,
     counter: Option<u32>,
@@ -36,12 +36,12 @@ impl Locals {
         Self::get(&mut self.counter, &mut self.types, self.first, ValType::I64)
     }
 
-    /// The stack units with this function's own, where the counter stays in the global.
+    /// Local for the stack level including this frame. Used if the counter stays in the global.
     fn level(&mut self) -> u32 {
         Self::get(&mut self.level, &mut self.types, self.first, ValType::I64)
     }
 
-    /// A length, or a place in a table.
+    /// Scratch local for a length or a table index.
     fn length(&mut self) -> u32 {
         Self::get(&mut self.length, &mut self.types, self.first, ValType::I32)
     }
@@ -56,8 +56,10 @@ impl Locals {
     }
 }
 
-/// Writes one function, its length before it, after what `out` already holds. Returns the bytes that it has with all rules
-/// injected, whatever this engine needs of them: limits are the same for all. Stops where a function gets longer than any may.
+/// Appends one length-prefixed function to `out`, stopping early if it exceeds the size limit.
+///
+/// Returns its size in bytes with all rules injected, even if this engine needs fewer, so that every engine accepts the
+/// same modules.
 pub(super) fn emit(body: &[u8], plan: &Plan, global: u32, context: Context<'_>, out: &mut Vec<u8>) -> u64 {
     let function = written(body, plan, global, context);
     let mut longest = function.len();
@@ -70,13 +72,13 @@ pub(super) fn emit(body: &[u8], plan: &Plan, global: u32, context: Context<'_>, 
     longest as u64
 }
 
-/// The function, without its length.
+/// Encodes the function without its length prefix.
 fn written(body: &[u8], plan: &Plan, global: u32, context: Context<'_>) -> Vec<u8> {
     let mut code = Vec::with_capacity(body.len() * 2);
     let mut groups = plan.local_groups.clone();
     let mut locals = Locals { first: plan.locals, ..Locals::default() };
     if context.passes() {
-        // The counter takes the index after the other parameters; the local that had it goes behind all others.
+        // The counter becomes the last parameter. The local that had this index moves to the end.
         locals.first += 1;
         locals.counter = Some(plan.parameters);
         if let Some(first) = groups.iter_mut().find(|group| group.0 > 0) {
@@ -115,7 +117,7 @@ fn written(body: &[u8], plan: &Plan, global: u32, context: Context<'_>) -> Vec<u
 
 struct Writer<'a> {
     plan: &'a Plan,
-    /// The counter's index.
+    /// Index of the counter global.
     global: u32,
     context: Context<'a>,
     /// Stack units of one call.
@@ -190,7 +192,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The local takes the global's value. Where an exception may have been caught, the stack's level stays the local's.
+    /// Copies the global into the local. After a possible catch, the local keeps its own stack level.
     fn reload(&mut self, caught: bool) {
         if self.plan.global_counter {
             return;
@@ -204,7 +206,7 @@ impl Writer<'_> {
         self.sink().local_set(local);
     }
 
-    /// Takes the stack rule's units and the first block's price, and looks at both limits with one branch.
+    /// Charges the stack units and the first block's fuel, and checks both limits with one branch.
     fn entry(&mut self, fuel: u64) {
         let (global, units) = (self.global, self.units);
         if self.context.passes() {
@@ -248,7 +250,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Where the counter stays in the global, an exception may have left another level there.
+    /// Restores the stack level if the counter stays in the global, because an exception may have changed it.
     fn set_level(&mut self) {
         if self.plan.global_counter && self.units != 0 {
             let (level, global) = (self.locals.level(), self.global);
@@ -257,7 +259,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Gives the caller the counter.
+    /// Releases the function's stack units and returns the counter to the caller.
     fn leave(&mut self) {
         let (passes, units) = (self.context.passes(), self.units);
         if units == 0 && !passes {
@@ -283,7 +285,7 @@ impl Writer<'_> {
         self.leave();
     }
 
-    /// The global is exact here.
+    /// Traps before a host call if the fuel is exhausted. The global is already up to date.
     fn host_check(&mut self) {
         self.get_counter();
         self.sink().i64_const(0).i64_lt_s().if_(BlockType::Empty).unreachable().end();
@@ -320,8 +322,8 @@ impl Writer<'_> {
         }
     }
 
-    /// The length is an unsigned 32-bit number, so that no product leaves 64 bits and the counter cannot wrap (a test
-    /// of the prices sees to it).
+    /// Charges a bulk operation by length. The length is a `u32`, so the product fits in 64 bits and the counter cannot
+    /// wrap (a test of the price table checks this).
     fn bulk(&mut self, per: u32, every: u32) {
         let length = self.locals.length();
         self.sink().local_set(length);
@@ -341,8 +343,8 @@ impl Writer<'_> {
         self.sink().local_get(length);
     }
 
-    /// `x == x ? x : NaN`, lane by lane. For vectors behind a branch that is hardly ever taken: in a sum over vectors, each
-    /// addition would wait for the comparison otherwise. (For scalars, compilers make such a branch of `select`.)
+    /// Emits `x == x ? x : NaN` for each lane. For vectors this sits behind a rarely taken branch; otherwise each
+    /// addition in a sum would wait for the comparison. For scalars, compilers turn `select` into such a branch.
     fn canonical(&mut self, shape: Shape) {
         let local = self.locals.float(shape);
         let mut sink = self.sink();
@@ -371,7 +373,7 @@ impl Writer<'_> {
     }
 }
 
-/// What the counter loses for so much fuel.
+/// The amount to subtract from the counter for `fuel`.
 fn price(fuel: u64) -> i64 {
     counter::with_fuel(fuel.cast_signed())
 }

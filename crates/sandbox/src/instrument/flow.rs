@@ -1,13 +1,12 @@
-//! First pass over a function: finds its metered blocks and decides what is injected where.
+//! First pass over a function: finds its metered blocks and plans the injected code.
 //!
-//! The counter lives in a local inside a function; functions give it to one another as the last parameter and the last
-//! result. The exported global must be exact whenever anybody else can look at it: at calls of the host, where an
-//! exception is thrown, and at every instruction that may trap. The local is always exact; the global is too, or the
-//! local is ahead of it (`ahead`).
+//! A function keeps the counter in a local, receives it as its last parameter and returns it as its last result. The
+//! exported global must be up to date wherever it can be observed: at host calls, at throws and at every instruction
+//! that may trap. The local is always up to date; `ahead` is set while the global lags behind it.
 //!
-//! The counter also holds the stack units in use. A function adds its own where it begins and takes them off wherever it
-//! is left, so that the local always holds the right level. After an exception the global holds the thrower's: where one
-//! is caught, the level comes from the local.
+//! The counter also holds the stack units in use. A function adds its units on entry and removes them at every exit, so
+//! the local always has the correct level. After an exception the global has the thrower's level, so a handler restores
+//! the level from its local.
 
 use wasmparser::{Catch, FrameKind, Operator};
 
@@ -15,23 +14,23 @@ use super::function::Context;
 use super::plan::{Action, Kind, has_length};
 use crate::operators::Facts;
 
-/// Fuel on a straight line after which the limit is checked at the latest.
+/// Maximum fuel along a path between two limit checks.
 const CHECK_DISTANCE: u64 = 10_000;
-/// Where a line is taken to be when a call returns: what the callee spent last was not checked either.
+/// The assumed distance since the last check when a call returns, because the callee's last charges were unchecked.
 const DISTANCE_AFTER_CALL: u64 = CHECK_DISTANCE - 1_000;
-/// A check is left to the callee if a block that begins with one gets to a call for so much.
+/// A block leaves its limit check to the callee if it reaches a call within this much fuel.
 const CHECKED_BY_CALLEE: u64 = 1_000;
 
-/// A label that branches can name.
+/// A branch target.
 struct Label {
     kind: FrameKind,
-    /// Some branch leads to its end, which then starts a metered block.
+    /// A branch targets the label's end, so a metered block starts there.
     targeted: bool,
-    /// A catch clause leads to its end: there the fuel comes from the global.
+    /// A catch clause targets the label's end, so the fuel must be reloaded from the global there.
     caught: bool,
-    /// Longest unchecked line with which its end can be reached by branches.
+    /// The most unchecked fuel on any branch to the label's end.
     distance: u64,
-    /// For `if`: the line at its condition, where `else` continues.
+    /// For `if`: the unchecked fuel at the condition, from which `else` continues.
     distance_at_if: u64,
 }
 
@@ -44,12 +43,13 @@ impl Label {
 /// The state of the pass.
 pub(super) struct Flow {
     pub actions: Vec<Action>,
-    /// Branches or exceptions lead to the function's own label, where nothing could be injected: its body becomes a block.
+    /// A branch or catch clause targets the function's own label. Code cannot be injected there, so the body is wrapped
+    /// in a block.
     pub wrapped: bool,
-    /// The local cannot follow the control flow here: the counter stays in the global.
+    /// The counter stays in the global, because a local cannot track it through this control flow.
     pub global_counter: bool,
     imports: u32,
-    /// Who calls through a table may call the host itself.
+    /// An indirect call may reach the host directly.
     imports_escape: bool,
     labels: Vec<Label>,
     /// The action that charges the current block.
@@ -82,7 +82,7 @@ impl Flow {
         self.actions.push(Action { at, kind });
     }
 
-    /// Before an instruction at `at`: pays for it and injects what must happen first.
+    /// Charges for the instruction at `at` and plans the code that must precede it.
     pub fn before(&mut self, at: u32, operator: &Operator<'_>, facts: &Facts) {
         let price = match operator {
             Operator::TryTable { try_table } => facts.price.of(try_table.catches.len() as u64),
@@ -100,7 +100,7 @@ impl Flow {
         match operator {
             Operator::Call { function_index } => self.before_call(at, *function_index < self.imports),
             Operator::CallIndirect { .. } => {
-                // The table may have no such function.
+                // An indirect call traps if the table has no matching function.
                 self.publish(at);
                 self.before_call(at, self.imports_escape);
             }
@@ -118,7 +118,7 @@ impl Flow {
         }
     }
 
-    /// After an instruction, the next one being at `next`: opens the block that begins there, if one does.
+    /// Updates the state after an instruction, and opens a metered block if one starts at offset `next`.
     pub fn after(&mut self, next: u32, operator: &Operator<'_>) {
         match operator {
             Operator::Block { .. } => self.labels.push(Label::new(FrameKind::Block, 0)),
@@ -166,7 +166,7 @@ impl Flow {
         }
     }
 
-    /// Adds a price to the current block; a block that would get too long is cut here.
+    /// Adds a price to the current block, splitting the block if a limit check is due.
     fn pay(&mut self, at: u32, price: u64) {
         if price == 0 {
             return;
@@ -181,7 +181,7 @@ impl Flow {
         }
     }
 
-    /// A metered block begins at `at`.
+    /// Starts a metered block at `at`.
     fn open(&mut self, at: u32, check: bool) {
         self.block = self.actions.len();
         self.push(at, Kind::Charge { fuel: 0, check });
@@ -191,7 +191,7 @@ impl Flow {
         }
     }
 
-    /// Makes the global exact.
+    /// Brings the global up to date.
     fn publish(&mut self, at: u32) {
         if self.ahead {
             self.push(at, Kind::Publish);
@@ -199,7 +199,7 @@ impl Flow {
         }
     }
 
-    /// Every callee looks at the limit where it begins, and who calls the host does here.
+    /// Guest functions check the limit on entry. A host call needs a check at the call site.
     fn before_call(&mut self, at: u32, may_be_host: bool) {
         if let Kind::Charge { fuel, check } = &mut self.actions[self.block].kind {
             *check &= *fuel > CHECKED_BY_CALLEE;
@@ -227,7 +227,7 @@ impl Flow {
         }
     }
 
-    /// Clauses of a `try_table`; their labels count from outside of it.
+    /// Records the clauses of a `try_table`. Their label depths are relative to the enclosing block.
     fn catches(&mut self, clauses: &[Catch]) {
         for clause in clauses {
             let (Catch::One { label, .. }
@@ -236,8 +236,8 @@ impl Flow {
             | Catch::AllRef { label }) = clause;
             let Some(place) = self.labels.len().checked_sub(*label as usize + 1) else { continue };
             let label = &mut self.labels[place];
-            // A branch that was seen before did not publish the counter, nor did the other ways to the end of an `if`,
-            // and a loop's start lies behind us.
+            // It is too late to publish the counter on earlier branches to this label, on the other paths to the end of
+            // an `if`, or at the start of a loop.
             let unpublished = label.targeted && !label.caught;
             let passed = matches!(label.kind, FrameKind::Loop | FrameKind::If | FrameKind::Else);
             self.wrapped |= place == 0;
@@ -280,7 +280,7 @@ impl Flow {
     }
 }
 
-/// Whether the end of a label is reached by other ways than from above.
+/// Whether control can reach a label's end other than by falling through.
 fn starts_block(label: &Label) -> bool {
     label.targeted || matches!(label.kind, FrameKind::If | FrameKind::Else)
 }

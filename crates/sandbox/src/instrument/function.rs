@@ -1,4 +1,4 @@
-//! Validates one function and plans what is injected into it, in a single walk over its instructions.
+//! Validates one function and plans its instrumentation in a single pass.
 
 use wasm_encoder::{BlockType, ValType};
 use wasmparser::{self, FuncValidatorAllocations, FunctionBody, Operator, OperatorsReader};
@@ -12,15 +12,15 @@ use crate::prices;
 use crate::profile::{FUNCTION_MAX, LOCALS_MAX, NESTING_MAX, OPERANDS_MAX, ProfileError};
 use crate::scan::{Body, is_exception, is_exception_heap};
 
-/// What a function must know of its module.
+/// Module-level information needed to instrument a function.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub imports: u32,
     pub imports_escape: bool,
-    /// For each function type, a block's type with its results.
+    /// For each function type, a block type with the same results.
     pub block_types: &'a [BlockType],
     pub options: Options,
-    /// Index of the first type of the functions that pass the counter on: for each type of the module one, in its order.
+    /// Index of the first counter-passing type. Each original type has one, in the same order.
     pub passing_types: u32,
     /// Index of the first import's wrapper.
     pub import_wrappers: u32,
@@ -33,7 +33,7 @@ impl Context<'_> {
     }
 }
 
-/// Validates a function and decides what is injected.
+/// Validates a function and plans its instrumentation.
 pub(super) fn plan(
     function: Body<'_>,
     context: Context<'_>,
@@ -67,7 +67,7 @@ fn limit(what: &'static str, found: u64, limit: u64, at: usize) -> Result<(), Er
     if found <= limit { Ok(()) } else { Err(Error::Limit { what, found, limit, offset: at as u64 }) }
 }
 
-/// Types of exceptions in instructions that are not about exceptions.
+/// Whether an instruction from outside the exceptions proposal refers to an exception type.
 fn mentions_exceptions(operator: &Operator<'_>) -> bool {
     match operator {
         Operator::Block { blockty } | Operator::Loop { blockty } | Operator::If { blockty } => {
@@ -79,7 +79,7 @@ fn mentions_exceptions(operator: &Operator<'_>) -> bool {
     }
 }
 
-/// What is written instead of an instruction where functions pass the counter on.
+/// The replacement for an instruction, if passing the counter requires one.
 fn instead(operator: &Operator<'_>, context: Context<'_>, parameters: u32) -> Option<Instead> {
     if !context.passes() {
         return None;
@@ -166,7 +166,7 @@ fn walk(validator: &mut Validator, body: &FunctionBody<'_>, ty: u32, context: Co
         flow.after(next, &operator);
     }
     operators.finish()?;
-    // The function's own block is counted by the validator as well.
+    // The validator also counts the function's own block.
     plan.stack = 1 + (u64::from(locals) + u64::from(deepest)) / 8;
     plan.wrapped = flow.wrapped.then(|| context.block_types[ty as usize]);
     plan.global_counter = flow.global_counter || context.options.fuel == Counter::Global;

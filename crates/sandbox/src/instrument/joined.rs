@@ -1,33 +1,33 @@
-//! Values that are read as one: what a local may hold at a read, or what a `select` chooses from. Decides for each such
-//! web whether its values are canonicalised before they get in, or where they are read.
+//! Groups values into webs: the values that can reach one read of a local, or the operands of a `select`. Decides for
+//! each web whether to canonicalise its values on write or on read.
 
 use super::nan::{Point, Value};
 use super::webs::{Place, Trace};
 use crate::operators::Shape;
 
-/// Nested loops that count for how often something runs, eight times each.
+/// Maximum loop depth in the frequency estimate. Each level multiplies the estimate by eight.
 const LOOPS_THAT_COUNT: u32 = 15;
 
-/// Places whose values are read as one.
+/// A set of definitions that share a read.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Web {
-    /// The one shape of the arithmetic results it holds.
+    /// The common shape of its arithmetic results.
     pub shape: Option<Shape>,
-    /// Holds bits from elsewhere: arithmetic results are canonicalised before they get in.
+    /// The web may hold bits that must be preserved, so arithmetic results are canonicalised on write.
     exact: bool,
-    /// Holds canonical bits only, because it is read more often than written.
+    /// The web is observed more often than written, so canonicalising on write is cheaper.
     settled: bool,
     written: u64,
     observed: u64,
 }
 
 impl Web {
-    /// Whether the bits of what is read here are determined already.
+    /// Whether values read from the web already have deterministic bits.
     pub fn determined(&self) -> bool {
         self.exact || self.settled
     }
 
-    /// Learns of something it is given; tells whether that was news.
+    /// Merges in the properties of a value. Returns whether the web changed.
     fn take(&mut self, exact: bool, shape: Option<Shape>) -> bool {
         let before = (self.exact, self.shape);
         self.exact |= exact || (shape.is_some() && self.shape.is_some() && self.shape != shape);
@@ -36,14 +36,14 @@ impl Web {
     }
 }
 
-/// What was decided.
+/// The result of the analysis.
 pub(super) struct Joined {
     pub webs: Vec<Web>,
-    /// For each point the web that is read there.
+    /// For each point, the web that it reads.
     pub read_by: Vec<Option<u32>>,
 }
 
-/// Joins places to webs, and marks the points whose results must be canonical before they get into one.
+/// Groups definitions into webs and marks the points whose results must be canonicalised on write.
 pub(super) fn joined(
     points: &mut [Point],
     trace: &Trace,
@@ -90,7 +90,7 @@ pub(super) fn joined(
     Joined { webs, read_by }
 }
 
-/// Places from which values can reach a read.
+/// Finds the definitions that can reach a read.
 fn live(places: u32, trace: &Trace) -> Vec<bool> {
     let mut edges = trace.edges.clone();
     edges.sort_unstable_by_key(|edge| edge.1);
@@ -124,7 +124,7 @@ fn take(web: &mut Web, value: Value, points: &mut [Point], read_by: &[Option<u32
     }
 }
 
-/// Bits from elsewhere, and shapes, spread through copies from web to web until nothing changes.
+/// Propagates exactness and shapes along copies between webs until it reaches a fixed point.
 fn spread(webs: &mut [Web], given: &[(u32, Value)], read_by: &[Option<u32>]) {
     let copy = |&(to, value): &(u32, Value)| match value {
         Value::From { point, .. } => read_by[point as usize].map(|from| (from, to)),
@@ -145,9 +145,9 @@ fn spread(webs: &mut [Web], given: &[(u32, Value)], read_by: &[Option<u32>]) {
     }
 }
 
-/// What is seen more often than it is made is canonicalised when it is made.
+/// Chooses canonicalisation on write for webs that are observed more often than written.
 fn settle(webs: &mut [Web], points: &[Point], given: &[(u32, Value)], read_by: &[Option<u32>]) {
-    // Copies into webs with determined bits are seen as well.
+    // A copy into an exact web also counts as an observation.
     let mut observed: Vec<bool> = points.iter().map(|point| point.observed).collect();
     for &(web, value) in given {
         if let Value::From { point, .. } = value {
@@ -171,7 +171,7 @@ fn weight(point: &Point) -> u64 {
     1 << (3 * point.loops.min(LOOPS_THAT_COUNT))
 }
 
-/// Which places are one.
+/// A union-find structure over definitions.
 struct Union(Vec<u32>);
 
 impl Union {
@@ -185,7 +185,7 @@ impl Union {
 
     fn join(&mut self, one: u32, other: u32) {
         let (one, other) = (self.find(one), self.find(other));
-        // The lower one stays, so that nothing depends on the order.
+        // The lower index becomes the root, so that the result does not depend on the order of joins.
         self.0[one.max(other) as usize] = one.min(other);
     }
 }

@@ -1,4 +1,4 @@
-//! Puts the rewritten module together: sections as delivered except for those that change.
+//! Assembles the instrumented module, copying unchanged sections verbatim.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,7 +36,7 @@ mod id {
     pub const DATA_COUNT: u8 = 12;
 }
 
-/// Functions that one thread takes at a time.
+/// Number of functions per parallel task.
 const CHUNK: usize = 64;
 
 pub(super) fn rewrite(module: &[u8], options: Options) -> Result<Instrumented, ProfileError> {
@@ -61,7 +61,7 @@ pub(super) fn rewrite(module: &[u8], options: Options) -> Result<Instrumented, P
     Ok(Instrumented { bytes, info: scan.info })
 }
 
-/// Some consecutive functions, rewritten.
+/// A run of consecutive instrumented functions.
 #[derive(Default)]
 struct Chunk {
     bytes: Vec<u8>,
@@ -69,11 +69,11 @@ struct Chunk {
     simd: bool,
     relaxed_simd: bool,
     exceptions: bool,
-    /// Functions that code names as values, in ascending order.
+    /// Functions referenced by `ref.func`, in ascending order.
     references: Vec<u32>,
 }
 
-/// Validates and rewrites all functions, on all cores. Of several errors the first in the module is reported.
+/// Validates and instruments all functions in parallel. Reports the first error in module order.
 fn functions(bodies: Vec<Body<'_>>, context: Context<'_>, counter: u32) -> Result<Vec<Chunk>, ProfileError> {
     let total = AtomicU64::new(0);
     let chunks: Vec<Result<Chunk, ProfileError>> = bodies
@@ -119,7 +119,7 @@ fn assemble(module: &[u8], scan: &Scan<'_>, wrappers: &Wrappers, code: &[Chunk])
     let mut injected = Injected::default();
     for section in &scan.sections {
         let contents = &module[section.range.clone()];
-        // Sections come in a fixed order; ours go in where the module has none of their kind.
+        // Sections have a fixed order, so insert any missing ones that must precede this one.
         injected.before(order(section.id), scan, wrappers, &mut out)?;
         match section.id {
             id::TYPE => types(contents, scan, wrappers)?.append_to(&mut out),
@@ -145,7 +145,7 @@ fn assemble(module: &[u8], scan: &Scan<'_>, wrappers: &Wrappers, code: &[Chunk])
     Ok(out)
 }
 
-/// Place of a section in a module; ids came later than the order for two of them.
+/// Sort key of a section. The ids of the tag and data count sections do not match their positions.
 fn order(section: u8) -> u8 {
     match section {
         id::TAG => 2 * id::MEMORY + 1,
@@ -154,7 +154,7 @@ fn order(section: u8) -> u8 {
     }
 }
 
-/// Which of the sections that must exist are written already.
+/// Tracks which of the required sections have been written.
 #[derive(Default)]
 struct Injected {
     globals: bool,
@@ -196,7 +196,7 @@ impl Injected {
     }
 }
 
-/// Function types as delivered, of blocks that functions become where the module has none like them, and with the counter.
+/// The original types, then additional block types for wrapped bodies, then the counter-passing types.
 fn types(contents: &[u8], scan: &Scan<'_>, wrappers: &Wrappers) -> Result<TypeSection, ProfileError> {
     let mut section = TypeSection::new();
     let reader = TypeSectionReader::new(BinaryReader::new(contents, 0)).map_err(|error| invalid(&error))?;
@@ -212,8 +212,8 @@ fn invalid(error: &impl std::error::Error) -> ProfileError {
     ProfileError::Invalid { reason: error.to_string(), offset: 0, function: None }
 }
 
-/// The program's globals and the counter: no fuel until the host grants some, and no stack in use. The first memory is
-/// paid for like one that has grown to that size: the counter begins below zero by so much.
+/// The original globals and the counter. The counter starts with an empty stack and negative fuel: the initial memory
+/// costs as much as growing to that size.
 fn globals(contents: &[u8], scan: &Scan<'_>, wrappers: &Wrappers) -> Result<GlobalSection, ProfileError> {
     let mut section = GlobalSection::new();
     let reader = GlobalSectionReader::new(BinaryReader::new(contents, 0)).map_err(|error| invalid(&error))?;
@@ -225,7 +225,7 @@ fn globals(contents: &[u8], scan: &Scan<'_>, wrappers: &Wrappers) -> Result<Glob
     Ok(section)
 }
 
-/// The program's exports, of functions their wrappers, and ours.
+/// The original exports, with functions redirected to their wrappers, and the instrumenter's exports.
 fn exports(contents: &[u8], scan: &Scan<'_>, wrappers: &Wrappers) -> Result<ExportSection, ProfileError> {
     let mut section = ExportSection::new();
     let reader = ExportSectionReader::new(BinaryReader::new(contents, 0)).map_err(|error| invalid(&error))?;
@@ -237,7 +237,7 @@ fn exports(contents: &[u8], scan: &Scan<'_>, wrappers: &Wrappers) -> Result<Expo
     Ok(section)
 }
 
-/// The program's segments of elements, and a declaration of functions that nothing else names outside of code any more.
+/// The original element segments, and a declarative segment for functions that only code still references.
 fn elements(contents: &[u8], wrappers: &Wrappers) -> Result<ElementSection, ProfileError> {
     let mut section = ElementSection::new();
     let reader = ElementSectionReader::new(BinaryReader::new(contents, 0)).map_err(|error| invalid(&error))?;
@@ -248,8 +248,8 @@ fn elements(contents: &[u8], wrappers: &Wrappers) -> Result<ElementSection, Prof
     Ok(section)
 }
 
-/// Growth past the limits returns -1, because the limits become the memory's and tables' own. A beginning above the limit
-/// is cut: such a module is compiled, but never instantiated.
+/// Caps the declared maximum at the profile's limit (as for tables), so that growth beyond it returns -1. The initial
+/// size is capped too, which keeps an oversized module valid; such a module is never instantiated.
 fn memory(scan: &Scan<'_>) -> MemorySection {
     let mut section = MemorySection::new();
     if let Some(memory) = scan.info.memory {
@@ -278,7 +278,7 @@ fn tables(scan: &Scan<'_>) -> TableSection {
     section
 }
 
-/// Written without a further copy: code is most of a module.
+/// Writes directly to `out` to avoid a copy, because code is most of a module.
 fn code_section(code: &[Chunk], scan: &Scan<'_>, wrappers: &Wrappers, bytes: usize, out: &mut Vec<u8>) {
     let ours = wrappers.code(scan);
     let mut count = Vec::new();

@@ -1,13 +1,11 @@
-//! The NaN rule where the engine has none: the result of every float instruction gets canonical NaN bits, but no earlier
-//! than somebody could see the difference.
+//! The injected NaN rule: canonicalises the result of every float instruction, but only where its bits are observable.
 //!
-//! A result that only feeds other arithmetic needs nothing. It does as soon as its bits may be seen: when it is stored,
-//! reinterpreted, passed on. Where a local, or the result of a `select`, is given nothing but such results (an
-//! accumulator), this can wait until it is read for such a purpose. Where it may also hold bits from elsewhere (memory,
-//! parameters) it cannot: a NaN's payload loaded from memory must survive, as it does on an engine with a NaN rule of its
-//! own.
+//! A result that only feeds other arithmetic needs no code. Its bits become observable when it is stored, reinterpreted
+//! or passed on. If a local or a `select` receives only arithmetic results (an accumulator, for example),
+//! canonicalisation can wait until an observing read. If it may also hold bits from memory or parameters, it cannot
+//! wait: a NaN payload loaded from memory must survive, as it does under an engine's own NaN rule.
 //!
-//! This file follows the operand stack and notes what locals are given; `joined` decides what that means.
+//! This module simulates the operand stack and records writes to locals. `joined` then decides where to canonicalise.
 
 use wasmparser::{FuncValidator, Operator, ValType, ValidatorResources};
 
@@ -16,53 +14,53 @@ use super::plan::{Action, Kind};
 use super::webs::{self, Event, Trace};
 use crate::operators::{Facts, FloatRole, Shape};
 
-/// What is known of a value on the operand stack.
+/// An abstract value on the operand stack.
 #[derive(Clone, Copy)]
 pub(super) enum Value {
-    /// Its bits are determined, and may be anything.
+    /// Deterministic but arbitrary bits.
     Exact,
-    /// Determined as well, and no NaN with bits of its own: canonicalising it would change nothing.
+    /// Deterministic bits that canonicalisation would not change.
     Clean,
-    /// Comes from a point where code can be injected; `direct` if canonicalising it now would do as well.
+    /// Produced at an injection point. `direct` means that canonicalising it now is equivalent to doing so there.
     From { point: u32, direct: bool },
 }
 
-/// A place after which a value may have to be canonicalised.
+/// A position after which a value may need canonicalisation.
 pub(super) struct Point {
     pub action: u32,
-    /// Shape of an arithmetic result; nothing where a local or the result of a `select` is read.
+    /// Shape of an arithmetic result; `None` for a read of a local or the result of a `select`.
     pub shape: Option<Shape>,
-    /// How many loops it stands in.
+    /// Loop nesting depth.
     pub loops: u32,
-    /// Its bits may be seen.
+    /// Whether the value's bits are observable.
     pub observed: bool,
-    /// Used as a number of the shapes `f32x4` and `f64x2`.
+    /// Whether the value is used as an `f32x4` and as an `f64x2` operand.
     pub used_as: [bool; 2],
 }
 
-/// Steps that following a function's locals may take for each byte of it, and at most, beside a few for each function.
+/// Step budget of the analysis of locals: an allowance per byte of code, a base amount and a cap.
 const STEPS_FOR_EACH_BYTE: usize = 8;
 const STEPS_AT_LEAST: usize = 1 << 16;
 const STEPS_AT_MOST: usize = 1 << 22;
 
-/// Follows the operand stack of one function.
+/// Simulates the operand stack of one function.
 pub(super) struct NanFlow {
     stack: Vec<Value>,
-    /// Where the current block's operands begin: dead code takes no more than these.
+    /// Stack height at the start of the current block. Dead code cannot pop below it.
     base: usize,
     points: Vec<Point>,
     /// For each local, whether it holds floats.
     floats: Vec<bool>,
     parameters: u32,
     events: Vec<Event>,
-    /// What locals are set to, as the events number it.
+    /// Values written to locals, indexed by the `value` of a `Set` event.
     set_to: Vec<Value>,
-    /// What `select`s choose from, and the point of the result.
+    /// For each `select`, its result point and its two operands.
     chosen: Vec<(u32, [Value; 2])>,
-    /// For each open block, whether it is a loop; and how many are.
+    /// For each open block, whether it is a loop.
     blocks: Vec<bool>,
     loops: u32,
-    /// Exceptions may take ways that the events do not tell of.
+    /// The function has catch clauses, whose control flow the events do not describe.
     catches: bool,
 }
 
@@ -85,13 +83,13 @@ impl NanFlow {
         }
     }
 
-    /// Tells where the operands of the block begin in which the next instruction stands.
+    /// Sets the stack height at the start of the block that contains the next instruction.
     pub fn set_base(&mut self, base: usize) {
         self.base = base;
     }
 
-    /// Follows one instruction that takes `takes` and leaves `leaves` operands; `height` is the stack's after it, `next`
-    /// the offset of the instruction that follows.
+    /// Simulates an instruction that pops `takes` and pushes `leaves` operands. `height` is the stack height after it,
+    /// and `next` is the offset of the following instruction.
     pub fn step(
         &mut self,
         actions: &mut Vec<Action>,
@@ -132,7 +130,7 @@ impl NanFlow {
                 self.control(operator);
             }
         }
-        // Dead code and the ends of blocks: whatever the validator says is there has determined bits.
+        // Resynchronise with the validator in dead code and at block ends. Any added values have deterministic bits.
         self.stack.resize(height as usize, Value::Exact);
     }
 
@@ -148,7 +146,7 @@ impl NanFlow {
                 self.stack.push(Value::Exact);
             }
             FloatRole::Convert => {
-                // Lanes of integers can be a float's bits.
+                // The integer lanes may be the bits of a float.
                 let value = self.pop();
                 self.observe(value);
                 self.stack.push(Value::Clean);
@@ -163,7 +161,7 @@ impl NanFlow {
                 self.stack.push(constant(clean));
             }
             FloatRole::Absolute => {
-                // A canonical NaN stays one.
+                // The absolute value of a canonical NaN is canonical.
                 let value = match self.pop() {
                     Value::From { point, .. } => Value::From { point, direct: true },
                     value => value,
@@ -190,7 +188,7 @@ impl NanFlow {
         }
     }
 
-    /// The result is one of two values, which are canonicalised together if both of them can wait.
+    /// Defers canonicalisation to the result of a `select` if both operands allow it.
     fn select(&mut self, actions: &mut Vec<Action>, next: u32) {
         self.pop();
         let values = [self.pop(), self.pop()];
@@ -244,7 +242,7 @@ impl NanFlow {
         self.events.push(event);
     }
 
-    /// At the end of the function, whose body is so long: marks the points where code is needed.
+    /// Marks the points that need code. `body` is the function's length in bytes.
     pub fn finish(mut self, actions: &mut [Action], body: usize) {
         let trace = self.trace(body);
         let Joined { webs, read_by } = joined(&mut self.points, &trace, self.parameters, &self.set_to, &self.chosen);
@@ -265,7 +263,7 @@ impl NanFlow {
         }
     }
 
-    /// How values go through locals. Where that is not followed, each local is one place, which holds anything.
+    /// Traces values through locals. If that is not possible, treats each local as one definition with arbitrary bits.
     fn trace(&self, body: usize) -> Trace {
         let locals = self.floats.len() as u32;
         let budget = body.saturating_mul(STEPS_FOR_EACH_BYTE).saturating_add(STEPS_AT_LEAST).min(STEPS_AT_MOST);
@@ -307,8 +305,8 @@ impl NanFlow {
         }
     }
 
-    /// Whether a value has no NaN with bits of its own where it is observed. Canonical lanes of single precision have none
-    /// in the other shape either; two of them that are taken for a double are no NaN at all.
+    /// Whether a value is free of non-canonical NaNs once observed. Canonical `f32` lanes also qualify as `f64` lanes,
+    /// because a pair of them never forms an `f64` NaN.
     fn is_clean_once_observed(&self, value: Value) -> bool {
         match value {
             Value::Clean => true,
@@ -319,7 +317,7 @@ impl NanFlow {
         }
     }
 
-    /// The top of the stack is used as a number.
+    /// Pops a value that is used as a number of the given shape.
     fn use_as(&mut self, shape: Shape) {
         let Value::From { point, .. } = self.pop() else { return };
         let point = &mut self.points[point as usize];

@@ -1,11 +1,11 @@
-//! What the first pass decides and the second writes.
+//! The instrumentation plan that the first pass produces and the second pass emits.
 
 use wasm_encoder::{BlockType, ValType};
 use wasmparser::Operator;
 
 use crate::operators::Shape;
 
-/// Something to inject before the instruction at an offset, or to write instead of it.
+/// Code to inject before an instruction, or in place of it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Action {
     /// Offset in the function's body, locals included.
@@ -15,36 +15,36 @@ pub(super) struct Action {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
-    /// The function begins: stack rule, price of the first block, both limits checked.
+    /// Function entry: charges the stack units and the first block, and checks both limits.
     Entry { fuel: u64 },
-    /// A metered block begins: its price, and for some a look at the limit.
+    /// Start of a metered block: charges its fuel and optionally checks the limit.
     Charge { fuel: u64, check: bool },
-    /// The global takes the local's value.
+    /// Copies the local counter to the global.
     Publish,
-    /// The local takes the global's value, except for the stack's level where an exception may have been caught.
+    /// Copies the global counter to the local. If `caught`, the local keeps its stack level.
     Reload { caught: bool },
-    /// Looks at the limit before the host may act.
+    /// Checks the fuel limit before a host call.
     HostCheck,
-    /// The function is left here, without its own stack units.
+    /// Function exit: releases the function's stack units.
     Leave,
-    /// The function's last `end`, the end of the injected block if there is one.
+    /// The function's final `end`. Also closes the wrapping block, if any.
     Finish { caught: bool },
-    /// Instead of an instruction that ends at an offset.
+    /// Replaces the instruction that ends at offset `end`.
     Instead { end: u32, of: Instead },
-    /// Pays for the length on top of the stack, and looks at the limit.
+    /// Charges for the length on top of the stack and checks the limit.
     Bulk { per: u32, every: u32 },
-    /// Gives a NaN on top of the stack its canonical bits, if `needed`.
+    /// Canonicalises the value on top of the stack, if `needed`.
     Canonical { shape: Option<Shape>, needed: bool },
 }
 
-/// What is written instead of an instruction where functions pass the counter on.
+/// A replacement instruction, used when functions pass the counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Instead {
-    /// A call that gives the counter and takes it back.
+    /// A call that passes the counter and receives it back.
     Call {
         function: u32,
     },
-    /// The same, through a table.
+    /// An indirect call that passes the counter and receives it back.
     CallIndirect {
         ty: u32,
         table: u32,
@@ -53,13 +53,13 @@ pub(super) enum Instead {
     RefFunc {
         import: u32,
     },
-    /// The first declared local, whose index is the counter's.
+    /// Accesses to the first declared local, which moved because the counter took its index.
     LocalGet,
     LocalSet,
     LocalTee,
 }
 
-/// Whether an instruction's price depends on an operand, which is the last one in each of them.
+/// Whether an instruction's price depends on a length, which is always its last operand.
 pub(super) fn has_length(operator: &Operator<'_>) -> bool {
     matches!(
         operator,
@@ -74,7 +74,7 @@ pub(super) fn has_length(operator: &Operator<'_>) -> bool {
     )
 }
 
-/// Everything the second pass needs to know of a function.
+/// The input of the second pass for one function.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub actions: Vec<Action>,
@@ -83,11 +83,11 @@ pub(super) struct Plan {
     pub parameters: u32,
     /// Groups of locals as declared.
     pub local_groups: Vec<(u32, ValType)>,
-    /// Parameters and declared locals.
+    /// Number of parameters and declared locals.
     pub locals: u32,
-    /// Units of the stack rule that one call takes.
+    /// Stack units per call.
     pub stack: u64,
-    /// The body becomes a block of this type, with code of ours after it.
+    /// If set, the body is wrapped in a block of this type, followed by the exit code.
     pub wrapped: Option<BlockType>,
     /// The counter stays in the global.
     pub global_counter: bool,
@@ -95,7 +95,7 @@ pub(super) struct Plan {
     pub simd: bool,
     pub relaxed_simd: bool,
     pub exceptions: bool,
-    /// Functions that instructions name as values.
+    /// Functions referenced by `ref.func`.
     pub references: Vec<u32>,
 }
 

@@ -1,18 +1,18 @@
-//! Which values of a float local can reach the same read.
+//! Reaching definitions of float locals.
 //!
-//! Compilers keep many variables in one local, one after the other: what was a counter of integers in one loop is a sum
-//! of floats in the next. So locals are told apart by the places where they are set, and those are joined only where
-//! control flow joins them and somebody reads the result.
+//! Compilers reuse one local for many variables: an integer counter in one loop may be a float sum in the next. The
+//! analysis therefore distinguishes the definitions of a local, and joins them only where control flow merges and the
+//! result is read.
 
-/// What a function does that matters here, in the order of its instructions.
+/// An instruction that is relevant to the analysis.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// A float local is set; the number says what to, to the caller.
+    /// A write to a float local. `value` is an identifier chosen by the caller.
     Set {
         local: u32,
         value: u32,
     },
-    /// A float local is read; the number says where, to the caller.
+    /// A read of a float local. `read` is an identifier chosen by the caller.
     Get {
         local: u32,
         read: u32,
@@ -25,30 +25,30 @@ pub(super) enum Event {
     End,
     /// A branch that may be taken, with its relative depth.
     Branch(u32),
-    /// What follows cannot be reached from here.
+    /// Control does not fall through to the next instruction.
     Leave,
 }
 
-/// Places that hold a value: one for each local at the function's start, one for each `set`, one wherever ways join.
+/// Index of a definition: a local's initial value, a `set`, or a merge of control flow.
 pub(super) type Place = u32;
 
-/// Where values come from and go.
+/// The data flow graph of a function's locals.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
-    /// Number of places. The first ones are the locals as the function begins.
+    /// Number of definitions. The first ones are the initial values of the locals.
     pub places: u32,
-    /// A value goes from a place to another where ways join.
+    /// Edges from a definition to the merge that it flows into.
     pub edges: Vec<(Place, Place)>,
-    /// For each `set`, in the order of the events: its place and the caller's number.
+    /// For each `set`, in event order: its definition and the caller's identifier.
     pub sets: Vec<(Place, u32)>,
-    /// For each `get`, alike.
+    /// For each `get`, in event order: the definition that it reads and the caller's identifier.
     pub gets: Vec<(Place, u32)>,
-    /// Nothing was followed: each place holds anything.
+    /// The analysis was skipped, so any definition may hold any bits.
     pub unknown: bool,
 }
 
-/// Follows the events of a function with `locals` locals. Gives up after `budget` steps, which grow with the square of
-/// the function's length if it is written for that.
+/// Analyses a function with `locals` locals. Returns `None` after `budget` steps, because a crafted function can take
+/// quadratic time.
 pub(super) fn trace(events: &[Event], locals: u32, budget: usize) -> Option<Trace> {
     let changed = changed(events, budget)?;
     let mut walk = Walk {
@@ -81,7 +81,7 @@ pub(super) fn trace(events: &[Event], locals: u32, budget: usize) -> Option<Trac
     Some(walk.trace)
 }
 
-/// For each block in the order of their beginnings: the locals that are set inside.
+/// For each block, in opening order: the locals that it writes.
 fn changed(events: &[Event], budget: usize) -> Option<Vec<Vec<u32>>> {
     let mut all: Vec<Vec<u32>> = Vec::new();
     let mut open: Vec<usize> = Vec::new();
@@ -115,18 +115,18 @@ fn changed(events: &[Event], budget: usize) -> Option<Vec<Vec<u32>>> {
 
 struct Frame<'a> {
     kind: Event,
-    /// Locals that are set inside.
+    /// Locals written inside the block.
     changed: &'a [u32],
-    /// First of the places, one for each changed local, where the ways to its label join.
+    /// The first of the merge definitions at the block's label, one per changed local.
     label: Option<Place>,
-    /// What the changed locals hold at the start; kept for `if`.
+    /// For `if`: the definitions of the changed locals on entry.
     before: Vec<Place>,
     reachable_before: bool,
 }
 
 struct Walk<'a> {
     trace: Trace,
-    /// Where the value of each local is now.
+    /// The current definition of each local.
     state: Vec<Place>,
     frames: Vec<Frame<'a>>,
     reachable: bool,
@@ -154,7 +154,7 @@ impl<'a> Walk<'a> {
         Some(())
     }
 
-    /// What locals hold here, they may hold at the label of a frame.
+    /// Adds edges from the current definitions to a frame's label.
     fn join(&mut self, frame: usize) -> Option<()> {
         if !self.reachable {
             return Some(());
@@ -175,7 +175,7 @@ impl<'a> Walk<'a> {
         Some(())
     }
 
-    /// Goes on at the label of a frame.
+    /// Continues at a frame's label.
     fn enter_label(&mut self, frame: usize) {
         let frame = &self.frames[frame];
         let Some(label) = frame.label else { return };
@@ -204,7 +204,7 @@ impl<'a> Walk<'a> {
     fn close(&mut self) -> Option<()> {
         let Some(at) = self.frames.len().checked_sub(1) else { return Some(()) };
         let kind = self.frames[at].kind;
-        // From above, and for an `if` without `else` also past it.
+        // Merge the fall-through path and, for an `if` without `else`, the path that skips it.
         if matches!(kind, Event::If | Event::Else) || (matches!(kind, Event::Block) && self.frames[at].label.is_some())
         {
             self.join(at)?;
@@ -226,7 +226,7 @@ mod tests {
     use super::Event::{Block, Branch, Else, End, Get, If, Leave, Loop, Set};
     use super::*;
 
-    /// The numbers of the `set`s (the locals' starts count as 1000 and more) that reach each read.
+    /// The identifiers of the `set`s that reach each read. Initial values are numbered from 1000.
     fn reaching(events: &[Event]) -> Vec<Vec<u32>> {
         let trace = trace(events, 4, 10_000).expect("a small function");
         let name = |place: Place| {
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn a_loop_sees_its_own_sets_again() {
         assert_eq!(reaching(&[set(0, 1), Loop, GET, set(0, 2), Branch(0), End, GET]), [vec![1, 2], vec![2]]);
-        // Also on a way out that passes the set by.
+        // The set also reaches an exit that precedes it in the loop.
         let out = [set(0, 1), Block, Loop, Branch(1), set(0, 2), Branch(0), Leave, End, End, GET];
         assert_eq!(reaching(&out), [vec![1, 2]]);
         assert_eq!(reaching(&[set(0, 1), Loop, set(0, 2), Branch(0), GET, End]), [vec![2]]);

@@ -1,8 +1,8 @@
-//! Functions of ours around those that the host calls, and around those of the host that the program calls through tables.
+//! Wrappers for exported functions and for imports that the program calls indirectly.
 //!
-//! The program's functions take the counter as their last parameter and return it as their last result; the host knows
-//! nothing of that. An exported function's wrapper takes the counter from the global and puts it back. An import's wrapper
-//! stands wherever the program names an import as a value.
+//! Instrumented functions take the counter as their last parameter and return it as their last result, but the host
+//! does not use this convention. An export's wrapper reads the counter from the global and writes it back. An import's
+//! wrapper replaces the import in every function reference.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,12 +12,12 @@ use wasm_encoder::{BlockType, Elements, Encode, Function, TypeSection, ValType};
 
 use crate::scan::Scan;
 
-/// Which wrappers a module gets. After its own functions come those of its imports, then those of its exports.
+/// The wrappers of a module. Import wrappers follow the original functions, and export wrappers come last.
 #[derive(Default)]
 pub(super) struct Wrappers {
-    /// The program's functions pass the counter on.
+    /// Whether the program's functions pass the counter.
     pub passes: bool,
-    /// Number of imports, all of which have a wrapper or none.
+    /// Number of imports. Either all of them have a wrapper or none does.
     imports: u32,
     imports_wrapped: bool,
     /// Index of the first import's wrapper.
@@ -26,7 +26,7 @@ pub(super) struct Wrappers {
     passing_types: u32,
     /// Functions of the program that the host may call, in ascending order.
     exported: Vec<u32>,
-    /// What of the exported functions code names as values, which it may only if they are named outside of code too.
+    /// Exported functions that code references. `ref.func` is valid only for functions also declared outside code.
     references: Vec<u32>,
 }
 
@@ -53,7 +53,7 @@ impl Wrappers {
         self.passing_types
     }
 
-    /// Notes which functions code names as values.
+    /// Records the functions referenced by `ref.func`.
     pub fn note_references<'a>(&mut self, scan: &Scan<'_>, found: impl Iterator<Item = &'a u32>) {
         let found: BTreeSet<u32> = found.copied().collect();
         self.references = scan.exported.iter().copied().filter(|function| found.contains(function)).collect();
@@ -71,7 +71,7 @@ impl Wrappers {
         self.first_import + if self.imports_wrapped { self.imports } else { 0 }
     }
 
-    /// The function that stands for one where the host looks for it.
+    /// The index under which the host calls `function`.
     pub fn outside(&self, function: u32) -> u32 {
         match self.exported.binary_search(&function) {
             Ok(place) if self.passes => self.first_exported() + place as u32,
@@ -79,7 +79,7 @@ impl Wrappers {
         }
     }
 
-    /// The function that stands for one where the program names it.
+    /// The index under which the program references `function`.
     fn inside(&self, function: u32) -> u32 {
         if self.passes && self.imports_wrapped && function < self.imports {
             self.first_import + function
@@ -88,7 +88,7 @@ impl Wrappers {
         }
     }
 
-    /// For each type of the module the one with the counter.
+    /// Appends a counter-passing type for each original type.
     pub fn types(&self, scan: &Scan<'_>, section: &mut TypeSection) {
         if !self.passes {
             return;
@@ -111,7 +111,7 @@ impl Wrappers {
         types
     }
 
-    /// The wrappers' bodies, each with its length before it.
+    /// The length-prefixed bodies of the wrappers.
     pub fn code(&self, scan: &Scan<'_>) -> Vec<u8> {
         let mut code = Vec::new();
         if !self.passes {
@@ -127,14 +127,14 @@ impl Wrappers {
         code
     }
 
-    /// Functions that code may name because they were exported. Their wrappers are exported now, so a segment declares them.
+    /// Referenced functions that need a declarative segment, because their exports now point to wrappers.
     pub fn declared(&self) -> Option<Elements<'static>> {
         let functions: Vec<u32> = self.references.iter().map(|function| self.inside(*function)).collect();
         (self.passes && !functions.is_empty()).then(|| Elements::Functions(functions.into()))
     }
 }
 
-/// Parameters and the counter in, results and the counter out. The host acts only if there is fuel.
+/// Adapts an import to the counter-passing convention. Traps before the call if the fuel is exhausted.
 fn import_wrapper(import: u32, parameters: u32, counter: u32) -> Function {
     let mut function = Function::new([]);
     let mut code = function.instructions();
@@ -157,7 +157,7 @@ fn export_wrapper(exported: u32, parameters: u32, counter: u32) -> Function {
     function
 }
 
-/// Renames functions where the program names them outside of code.
+/// Remaps function indices in globals and element segments.
 pub(super) struct Inside<'a>(pub &'a Wrappers);
 
 impl Reencode for Inside<'_> {
@@ -168,7 +168,7 @@ impl Reencode for Inside<'_> {
     }
 }
 
-/// Renames functions where the host looks for them.
+/// Remaps function indices in exports.
 pub(super) struct Outside<'a>(pub &'a Wrappers);
 
 impl Reencode for Outside<'_> {

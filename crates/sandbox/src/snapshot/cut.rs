@@ -1,4 +1,4 @@
-//! Leaves functions out of a module, and what nobody needs afterwards: names, debugging sections, unused foreign imports.
+//! Strips selected functions, names, debug sections and unused non-host imports from a module.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::wasi::Function as HostFunction;
 
 type Encoded<T> = Result<T, reencode::Error<SnapshotError>>;
 
-/// The global variable that compilers keep the address of the stack in.
+/// Index of the global that compilers use as the stack pointer.
 const STACK_POINTER: u32 = 0;
 
 /// The module without the functions that the recipe cuts, with its mutable globals exported.
@@ -30,15 +30,15 @@ pub(super) fn cut(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, Snapsho
     Ok(out.finish())
 }
 
-/// What has to be known before the first section is written.
+/// Information collected before the first section is written.
 struct Survey {
-    /// For each import whether it stays.
+    /// For each import, whether it is kept.
     imports: Vec<bool>,
-    /// New index of each function; nothing for one that goes.
+    /// The new index of each function; `None` if it is removed.
     places: Vec<Option<u32>>,
-    /// Index of the function that stands in tables for those that go.
+    /// Index of the trapping stub that replaces removed functions in tables.
     trap: u32,
-    /// The function whose calls to what goes are left out.
+    /// The function whose calls to removed functions are dropped.
     constructors: Option<u32>,
     /// Mutable globals.
     globals: Vec<u32>,
@@ -112,7 +112,7 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
     Ok(Survey { imports, places, trap: count, constructors, globals })
 }
 
-/// The functions that a body calls or names.
+/// The functions that a body calls or references.
 fn needs(body: &FunctionBody<'_>) -> Result<BTreeSet<u32>, SnapshotError> {
     let mut needed = BTreeSet::new();
     for operator in body.get_operators_reader()? {
@@ -120,7 +120,7 @@ fn needs(body: &FunctionBody<'_>) -> Result<BTreeSet<u32>, SnapshotError> {
             Operator::Call { function_index } | Operator::RefFunc { function_index } => {
                 needed.insert(function_index);
             }
-            // What these change is not in memory, and no snapshot holds it.
+            // These instructions involve state outside linear memory, which a snapshot does not capture.
             Operator::TableSet { .. }
             | Operator::TableGrow { .. }
             | Operator::TableFill { .. }
@@ -145,7 +145,7 @@ struct Cutter<'a> {
 }
 
 impl Cutter<'_> {
-    /// A body that moves the stack pointer down before it begins and up again when it ends.
+    /// Rewrites a body to lower the stack pointer by `bytes` on entry and restore it on exit.
     fn padded_body(&mut self, body: &FunctionBody<'_>, bytes: u32) -> Encoded<Function> {
         let move_by = |bytes: i32| {
             let get = Instruction::GlobalGet(STACK_POINTER);
@@ -156,7 +156,7 @@ impl Cutter<'_> {
         for instruction in move_by(-bytes) {
             function.instruction(&instruction);
         }
-        // A block in place of the function's own: what leaves the function leaves the block.
+        // Wrap the body in a block, so that returns reach the code that restores the pointer.
         function.instruction(&Instruction::Block(BlockType::Empty));
         let mut depth = 0;
         for operator in body.get_operators_reader()? {
@@ -165,7 +165,7 @@ impl Cutter<'_> {
                 Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } | Operator::TryTable { .. } => {
                     depth += 1;
                 }
-                // The last one ends the block.
+                // The body's final `end` closes the wrapping block.
                 Operator::End => depth -= 1,
                 _ => {}
             }
@@ -278,7 +278,7 @@ impl Reencode for Cutter<'_> {
         let mut function = self.new_function_with_parsed_locals(&body)?;
         for operator in body.get_operators_reader()? {
             let operator = operator?;
-            // Constructors take and return nothing; validation finds it out if one does.
+            // Constructors have no parameters or results. If one does, the module fails validation later.
             let gone = matches!(operator, Operator::Call { function_index }
                 if self.survey.places.get(function_index as usize) == Some(&None));
             if !gone {

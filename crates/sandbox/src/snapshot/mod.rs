@@ -1,20 +1,19 @@
-//! A started program: a module that ran up to some point, written down as a module that goes on from there.
+//! Pre-initialisation: runs a module and saves its state as a new module that resumes from there.
 //!
-//! A Python interpreter needs a second to start and a unit has milliseconds, so what is pinned and run is the state after
-//! the start: [`take`] makes a command out of a *reactor*, a module that exports
+//! A Python interpreter takes a second to start, but a unit should start in milliseconds, so the chain pins a snapshot
+//! of the started interpreter. [`take`] builds a WASI command from a *reactor*, a module with these exports:
 //!
 //! | export | type | meaning |
 //! |---|---|---|
-//! | `memory` | | everything that it knows |
+//! | `memory` | | the reactor's state |
 //! | `_initialize` | `() -> ()` | called once, first |
-//! | `host_alloc` | `(length) -> pointer` | room for a text in its memory, never given back |
-//! | `turn` | `(pointer, length) -> status` | run the text; status 0 is success |
+//! | `host_alloc` | `(length) -> pointer` | allocates memory for a script; never freed |
+//! | `turn` | `(pointer, length) -> status` | runs a script; status 0 is success |
 //!
-//! The result has its memory and variables as they were after the last turn, and an export `_start` that runs one more
-//! text and exits with its status. Nothing of the machine gets into it: the reactor sees the same host as a unit does,
-//! and the bytes are the same wherever the snapshot is taken.
+//! The snapshot has the memory and globals from after the last turn. Its `_start` export runs one more script and exits
+//! with that script's status. The reactor sees the same host as a unit, so every machine produces the same bytes.
 //!
-//! Functions that are not wanted can be [cut](Recipe::cut) away first, which makes a large module quick to compile.
+//! A recipe can first [cut](Recipe::cut) unneeded functions, which speeds up the compilation of a large module.
 
 mod cut;
 mod run;
@@ -28,65 +27,65 @@ use wasm_encoder::reencode;
 use crate::engine::MachineError;
 use crate::wasi::Files;
 
-/// How a snapshot is made.
+/// Instructions for taking a snapshot.
 pub struct Recipe<'a> {
-    /// Functions that are left out, by their index in the delivered module. Nothing that stays may call or name one of
-    /// them; the places in tables where they were hold a function that traps.
+    /// Functions to remove, by index in the original module. Remaining code must not call or reference them. A trapping
+    /// stub replaces them in tables.
     pub cut: &'a [Range<u32>],
-    /// A function whose calls to functions left out are left out too: the one that calls all constructors.
+    /// The function that calls all constructors. Its calls to removed functions are dropped.
     pub constructors: Option<u32>,
-    /// Functions that take so many bytes more of the module's own stack while they run. C code that watches that stack to
-    /// see how deep it is overlooks functions that keep all they have in locals.
+    /// Pairs of a function index and the extra bytes of in-memory stack that it reserves. Without them, C code that
+    /// measures recursion depth on that stack misses functions that use only locals.
     pub padded: &'a [(u32, u32)],
-    /// Words of its memory that are changed after the last turn: settings that it offers no other way to.
+    /// Memory patches applied after the last turn, for settings that the reactor does not expose.
     pub words: &'a [Word],
-    /// What the reactor can read until the snapshot is taken. None of it may be open then.
+    /// Files that the reactor can read. It must close them all before the snapshot is taken.
     pub files: Arc<Files>,
-    /// The texts that are run, in order.
+    /// The scripts to run, in order.
     pub turns: &'a [&'a str],
-    /// The text that `_start` runs.
+    /// The script that `_start` runs.
     pub entry: &'a str,
 }
 
-/// A word of 32 bits in a reactor's memory that is changed.
+/// A patch to one 32-bit word of a reactor's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Word {
-    /// Where.
+    /// Byte address of the word.
     pub address: u32,
-    /// What it holds then; anything else means that the recipe is for another module.
+    /// The expected value. A mismatch means that the recipe is for another module.
     pub from: u32,
-    /// What it shall hold.
+    /// The new value.
     pub to: u32,
 }
 
-/// Why there is no snapshot.
+/// An error while taking a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The module cannot be read.
     #[error("invalid module: {0}")]
     Invalid(String),
-    /// The module is no reactor of the kind described, or does what a snapshot cannot hold.
+    /// The module is not a suitable reactor, or has state that a snapshot cannot capture.
     #[error("no snapshot can be taken of this module: {0}")]
     Unfit(String),
-    /// Something that stays needs something that is cut.
+    /// A remaining function needs a removed one.
     #[error("function {user} needs function {needed}, which the recipe cuts; cut both or none")]
     Needed {
-        /// What stays, in the delivered module's numbering.
+        /// Index of the remaining function in the original module.
         user: u32,
-        /// What would go.
+        /// Index of the removed function.
         needed: u32,
     },
     /// A turn failed.
     #[error("turn {turn} failed: {reason}\n{log}")]
     Turn {
-        /// Which, counted from 0; the number of turns stands for what comes after the last.
+        /// Zero-based index of the turn. Equals the number of turns if a step after the last one failed.
         turn: usize,
-        /// How it ended.
+        /// The cause of the failure.
         reason: String,
-        /// What it wrote.
+        /// The reactor's stdout and stderr.
         log: String,
     },
-    /// This machine cannot.
+    /// This machine failed.
     #[error(transparent)]
     Machine(#[from] MachineError),
 }
@@ -106,17 +105,17 @@ impl From<reencode::Error<SnapshotError>> for SnapshotError {
     }
 }
 
-/// Run the reactor as the recipe says and write down the state after it.
+/// Runs the reactor according to the recipe and returns the snapshot module.
 ///
 /// # Errors
-/// [`SnapshotError`] if the module is no such reactor, the recipe does not fit it, or a turn fails.
+/// [`SnapshotError`] if the module is not a suitable reactor, the recipe does not match it, or a turn fails.
 pub fn take(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
     let reactor = cut::cut(module, recipe)?;
     let state = run::run(&reactor, recipe)?;
     write::write(&reactor, &state)
 }
 
-/// Name of the export under which a mutable global variable can be read.
+/// The export name of a mutable global.
 fn global_export(index: u32) -> String {
     format!("noria-snapshot:{index}")
 }

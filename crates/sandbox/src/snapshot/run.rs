@@ -1,4 +1,4 @@
-//! Runs a reactor with the host that units have.
+//! Runs a reactor on the same host as units.
 
 use std::sync::Arc;
 use std::thread;
@@ -11,24 +11,24 @@ use crate::engine::{MachineError, THREAD_STACK, offer, snapshot_settings};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Function, GuestMemory, Host, MOST_PARAMETERS, Meter, Stop};
 
-/// What a module's instance holds after the last turn.
+/// The state of the instance after the last turn.
 pub(super) struct Image {
     pub(super) memory: Vec<u8>,
     /// Index and bits of each mutable global.
     pub(super) globals: Vec<(u32, Val)>,
-    /// Where the text lies that `_start` runs.
+    /// Pointer and length of the script that `_start` runs.
     pub(super) entry: (i32, i32),
 }
 
 struct State {
     host: Host,
     memory: Option<Memory>,
-    /// Counts host calls, so that the clock goes on; nothing else is metered here.
+    /// Fuel used by host calls, which advances the clock. Nothing else is metered here.
     used: u64,
     stop: Option<Stop>,
 }
 
-/// The error that ends compiled code when the host stopped the program.
+/// Unwinds guest code when the host stops the program.
 #[derive(Debug, thiserror::Error)]
 #[error("it called proc_exit")]
 struct Stopped;
@@ -36,7 +36,7 @@ struct Stopped;
 pub(super) fn run(reactor: &[u8], recipe: &Recipe<'_>) -> Result<Image, SnapshotError> {
     let engine = snapshot_settings().and_then(|settings| Engine::new(&settings)).map_err(machine)?;
     let module = Module::new(&engine, reactor).map_err(|error| SnapshotError::Invalid(format!("{error:#}")))?;
-    // A thread of its own, because compiled code needs more stack than any caller has.
+    // Guest code needs a larger stack than the caller's thread has.
     thread::scope(|scope| {
         let thread = thread::Builder::new()
             .name("snapshot".into())
@@ -111,7 +111,7 @@ fn change(word: Word, memory: Memory, store: &mut Store<State>) -> Result<(), Sn
     Ok(())
 }
 
-/// Copies a text into the reactor's memory.
+/// Copies a script into the reactor's memory.
 fn place(
     text: &str,
     turn: usize,

@@ -13,7 +13,7 @@ use wasmtime::Val;
 
 type Encoded<T> = Result<T, reencode::Error<SnapshotError>>;
 
-/// Zeros that are worth a segment of their own on each side.
+/// The shortest run of zero bytes that splits a data segment.
 const GAP: usize = 256;
 const PAGE: usize = 65_536;
 
@@ -191,7 +191,7 @@ impl Reencode for Writer<'_> {
     }
 }
 
-/// The parts of a memory between longer runs of zeros, each with its address.
+/// Splits memory at long runs of zeros and returns each part with its address.
 fn segments(memory: &[u8]) -> Vec<(usize, &[u8])> {
     let mut parts: Vec<(usize, usize)> = Vec::new();
     let mut at = 0;

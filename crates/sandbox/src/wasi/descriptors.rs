@@ -1,4 +1,4 @@
-//! Open descriptors: the three streams, the root directory at 3, and what a program opens below it.
+//! File descriptors: the three standard streams, the root directory at 3, and files that the program opens.
 
 use super::errno::Errno;
 use super::files::ROOT;
@@ -6,10 +6,10 @@ use super::files::ROOT;
 /// The most descriptors that can be open at once.
 pub const DESCRIPTORS_MAX: usize = 1024;
 
-/// The descriptor of the root directory, the only one that is open beforehand beside the streams.
+/// The descriptor of the root directory, the only preopened one.
 pub(super) const PREOPENED: u32 = 3;
 
-/// What an open descriptor stands for.
+/// The target of an open descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Descriptor {
     /// The unit's input, a seekable file.
@@ -22,7 +22,7 @@ pub(super) enum Descriptor {
     Node { index: usize, position: u64 },
 }
 
-/// The table of open descriptors. A new one gets the lowest free number, as POSIX asks.
+/// The table of open descriptors. A new one gets the lowest free number, as POSIX requires.
 #[derive(Debug)]
 pub(super) struct Descriptors {
     open: Vec<Option<Descriptor>>,
@@ -49,7 +49,7 @@ impl Descriptors {
         self.open.get(number as usize).copied().flatten().ok_or(Errno::BADF)
     }
 
-    /// Move the position of a file or directory that [`get`](Self::get) has just found.
+    /// Sets the position of a descriptor that [`get`](Self::get) has already validated.
     pub(super) fn set_position(&mut self, number: u32, to: u64) {
         if let Some(Some(Descriptor::Input { position } | Descriptor::Node { position, .. })) =
             self.open.get_mut(number as usize)

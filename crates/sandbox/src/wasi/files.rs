@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use super::errno::Errno;
 
-/// The longest path that is looked at, in bytes.
+/// Maximum length of a path, in bytes.
 pub const PATH_MAX: u32 = 4096;
-/// The longest name in a directory, in bytes.
+/// Maximum length of a file name, in bytes.
 pub const NAME_MAX: usize = 255;
-/// The most files that a program may bring.
+/// Maximum number of files per program.
 pub const FILES_MAX: usize = 65_536;
 
 /// The root directory's index.
 pub(super) const ROOT: usize = 0;
 
-/// A file or directory; its index in [`Files`] is its inode number less one.
+/// A file or directory. Its inode number is its index in [`Files`] plus one.
 #[derive(Debug)]
 pub(super) enum Node {
     File(Arc<[u8]>),
@@ -30,7 +30,7 @@ pub struct Files {
     nodes: Vec<Node>,
 }
 
-/// A file that cannot be part of a file system.
+/// An error while building a file system.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
     /// A path that is empty, absolute, too long, or has an empty, `.`, `..` or overlong part.
@@ -51,10 +51,10 @@ impl Default for Files {
 }
 
 impl Files {
-    /// The tree of `files`, each a path relative to the root (`lib/python.zip`) and its contents.
+    /// Builds a tree from pairs of a path relative to the root (`lib/python.zip`) and file contents.
     ///
     /// # Errors
-    /// [`FilesError`] names the path that cannot be.
+    /// [`FilesError`] if a path is invalid or duplicated, or if there are too many files.
     pub fn new(files: impl IntoIterator<Item = (String, Arc<[u8]>)>) -> Result<Self, FilesError> {
         let mut sorted = BTreeMap::new();
         for (count, (path, contents)) in files.into_iter().enumerate() {
@@ -113,15 +113,15 @@ impl Files {
         }
     }
 
-    /// The node with this index. Indices come from this tree only.
+    /// Returns a node. The index must come from this tree.
     pub(super) fn node(&self, index: usize) -> &Node {
         &self.nodes[index]
     }
 
-    /// The node that `path` names from `directory` on.
+    /// Resolves `path` relative to `directory`.
     ///
     /// # Errors
-    /// `ENOENT`, `ENOTDIR`, `ENAMETOOLONG`, or `ENOTCAPABLE` for a path that is absolute or climbs above the root.
+    /// `ENOENT`, `ENOTDIR`, `ENAMETOOLONG`, or `ENOTCAPABLE` for a path that is absolute or escapes the root.
     pub(super) fn resolve(&self, directory: usize, path: &[u8]) -> Result<usize, Errno> {
         if path.is_empty() {
             return Err(Errno::NOENT);
@@ -137,7 +137,7 @@ impl Files {
         }
         let mut at = directory;
         for part in path.split(|byte| *byte == b'/') {
-            // Every part, also the empty one after a trailing slash, needs a directory to stand in.
+            // Every component needs a parent directory, including the empty one after a trailing slash.
             let Node::Directory { parent, .. } = self.node(at) else { return Err(Errno::NOTDIR) };
             at = match part {
                 b"" | b"." => at,

@@ -15,9 +15,10 @@ pub const MOST_PARAMETERS: usize = 9;
 /// The module from which WASI preview 1 is imported.
 pub const WASI: &str = "wasi_snapshot_preview1";
 
-/// Hand the table of host functions to the macro `$with`: `Variant "module" "name" (parameters) -> result;` each.
+/// Passes the table of host functions to the macro `$with`, as rows of `Variant "module" "name" (parameters) ->
+/// result;`.
 ///
-/// A new host function is one row here and one arm in [`super::Host::call`].
+/// To add a host function, add a row here and a match arm in [`super::Host::call`].
 macro_rules! host_functions {
     ($with:ident $($context:tt)*) => {
         $with! { $($context)*
@@ -99,7 +100,7 @@ macro_rules! define {
         }
 
         impl Function {
-            /// All of them.
+            /// All host functions.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// The module that it is imported from.
@@ -108,7 +109,7 @@ macro_rules! define {
                 match self { $(Self::$variant => $module),* }
             }
 
-            /// Its name.
+            /// The import name.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name),* }

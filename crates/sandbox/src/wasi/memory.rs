@@ -1,4 +1,4 @@
-//! The guest's linear memory as a host call sees it: every access is checked, none allocates.
+//! Bounds-checked, allocation-free access to the guest's linear memory.
 
 use super::errno::Errno;
 
@@ -8,7 +8,7 @@ pub struct GuestMemory<'a> {
 }
 
 impl<'a> GuestMemory<'a> {
-    /// The memory whose contents are `bytes`.
+    /// Wraps the bytes of a linear memory.
     pub fn new(bytes: &'a mut [u8]) -> Self {
         Self { bytes }
     }
@@ -19,40 +19,40 @@ impl<'a> GuestMemory<'a> {
         self.bytes.len()
     }
 
-    /// `length` bytes from `pointer` on.
+    /// Borrows `length` bytes at `pointer`.
     ///
     /// # Errors
-    /// `EFAULT` if they do not lie wholly inside the memory.
+    /// `EFAULT` if the range is out of bounds.
     pub fn bytes(&self, pointer: u32, length: u32) -> Result<&[u8], Errno> {
         let start = pointer as usize;
         let end = start.checked_add(length as usize).ok_or(Errno::FAULT)?;
         self.bytes.get(start..end).ok_or(Errno::FAULT)
     }
 
-    /// `length` writable bytes from `pointer` on.
+    /// Mutably borrows `length` bytes at `pointer`.
     ///
     /// # Errors
-    /// `EFAULT` if they do not lie wholly inside the memory.
+    /// `EFAULT` if the range is out of bounds.
     pub fn bytes_mut(&mut self, pointer: u32, length: u32) -> Result<&mut [u8], Errno> {
         let start = pointer as usize;
         let end = start.checked_add(length as usize).ok_or(Errno::FAULT)?;
         self.bytes.get_mut(start..end).ok_or(Errno::FAULT)
     }
 
-    /// Copy `bytes` to `pointer`.
+    /// Copies `bytes` to `pointer`.
     ///
     /// # Errors
-    /// `EFAULT` if they do not fit; nothing is written then.
+    /// `EFAULT` if the range is out of bounds. The memory is then unchanged.
     pub fn write(&mut self, pointer: u32, bytes: &[u8]) -> Result<(), Errno> {
         let length = u32::try_from(bytes.len()).map_err(|_| Errno::FAULT)?;
         self.bytes_mut(pointer, length)?.copy_from_slice(bytes);
         Ok(())
     }
 
-    /// Check that `length` bytes at `pointer` can be written, before anything has an effect.
+    /// Checks a range without accessing it, so that a call can fail before it has any effect.
     ///
     /// # Errors
-    /// `EFAULT` if they do not lie wholly inside the memory.
+    /// `EFAULT` if the range is out of bounds.
     pub fn probe(&self, pointer: u32, length: u32) -> Result<(), Errno> {
         self.bytes(pointer, length).map(|_| ())
     }

@@ -1,24 +1,24 @@
-//! WASI preview 1 with no real resource behind it (protocol 2, "Host").
+//! WASI preview 1 without access to real resources (protocol 2, "Host").
 //!
-//! Everything a program can see is fixed by its unit and its program:
+//! The unit and its program determine everything that the guest can observe:
 //!
-//! | what | fixed as |
+//! | resource | behaviour |
 //! |---|---|
 //! | arguments | [`ARGUMENTS`] |
 //! | environment | [`ENVIRONMENT`] |
 //! | stdin | the unit's input, a seekable file |
-//! | stdout | the output, at most [`OUTPUT_MAX`] bytes; one more ends the unit with status 5 |
-//! | stderr | the log; what goes beyond [`LOG_MAX`] bytes is dropped silently |
+//! | stdout | the output; more than [`OUTPUT_MAX`] bytes end the unit with status 5 |
+//! | stderr | the log, silently truncated to [`LOG_MAX`] bytes |
 //! | files | the program's [`Files`], read-only, preopened as `/` at descriptor 3 |
-//! | clocks | all of them: [`EPOCH_NS`] plus one nanosecond per fuel used so far |
-//! | randomness | one BLAKE3 output stream keyed by `unit_id`, read on from call to call |
-//! | sleeping | `poll_oneoff` answers every clock subscription at once; no clock moves by it |
-//! | all else | `ENOSYS`, with the signature of preview 1 |
+//! | clocks | all read [`EPOCH_NS`] plus one nanosecond per fuel used so far |
+//! | randomness | one BLAKE3 output stream keyed by `unit_id`, continued across calls |
+//! | sleeping | `poll_oneoff` completes clock subscriptions immediately, without advancing the clocks |
+//! | other functions | have their preview 1 signature and return `ENOSYS` |
 //!
-//! A host call is paid for before it runs ([`price`]). Pointers and lengths are the guest's and hostile: they are checked
-//! against its memory, counts have limits, and nothing is allocated that the guest names the size of.
+//! The host charges for a call before running it ([`price`]). It does not trust guest pointers and lengths: it checks
+//! bounds, limits counts and never allocates a size chosen by the guest.
 //!
-//! The host knows no engine: an engine hands [`Host::call`] the arguments, the guest's memory and the fuel counter.
+//! The host is independent of the engine, which passes the arguments, guest memory and fuel meter to [`Host::call`].
 
 pub mod descriptors;
 pub mod errno;
@@ -45,27 +45,27 @@ pub use price::Meter;
 pub const ARGUMENTS: &[&str] = &["noria"];
 /// The environment of every program.
 pub const ENVIRONMENT: &[&str] = &["HOME=/", "LANG=C.UTF-8", "PYTHONHASHSEED=0", "TZ=UTC"];
-/// Where every clock starts: 2026-01-01T00:00:00Z in nanoseconds since 1970.
+/// The initial time of every clock: 2026-01-01T00:00:00Z in nanoseconds since 1970.
 pub const EPOCH_NS: u64 = 1_767_225_600_000_000_000;
 /// Bytes of output that a unit may write (`OUTPUT_MAX` of the protocol).
 pub const OUTPUT_MAX: usize = 64 << 20;
-/// Bytes of log that are kept: the beginning.
+/// Maximum log size in bytes. Later bytes are dropped.
 pub const LOG_MAX: usize = 64 << 10;
-/// The most vectors of one read or write, and subscriptions of one poll.
+/// Maximum vectors per read or write, and subscriptions per poll.
 pub const VECTORS_MAX: u32 = 1024;
 
-/// Why a program does not go on after a host call.
+/// The reason a host call stops the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
     /// It called `proc_exit` with this code.
     Exit(u32),
-    /// Its fuel is used up: the counter is beyond the limit.
+    /// It exceeded the fuel limit.
     Fuel,
-    /// It wrote more output than it may.
+    /// It exceeded the output limit.
     Output,
 }
 
-/// What ends a host function early: an error number for the guest, or the end of the program.
+/// An early exit from a host function: either an error number for the guest or the end of the program.
 enum Failure {
     Errno(Errno),
     Stop(Stop),
@@ -96,7 +96,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// The host of the unit `unit_id` with this input, for a program with these files.
+    /// Creates the host for one unit.
     #[must_use]
     pub fn new(unit_id: &B256, input: Arc<[u8]>, files: Arc<Files>) -> Self {
         Self {
@@ -115,22 +115,22 @@ impl Host {
         (self.output, self.log)
     }
 
-    /// The output and the log written so far, of a host that goes on.
+    /// Borrows the output and the log written so far.
     pub(crate) fn written(&self) -> (&[u8], &[u8]) {
         (&self.output, &self.log)
     }
 
-    /// Whether the program holds a file or directory open beside what every program starts with.
+    /// Whether any descriptor above the four initial ones is open.
     pub(crate) fn has_open_files(&self) -> bool {
         self.descriptors.any_opened()
     }
 
-    /// Run one host function. Arguments beyond its parameters are ignored; an `i32` uses the low half of its place.
+    /// Runs a host function. Extra arguments are ignored, and an `i32` argument occupies the low 32 bits.
     ///
-    /// Returns the error number for the guest. The caller keeps `meter.used()` as the new fuel counter in every case.
+    /// Returns the error number for the guest. The caller must update its counter from `meter.used()`, even on error.
     ///
     /// # Errors
-    /// [`Stop`] if the program must not go on.
+    /// [`Stop`] if the program must stop.
     pub fn call(
         &mut self,
         function: Function,
@@ -175,7 +175,7 @@ impl Host {
             Function::PollOneoff => poll(int[0], int[1], int[2], int[3], memory, meter),
 
             Function::FdClose => Ok(self.descriptors.close(int[0])?),
-            // Nothing waits to be written and flags change nothing here, but programs call these before they exit.
+            // These have no effect here, but programs call them before they exit.
             Function::FdSync | Function::FdDatasync | Function::FdFdstatSetFlags => {
                 self.descriptors.get(int[0])?;
                 Ok(())
@@ -221,7 +221,7 @@ impl Host {
     }
 }
 
-/// `args_get` and `environ_get`: pointers at `pointers`, the strings, each with a zero byte, one after another at `at`.
+/// `args_get` and `environ_get`: writes the zero-terminated strings at `at` and their addresses at `pointers`.
 fn strings(list: &[&str], pointers: u32, at: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> Answer {
     let length: usize = list.iter().map(|string| string.len() + 1).sum();
     meter.charge(price::copy(length as u64))?;
@@ -232,7 +232,7 @@ fn strings(list: &[&str], pointers: u32, at: u32, memory: &mut GuestMemory<'_>, 
         memory.write(pointers + 4 * index as u32, &next.to_le_bytes())?;
         memory.write(next, string.as_bytes())?;
         memory.write(next + string.len() as u32, &[0])?;
-        // Wraps only for the end of the last string at the very end of 4 GiB, which is not used.
+        // Wraps only if the last string ends exactly at 4 GiB, and the value is then unused.
         next = next.wrapping_add(string.len() as u32 + 1);
     }
     Ok(())
@@ -246,12 +246,12 @@ fn string_sizes(list: &[&str], count: u32, length: u32, memory: &mut GuestMemory
     Ok(())
 }
 
-/// Real time, monotonic, process time and thread time are one clock here; others do not exist.
+/// Accepts the real-time, monotonic, process and thread clocks, which are all the same clock.
 fn clock(id: u32) -> Answer {
     if id < 4 { Ok(()) } else { Err(Errno::INVAL.into()) }
 }
 
-/// Answer `count` subscriptions at once, in their order: clocks have passed, descriptors cannot be waited for.
+/// Completes `count` subscriptions immediately, in order. Timers expire; waiting on a descriptor is unsupported.
 fn poll(from: u32, to: u32, count: u32, stored: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> Answer {
     const SUBSCRIPTION: u32 = 48;
     const EVENT: u32 = 32;

@@ -1,4 +1,4 @@
-//! Looking things up in the file system by path.
+//! Host functions for paths and directories.
 
 use super::descriptors::{Descriptor, PREOPENED};
 use super::files::{Node, PATH_MAX};
@@ -14,7 +14,7 @@ const EXCLUSIVE: u32 = 4;
 const TRUNCATE: u32 = 8;
 const RIGHT_TO_WRITE: u64 = 1 << 6;
 
-/// How a file is to be opened.
+/// The flags and rights passed to `path_open`.
 #[derive(Clone, Copy)]
 pub(super) struct Asked {
     pub(super) oflags: u32,
@@ -30,7 +30,7 @@ impl Host {
         Ok(memory.write(result, &record)?)
     }
 
-    /// `fd_prestat_dir_name`: its name, `/`.
+    /// `fd_prestat_dir_name`: the preopened directory is `/`.
     pub(super) fn fd_prestat_dir_name(
         &self,
         fd: u32,
@@ -50,7 +50,7 @@ impl Host {
         if fd == PREOPENED { Ok(()) } else { Err(Errno::BADF) }
     }
 
-    /// The node that the path at `pointer` names from the open directory `fd` on.
+    /// Resolves the path at `pointer` relative to the open directory `fd`.
     fn look_up(
         &self,
         fd: u32,
@@ -67,7 +67,7 @@ impl Host {
         Ok(self.files.resolve(index, memory.bytes(pointer, length)?))
     }
 
-    /// `path_open`: for reading; what would write meets a read-only file system.
+    /// `path_open`: opens for reading. Any request to write fails, because the file system is read-only.
     #[expect(clippy::too_many_arguments, reason = "the parameters of preview 1, and the guest")]
     pub(super) fn path_open(
         &mut self,
@@ -98,7 +98,7 @@ impl Host {
         Ok(memory.write(result, &opened.to_le_bytes())?)
     }
 
-    /// `path_filestat_get`: type, size and times of what a path names.
+    /// `path_filestat_get`: type, size and times of the file at a path.
     pub(super) fn path_filestat_get(
         &self,
         fd: u32,
@@ -113,7 +113,7 @@ impl Host {
         Ok(memory.write(result, &filestat(inode, kind, size))?)
     }
 
-    /// `path_readlink`: there are no links, but programs ask before they open (`EINVAL` means: not a link).
+    /// `path_readlink`: returns `EINVAL` (not a link). There are no links, but programs check before opening a file.
     pub(super) fn path_readlink(
         &self,
         fd: u32,
@@ -126,7 +126,7 @@ impl Host {
         Err(Errno::INVAL.into())
     }
 
-    /// `fd_readdir`: `.`, `..` and the names in their order, from the `cookie`-th on; the last may be cut off.
+    /// `fd_readdir`: lists `.`, `..` and the sorted names from index `cookie`. The last entry may be truncated.
     #[expect(clippy::too_many_arguments, reason = "the parameters of preview 1, and the guest")]
     pub(super) fn fd_readdir(
         &self,
@@ -142,7 +142,7 @@ impl Host {
         let Node::Directory { parent, entries } = self.files.node(index) else { return Err(Errno::NOTDIR.into()) };
         memory.probe(pointer, length)?;
         memory.probe(used, 4)?;
-        // Skipping to the cookie looks at each entry before it.
+        // Seeking to the cookie visits every earlier entry.
         let skipped = cookie.min(entries.len() as u64 + 2);
         meter.charge(skipped * price::ENTRY)?;
         let dots = [(".", index), ("..", *parent)];

@@ -1,12 +1,11 @@
-//! What host calls cost, in fuel. The prices are rules of the chain: changing one changes results.
+//! Fuel prices of host calls. They are part of the chain's rules: changing one changes results.
 //!
-//! A call pays when it enters and again for the bytes it is about to move, always before it moves them, so that no
-//! work is done that was not paid for. Ordinary code takes 0.02 to 0.10 ns per fuel; moving bytes costs what the bulk
-//! instructions cost.
+//! A call pays on entry and again before it moves any bytes, so the host never does unpaid work. Ordinary code takes
+//! 0.02 to 0.10 ns per fuel. Moving a byte costs the same as in a bulk instruction.
 
 use super::Stop;
 
-/// Every call, whatever it does: leaving and entering the guest, looking at the arguments.
+/// Base price of every call: switching between guest and host, and reading the arguments.
 pub const CALL: u64 = 40;
 /// Each vector of a scattered read or gathered write, each subscription of a poll.
 pub const VECTOR: u64 = 4;
@@ -14,16 +13,16 @@ pub const VECTOR: u64 = 4;
 pub const PATH_BYTE: u64 = 4;
 /// Each random byte: an eighth of a compression function or less.
 pub const RANDOM_BYTE: u64 = 1;
-/// Each directory entry that a listing looks at.
+/// Each directory entry that a listing visits.
 pub const ENTRY: u64 = 8;
 
-/// Moving `length` bytes between guest and host.
+/// The price of copying `length` bytes between guest and host.
 #[must_use]
 pub fn copy(length: u64) -> u64 {
     1 + length / 8
 }
 
-/// Fuel used so far and the most that may be used.
+/// Tracks used fuel against a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meter {
     used: u64,
@@ -37,16 +36,16 @@ impl Meter {
         Self { used, limit }
     }
 
-    /// What was counted so far; more than the limit once a charge could not be paid.
+    /// Fuel used so far. Exceeds the limit after a failed charge.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.used
     }
 
-    /// Count `fuel` more.
+    /// Charges `fuel`.
     ///
     /// # Errors
-    /// [`Stop::Fuel`] if the counter is then beyond the limit; it stays there.
+    /// [`Stop::Fuel`] if the total exceeds the limit. The charge is not undone.
     pub fn charge(&mut self, fuel: u64) -> Result<(), Stop> {
         self.used = self.used.saturating_add(fuel);
         if self.used > self.limit { Err(Stop::Fuel) } else { Ok(()) }

@@ -12,13 +12,13 @@ pub(super) const UNKNOWN: u8 = 0;
 pub(super) const DIRECTORY: u8 = 3;
 pub(super) const REGULAR: u8 = 4;
 
-/// All rights of preview 1: what may not be done is refused when it is tried.
+/// All rights of preview 1. Forbidden operations fail only when the program attempts them.
 const ALL_RIGHTS: u64 = (1 << 30) - 1;
 
 /// A pointer and a length.
 type Vector = (u32, u32);
 
-/// The vectors at `pointer`, read before anything is written over them.
+/// Copies the I/O vectors at `pointer`, because the call may overwrite them.
 fn vectors(pointer: u32, count: u32, memory: &GuestMemory<'_>, meter: &mut Meter) -> Result<Vec<Vector>, Failure> {
     if count > VECTORS_MAX {
         return Err(Errno::INVAL.into());
@@ -34,7 +34,7 @@ fn rest(content: &[u8], position: u64) -> &[u8] {
 }
 
 impl Host {
-    /// `fd_read`, and `fd_pread` if `offset` is given: fill the vectors in turn with what is there.
+    /// `fd_read`, or `fd_pread` if `offset` is given: fills the vectors in order with the available bytes.
     #[expect(clippy::too_many_arguments, reason = "the parameters of preview 1, and the guest")]
     pub(super) fn fd_read(
         &mut self,
@@ -59,7 +59,7 @@ impl Host {
         let vectors = vectors(pointer, count, memory, meter)?;
         let mut left = rest(content, offset.unwrap_or(position));
         let room: u64 = vectors.iter().map(|(_, length)| u64::from(*length)).sum();
-        // At most the content's length is copied, so neither the price nor the count depends on a wild length.
+        // Cap at the remaining content, so that an oversized buffer affects neither the price nor the count.
         let total = room.min(left.len() as u64).min(u64::from(u32::MAX));
         meter.charge(price::copy(total))?;
         left = &left[..total as usize];
@@ -113,7 +113,7 @@ impl Host {
         Ok(())
     }
 
-    /// `fd_seek`; with offset 0 from the current position also `fd_tell`.
+    /// `fd_seek`. Also implements `fd_tell`, as a relative seek by 0.
     pub(super) fn fd_seek(
         &mut self,
         fd: u32,
@@ -158,7 +158,7 @@ impl Host {
         Ok(memory.write(result, &filestat(inode, kind, size))?)
     }
 
-    /// Inode, type and size. The streams' inodes lie above any file's.
+    /// Inode, type and size. Streams have higher inode numbers than any file.
     fn stat(&self, descriptor: Descriptor) -> (u64, u8, u64) {
         const STREAMS: u64 = 1 << 32;
         match descriptor {

@@ -2,14 +2,14 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A guest that is only a memory: tests put arguments into it, call, and look at what is there.
+/// A guest without code. Tests write arguments to its memory, call the host and inspect the memory.
 struct Guest {
     host: Host,
     memory: Vec<u8>,
     meter: Meter,
 }
 
-/// Where the tests let results be written.
+/// Address for results.
 const RESULT: u64 = 64;
 const FREE: u64 = 1024;
 
@@ -130,7 +130,7 @@ fn stdin_is_the_input_and_can_be_sought() {
     guest.succeed(Function::FdPread, &[0, at, count, 1, RESULT]);
     assert_eq!(guest.bytes(FREE, 3), b"123");
     assert_eq!(guest.read(0, 9), b"9", "a read at an offset moves nothing");
-    // Beyond the end there is nothing, before the beginning no position.
+    // Reading past the end returns no data; seeking before the start fails.
     guest.succeed(Function::FdSeek, &[0, i64::MAX.cast_unsigned(), 0, RESULT]);
     assert_eq!(guest.read(0, 9), b"");
     assert_eq!(guest.call(Function::FdSeek, &[0, 1, 1, RESULT]), Errno::OVERFLOW);
@@ -265,7 +265,7 @@ fn files_are_opened_read_listed_and_never_written() {
     assert_eq!(guest.call(Function::FdPrestatGet, &[4, RESULT]), Errno::BADF);
 }
 
-/// The names that `fd_readdir` gives from `cookie` on into a buffer of `length` bytes, and the cookie to go on with.
+/// Calls `fd_readdir` from `cookie` with a buffer of `length` bytes. Returns the names and the next cookie.
 fn list(guest: &mut Guest, fd: u64, cookie: u64, length: u64) -> (Vec<String>, u64, bool) {
     guest.succeed(Function::FdReaddir, &[fd, FREE, length, cookie, RESULT]);
     let used = u64::from(guest.u32(RESULT));
@@ -365,7 +365,7 @@ fn a_module_without_memory_can_still_call() {
     assert_eq!(guest.call(Function::RandomGet, &[0, 0]), Errno::SUCCESS);
 }
 
-/// Arguments as a hostile program chooses them: small, at the edges, or anything.
+/// Hostile arguments: small, boundary or arbitrary values.
 fn argument() -> impl Strategy<Value = u64> {
     prop_oneof![
         0_u64..8,
@@ -382,8 +382,7 @@ fn calls() -> impl Strategy<Value = Vec<(Function, [u64; MOST_PARAMETERS])>> {
 }
 
 proptest! {
-    /// Whatever is called with whatever arguments over whatever memory: no panic, the same answers again, and no more
-    /// bytes written than were paid for.
+    /// Arbitrary calls never panic, are deterministic and write no more bytes than they paid for.
     #[test]
     fn any_calls_are_answered_within_bounds(calls in calls(), seed in any::<u64>()) {
         let play = || {

@@ -1,4 +1,4 @@
-//! Random programs that do nothing but move and compute floats, NaNs above all, through locals, loops and branches.
+//! Random programs that pass floats, especially NaNs, through arithmetic, locals, loops and branches.
 
 use std::fmt::Write;
 
@@ -87,7 +87,7 @@ impl Generator {
                 let counter = self.counters;
                 self.counters += 1;
                 let (body, turns) = (self.block(depth, true), 1 + self.below(3));
-                // Counted before the body, so that a branch to its start ends as well.
+                // Count before the body, so that a branch to its start also terminates.
                 format!(
                     "(local.set $n{counter} (i32.const 0)) (block (loop
                     (local.set $n{counter} (i32.add (local.get $n{counter}) (i32.const 1)))
@@ -107,7 +107,7 @@ impl Generator {
     fn block(&mut self, depth: u32, is_loop: bool) -> String {
         let outer = std::mem::take(&mut self.text);
         if is_loop {
-            // The block around it.
+            // The enclosing block.
             self.blocks.push(false);
         }
         self.blocks.push(is_loop);
@@ -174,7 +174,7 @@ impl Generator {
         if ty == "v128" { self.pick(&["f32x4", "f64x2"]) } else { ty }
     }
 
-    /// Between types and shapes.
+    /// An expression that converts from another type or shape.
     fn across(&mut self, ty: &str, depth: u32) -> String {
         match (ty, self.below(7)) {
             ("f32", 0 | 1) => format!("(f32.demote_f64 {})", self.value("f64", depth)),

@@ -1,4 +1,4 @@
-//! Runs modules on wasmtime, and rewrites them in the most naive way to have something to compare with.
+//! Test helpers: a wasmtime runner and a naive reference instrumenter.
 
 #![allow(dead_code)] // each test program uses its part
 
@@ -14,20 +14,20 @@ use proptest::prelude::ProptestConfig;
 use proptest::test_runner::RngSeed;
 use wasmtime::{Caller, Config, Engine, Extern, Func, Instance, Linker, Module, Store, Trap, Val, ValType};
 
-/// What one call into a module left behind.
+/// The observable state after a call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct End {
-    /// Results as bits, or nothing after a trap.
+    /// Results as bits; `None` after a trap.
     pub results: Option<Vec<u128>>,
-    /// What the fuel counter said, if the module has one.
+    /// Remaining fuel, if the module has a counter.
     pub fuel_left: Option<i64>,
-    /// What is left of the stack rule, if the module counts it; negative if too little was there.
+    /// Remaining stack units, if the module counts them; negative if the limit was exceeded.
     pub stack_left: Option<i64>,
-    /// The thread's own stack was too small, which says nothing about the module.
+    /// The native stack overflowed, so the result is inconclusive.
     pub machine_failed: bool,
     /// All bytes of the memory.
     pub memory: Vec<u8>,
-    /// What host functions saw: the first argument and the fuel counter.
+    /// The first argument and the fuel counter of each host call.
     pub host_calls: Vec<(i64, i64)>,
 }
 
@@ -36,7 +36,7 @@ impl End {
         self.results.is_none()
     }
 
-    /// The fuel used of `limit`; nothing if there was not enough.
+    /// Fuel used; `None` if it exceeded `limit`.
     pub fn used(&self, limit: i64) -> Option<i64> {
         let left = self.fuel_left.expect("the module counts fuel");
         (left >= 0).then_some(limit - left)
@@ -50,7 +50,7 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Instantiates a module; every function it imports notes that it was called, takes 7 fuel and returns zeroes.
+    /// Instantiates a module. Each import records its call, charges 7 fuel and returns zeros.
     pub fn new(wasm: &[u8]) -> Self {
         Self::try_new(wasm).expect("the module instantiates")
     }
@@ -115,7 +115,7 @@ impl Guest {
         }
     }
 
-    /// Names of the exported functions that the program itself exports.
+    /// Names of the functions that the original program exports.
     pub fn functions(&mut self) -> Vec<String> {
         let exports =
             self.instance.exports(&mut self.store).map(|export| (export.name().to_owned(), export.into_func()));
@@ -166,7 +166,7 @@ fn bits(value: &Val) -> u128 {
     }
 }
 
-/// How many random examples: as many as here, times what `NORIA_CASES` says. CI sees the same ones on every run.
+/// Runs `number` times `NORIA_CASES` random cases. CI uses a fixed seed.
 pub fn cases(number: u32) -> ProptestConfig {
     let times = std::env::var("NORIA_CASES").ok().and_then(|times| times.parse().ok()).unwrap_or(1);
     let rng_seed = if std::env::var_os("CI").is_some() { RngSeed::Fixed(1) } else { RngSeed::Random };

@@ -1,5 +1,5 @@
-//! A second instrumentation, as simple as can be: pays for every single instruction in a global just before it runs, and
-//! canonicalises the result of every single float instruction at once.
+//! A reference instrumenter. It charges a global before every instruction and canonicalises every float result
+//! immediately.
 
 use noria_sandbox::prices;
 use wasm_encoder::{
@@ -29,7 +29,7 @@ macro_rules! define_name {
 }
 wasmparser::for_each_operator!(define_name);
 
-/// Rewrites a module. Its start function is exported as `start` and not started.
+/// Instruments a module. Its start function is exported as `start` instead of running automatically.
 pub fn rewrite(module: &[u8], what: Naive) -> Vec<u8> {
     let mut out = Module::new();
     let (mut globals, mut parameters) = (0, Vec::new());

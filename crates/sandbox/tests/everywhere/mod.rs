@@ -1,4 +1,4 @@
-//! Runs a unit on every engine and compares.
+//! Runs a unit on every engine and compares the outcomes.
 
 #![allow(dead_code)] // each test program uses its part
 
@@ -38,7 +38,7 @@ impl Everywhere {
         sandbox.load(module, self.files.clone())
     }
 
-    /// The outcome, which every engine that knows the module agrees on.
+    /// Returns the outcome, asserting that all engines that support the module agree.
     pub fn run(&self, module: &[u8], input: &[u8], fuel_limit: u64) -> Outcome {
         let mut first: Option<(EngineKind, Outcome)> = None;
         for kind in EngineKind::ALL {

@@ -4,7 +4,7 @@ use wasm_smith::Config;
 
 use super::wat;
 
-/// What a program of the profile exports.
+/// The exports of a WASI command.
 const EXPORTS: &str = r#"(module (memory (export "memory") 1) (func (export "_start")))"#;
 
 const IMPORTS: &str = r#"(module

@@ -7,7 +7,7 @@ use noria_state::{NewBlock, NodeBatch, Options, Reader, Root, Store, StoreError,
 /// Options of a small store without syncing.
 pub const QUICK: Options = Options { sync: false, max_bytes: 1 << 30 };
 
-/// Hash of some numbers: an identity for anything.
+/// Derives a test identifier by hashing numbers.
 pub fn id(parts: &[u64]) -> B256 {
     keccak256(parts.iter().flat_map(|part| part.to_be_bytes()).collect::<Vec<_>>())
 }
@@ -15,7 +15,7 @@ pub fn id(parts: &[u64]) -> B256 {
 /// Changes of a state.
 pub type Writes = Vec<(B256, Option<(Vec<u8>, u64)>)>;
 
-/// Eight entries that the block of this salt writes: its own, and one that every block overwrites.
+/// The eight entries that the block with this salt writes, including one that every block overwrites.
 pub fn writes(salt: u64) -> Writes {
     let mut writes: Vec<_> = (0..7).map(|entry| (id(&[salt, entry]), Some((salt.to_be_bytes().to_vec(), 0)))).collect();
     writes.push((B256::repeat_byte(0x77), Some((salt.to_be_bytes().repeat(5), 0))));
@@ -31,7 +31,7 @@ pub fn genesis(salt: u64) -> NewBlock {
     NewBlock { hash: id(&[salt, 0]), header_rlp: b"genesis".to_vec(), state_root, nodes, ..NewBlock::default() }
 }
 
-/// A child of a stored block with `transactions` transactions; one (number 0) is the same in all blocks of a number.
+/// A child of a stored block. Its first transaction is the same in all blocks at that height.
 pub fn child(reader: &Reader, parent_hash: B256, salt: u64, transactions: u64) -> NewBlock {
     let parent = reader.header(parent_hash).unwrap().unwrap();
     let number = parent.number + 1;
@@ -63,14 +63,14 @@ pub fn open(path: &std::path::Path, options: Options) -> Result<Store, StoreErro
     Ok(store)
 }
 
-/// Check that a block and everything that belongs to it is there, and that its state hashes right.
+/// Asserts that a block is fully stored and that its state matches its root hash.
 pub fn assert_complete(reader: &Reader, block: &NewBlock) {
     assert_stored(reader, block);
     let root = reader.header(block.hash).unwrap().unwrap().state_root;
     noria_state::verify(reader, root, &mut |_, _| Ok(())).unwrap();
 }
 
-/// Check that a block and everything that belongs to it is there.
+/// Asserts that a block is fully stored.
 pub fn assert_stored(reader: &Reader, block: &NewBlock) {
     let header = reader.header(block.hash).unwrap().expect("the block is stored");
     assert_eq!((header.number, header.parent_hash), (block.number, block.parent_hash));
