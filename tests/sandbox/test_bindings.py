@@ -51,7 +51,7 @@ def test_every_engine_gives_the_same_outcomes(tmp_path: Path, engine: str) -> No
     assert sandbox.progress()[0] == "idle"
 
 
-def test_a_compiled_program_is_found_by_its_name(tmp_path: Path) -> None:
+def test_a_compiled_program_is_found_by_its_id(tmp_path: Path) -> None:
     sandbox = _core.Sandbox(tmp_path)
     name = _core.blake3(b"noria/program/1" + NOTHING)
     assert sandbox.load_cached(name) is None
@@ -62,7 +62,7 @@ def test_a_compiled_program_is_found_by_its_name(tmp_path: Path) -> None:
     assert "status=0" in repr(cached.run(b"", 10_000))
 
 
-def test_what_is_too_large_at_the_start_has_a_status(tmp_path: Path) -> None:
+def test_an_oversized_initial_memory_has_a_status(tmp_path: Path) -> None:
     large = command(b"", memory=b"\x00\x81\x80\x01")
     outcome = _core.Sandbox(tmp_path).load(large).run(b"", 100)
     assert (outcome.status, outcome.fuel) == (3, 0)
@@ -88,10 +88,10 @@ def test_programs_that_cannot_run_are_refused_by_kind(tmp_path: Path, module: by
 
 
 def test_mistakes_of_the_caller_are_named(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="is no engine"):
+    with pytest.raises(ValueError, match="unknown engine"):
         _core.Sandbox(tmp_path, "v8")
     sandbox = _core.Sandbox(tmp_path)
-    with pytest.raises(ValueError, match=r"no path of a file"):
+    with pytest.raises(ValueError, match=r"invalid file path"):
         sandbox.load(NOTHING, {"/absolute": b""})
     with pytest.raises(ValueError, match="32 bytes"):
         sandbox.load_cached(b"short")

@@ -24,8 +24,8 @@ except MachineFailure:
 
 
 @pytest.mark.parametrize("engine", ["wasmtime", "baseline", "pulley"])
-@pytest.mark.parametrize(("limit", "said"), [(700 << 20, "machine failure"), (4 << 30, "status 0")])
-def test_memory_that_the_system_refuses(tmp_path: Path, engine: str, limit: int, said: str) -> None:
+@pytest.mark.parametrize(("limit", "expected"), [(700 << 20, "machine failure"), (4 << 30, "status 0")])
+def test_memory_that_the_system_refuses(tmp_path: Path, engine: str, limit: int, expected: str) -> None:
     module = tmp_path / "bomb.wasm"
     module.write_bytes(BOMB)
     ran = subprocess.run(
@@ -35,4 +35,4 @@ def test_memory_that_the_system_refuses(tmp_path: Path, engine: str, limit: int,
         timeout=120,
         check=False,
     )
-    assert ran.stdout.strip() == said, ran.stderr
+    assert ran.stdout.strip() == expected, ran.stderr

@@ -66,7 +66,7 @@ def sandboxes(tmp_path_factory: pytest.TempPathFactory) -> list[_core.Sandbox]:
 
 
 @given(seed=st.integers(0, 2**64))
-def test_what_is_accepted_has_one_result(sandboxes: list[_core.Sandbox], seed: int) -> None:
+def test_an_accepted_module_has_one_result(sandboxes: list[_core.Sandbox], seed: int) -> None:
     source = random.Random(seed)
     module = changed(source.choice(SMALL), source)
     outcomes = []

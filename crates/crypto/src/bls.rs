@@ -20,29 +20,29 @@ pub const SIGNATURE_BYTES: usize = 96;
 /// Bytes of each random coefficient in batch verification.
 const RANDOM_BYTES: usize = 8;
 /// Minimum seed length in bytes.
-pub const LEAST_SEED_BYTES: usize = 32;
+pub const MIN_SEED_BYTES: usize = 32;
 
 /// The reason a seed, key or signature is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlsError {
-    /// Fewer than [`LEAST_SEED_BYTES`] bytes.
-    #[error("a BLS seed has at least {LEAST_SEED_BYTES} bytes, not {0}")]
+    /// Fewer than [`MIN_SEED_BYTES`] bytes.
+    #[error("a BLS seed must have at least {MIN_SEED_BYTES} bytes, not {0}")]
     Seed(usize),
     /// Not 32 bytes, zero, or not below the group's order.
-    #[error("a BLS secret key is {SECRET_KEY_BYTES} bytes of a number from 1 to the group order minus 1")]
+    #[error("a BLS secret key must be a {SECRET_KEY_BYTES}-byte number from 1 to the group order minus 1")]
     SecretKey,
     /// Not the compressed form of a point of G1's subgroup, or the point at infinity.
-    #[error("a BLS public key is {PUBLIC_KEY_BYTES} bytes of a compressed point of the G1 subgroup, not infinity")]
+    #[error("a BLS public key must be a {PUBLIC_KEY_BYTES}-byte compressed point of the G1 subgroup, not infinity")]
     PublicKey,
     /// Not the compressed form of a point of G2's subgroup, or the point at infinity.
-    #[error("a BLS signature is {SIGNATURE_BYTES} bytes of a compressed point of the G2 subgroup, not infinity")]
+    #[error("a BLS signature must be a {SIGNATURE_BYTES}-byte compressed point of the G2 subgroup, not infinity")]
     Signature,
     /// Key and signature are well-formed, but the key did not sign this message.
-    #[error("the signature is not this key's for this message")]
+    #[error("the signature does not match this key and message")]
     Mismatch,
     /// The list of signatures or keys is empty.
     #[error("at least one BLS signature or key is needed")]
-    Nothing,
+    Empty,
 }
 
 /// A BLS secret key. It is erased when dropped, and `Debug` does not show it.
@@ -103,11 +103,11 @@ pub fn verify(public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(),
 /// Aggregates signatures, validating each point as [`verify`] does.
 ///
 /// # Errors
-/// [`BlsError::Nothing`] or [`BlsError::Signature`].
+/// [`BlsError::Empty`] or [`BlsError::Signature`].
 pub fn aggregate(signatures: &[impl AsRef<[u8]>]) -> Result<[u8; SIGNATURE_BYTES], BlsError> {
     let points: Vec<_> = signatures.iter().map(|bytes| decode_signature(bytes.as_ref())).collect::<Result<_, _>>()?;
     let references: Vec<_> = points.iter().collect();
-    let sum = min_pk::AggregateSignature::aggregate(&references, false).map_err(|_| BlsError::Nothing)?;
+    let sum = min_pk::AggregateSignature::aggregate(&references, false).map_err(|_| BlsError::Empty)?;
     Ok(sum.to_signature().compress())
 }
 
@@ -115,12 +115,12 @@ pub fn aggregate(signatures: &[impl AsRef<[u8]>]) -> Result<[u8; SIGNATURE_BYTES
 /// Sound only if every key has a proof of possession.
 ///
 /// # Errors
-/// [`BlsError::Nothing`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
+/// [`BlsError::Empty`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
 pub fn verify_aggregate(public_keys: &[impl AsRef<[u8]>], message: &[u8], signature: &[u8]) -> Result<(), BlsError> {
     let signature = decode_signature(signature)?;
     let points: Vec<_> = public_keys.iter().map(|bytes| decode_public_key(bytes.as_ref())).collect::<Result<_, _>>()?;
     let references: Vec<_> = points.iter().collect();
-    let sum = min_pk::AggregatePublicKey::aggregate(&references, false).map_err(|_| BlsError::Nothing)?.to_public_key();
+    let sum = min_pk::AggregatePublicKey::aggregate(&references, false).map_err(|_| BlsError::Empty)?.to_public_key();
     // Keys that cancel out sum to infinity, which would verify the signature at infinity.
     sum.validate().map_err(|_| BlsError::PublicKey)?;
     verify_points(&sum, message, &signature)
@@ -133,10 +133,10 @@ pub fn verify_aggregate(public_keys: &[impl AsRef<[u8]>], message: &[u8], signat
 /// of at most 2^-63. `seed` must be used only once and stay secret until the signatures are fixed.
 ///
 /// # Errors
-/// [`BlsError::Nothing`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
+/// [`BlsError::Empty`], [`BlsError::PublicKey`], [`BlsError::Signature`] or [`BlsError::Mismatch`].
 pub fn verify_many<B: AsRef<[u8]>>(signed: &[(B, B, B)], seed: &[u8; 32]) -> Result<(), BlsError> {
     if signed.is_empty() {
-        return Err(BlsError::Nothing);
+        return Err(BlsError::Empty);
     }
     let mut keys: HashMap<&[u8], min_pk::PublicKey> = HashMap::new();
     let mut numbers = blake3::Hasher::new_keyed(seed).finalize_xof();
@@ -349,8 +349,8 @@ mod tests {
     fn sums_of_nothing_or_of_malformed_points_are_refused() {
         let none: [&[u8]; 0] = [];
         let (public_key, signature) = (key().public_key(), key().sign(b"message"));
-        assert_eq!(aggregate(&none), Err(BlsError::Nothing));
-        assert_eq!(verify_aggregate(&none, b"message", &signature), Err(BlsError::Nothing));
+        assert_eq!(aggregate(&none), Err(BlsError::Empty));
+        assert_eq!(verify_aggregate(&none, b"message", &signature), Err(BlsError::Empty));
         assert_eq!(aggregate(&[signature.to_vec(), infinity(96)]), Err(BlsError::Signature));
         let with_infinity = [public_key.to_vec(), infinity(48)];
         assert_eq!(verify_aggregate(&with_infinity, b"message", &signature), Err(BlsError::PublicKey));
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn many_are_right_together_only_if_each_is() {
+    fn a_batch_verifies_only_if_every_signature_does() {
         let keys: Vec<_> = (1..=3_u8).map(|seed| SecretKey::from_seed(&[seed; 32]).unwrap()).collect();
         let signed: Vec<_> = (0..9_u8)
             .map(|n| {
@@ -373,7 +373,7 @@ mod tests {
         let seed = [7; 32];
         assert_eq!(verify_many(&signed, &seed), Ok(()));
         assert_eq!(verify_many(&signed[..1], &seed), Ok(()));
-        assert_eq!(verify_many(&signed[..0], &seed), Err(BlsError::Nothing));
+        assert_eq!(verify_many(&signed[..0], &seed), Err(BlsError::Empty));
         for wrong in 0..signed.len() {
             let mut changed = signed.clone();
             changed[wrong].1[0] ^= 1;

@@ -16,13 +16,13 @@ use crate::hash::keccak256;
 pub const SIGNATURE_BYTES: usize = 65;
 
 /// Minimum signatures per parallel task. For fewer, scheduling costs more than it saves.
-const LEAST_PARALLEL: usize = 4;
+const MIN_PARALLEL: usize = 4;
 
 /// The reason a key or signature is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EcdsaError {
     /// Not 32 bytes, or not between 1 and the group's order.
-    #[error("a secp256k1 private key is 32 bytes of a number from 1 to the group order minus 1")]
+    #[error("a secp256k1 private key must be a 32-byte number from 1 to the group order minus 1")]
     PrivateKey,
     /// Not 65 bytes.
     #[error("a signature is {SIGNATURE_BYTES} bytes (r, s, y parity), not {0}")]
@@ -34,7 +34,7 @@ pub enum EcdsaError {
     #[error("s is above half the group order; replace it by the order minus s and flip the y parity")]
     HighS,
     /// No public key can be recovered from the signature and digest.
-    #[error("no public key has this signature for this digest")]
+    #[error("no public key can be recovered from this signature and digest")]
     Unrecoverable,
 }
 
@@ -113,7 +113,7 @@ pub fn recover_address(digest: &B256, signature: &[u8]) -> Result<Address, Ecdsa
 pub fn recover_addresses<S: AsRef<[u8]> + Sync>(signed: &[(B256, S)]) -> Vec<Result<Address, EcdsaError>> {
     signed
         .par_iter()
-        .with_min_len(LEAST_PARALLEL)
+        .with_min_len(MIN_PARALLEL)
         .map(|(digest, signature)| recover_address(digest, signature.as_ref()))
         .collect()
 }

@@ -50,7 +50,7 @@ pub enum RlpError {
         count: usize,
     },
     /// Lists are nested deeper than [`MAX_DEPTH`].
-    #[error("lists lie more than {MAX_DEPTH} deep inside each other")]
+    #[error("lists are nested more than {MAX_DEPTH} deep")]
     TooDeep,
 }
 
@@ -266,13 +266,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_encoded_decodes_to_the_same(item in any_item()) {
+        fn encoding_round_trips(item in any_item()) {
             let encoded = encode(&item).unwrap();
             prop_assert_eq!(decode(&encoded).unwrap(), item);
         }
 
         #[test]
-        fn what_decodes_is_the_one_encoding(input in rlp_like()) {
+        fn only_canonical_encodings_decode(input in rlp_like()) {
             if let Ok(item) = decode(&input) {
                 prop_assert_eq!(encode(&item).unwrap(), input);
             }

@@ -13,28 +13,28 @@ pub const LEAF_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// The piece is empty or too long.
-    #[error("a piece has 1 to {LEAF_BYTES} bytes, not {0}")]
+    #[error("a piece must have 1 to {LEAF_BYTES} bytes, not {0}")]
     Leaf(usize),
     /// The list is empty or its length is not a multiple of 32.
-    #[error("the values of the pieces are 32 bytes each and at least one, not {0} bytes")]
+    #[error("expected one or more chaining values of 32 bytes each, not {0} bytes")]
     Leaves(usize),
     /// The piece index is out of range.
-    #[error("there is no piece {0}")]
-    Place(u64),
+    #[error("piece index {0} is out of range")]
+    Index(u64),
 }
 
 /// The chaining value of the piece at a zero-based index. If the piece is the whole input (`alone`), returns its hash.
-pub fn leaf(place: u64, data: &[u8], alone: bool) -> Result<[u8; 32], TreeError> {
-    if alone && place == 0 && data.len() <= LEAF_BYTES {
+pub fn leaf(position: u64, data: &[u8], alone: bool) -> Result<[u8; 32], TreeError> {
+    if alone && position == 0 && data.len() <= LEAF_BYTES {
         return Ok(*::blake3::hash(data).as_bytes());
     }
     if data.is_empty() || data.len() > LEAF_BYTES {
         return Err(TreeError::Leaf(data.len()));
     }
-    if alone || place >= 1 << 44 {
-        return Err(TreeError::Place(place));
+    if alone || position >= 1 << 44 {
+        return Err(TreeError::Index(position));
     }
-    Ok(Hasher::new().set_input_offset(place * LEAF_BYTES as u64).update(data).finalize_non_root())
+    Ok(Hasher::new().set_input_offset(position * LEAF_BYTES as u64).update(data).finalize_non_root())
 }
 
 /// Combines concatenated chaining values into the hash of the whole input.
@@ -74,7 +74,7 @@ mod tests {
             return leaf(0, input, true).unwrap().to_vec();
         }
         let pieces = input.chunks(LEAF_BYTES).enumerate();
-        pieces.flat_map(|(place, piece)| leaf(place as u64, piece, false).unwrap()).collect()
+        pieces.flat_map(|(position, piece)| leaf(position as u64, piece, false).unwrap()).collect()
     }
 
     #[test]
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn any_change_of_a_piece_or_its_place_changes_the_hash() {
+    fn changing_or_moving_a_piece_changes_the_hash() {
         let input: Vec<u8> = (0..LEAF_BYTES * 3).map(|index| (index % 251) as u8).collect();
         let values = leaves(&input);
         let (first, second) = (&input[..LEAF_BYTES], &input[LEAF_BYTES..2 * LEAF_BYTES]);
@@ -101,11 +101,11 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_piece_is_named() {
+    fn invalid_pieces_are_rejected() {
         assert_eq!(leaf(1, &[], false), Err(TreeError::Leaf(0)));
         assert_eq!(leaf(0, &vec![0; LEAF_BYTES + 1], true), Err(TreeError::Leaf(LEAF_BYTES + 1)));
-        assert_eq!(leaf(u64::MAX, &[1], false), Err(TreeError::Place(u64::MAX)));
-        assert_eq!(leaf(1, &[1], true), Err(TreeError::Place(1)));
+        assert_eq!(leaf(u64::MAX, &[1], false), Err(TreeError::Index(u64::MAX)));
+        assert_eq!(leaf(1, &[1], true), Err(TreeError::Index(1)));
         for bad in [0, 31, 33] {
             assert_eq!(root(&vec![0; bad]), Err(TreeError::Leaves(bad)));
         }

@@ -25,7 +25,7 @@ const MIN_GAS_LIMIT: u64 = 5_000;
 /// A child's gas limit differs from its parent's by less than 1/1024 of it.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1_024;
 /// Minimum gas of any transaction.
-const LEAST_TRANSACTION_GAS: u64 = 21_000;
+const MIN_TRANSACTION_GAS: u64 = 21_000;
 
 /// A contract and the calldata of a call made by the system at block start.
 pub type SystemCall = (Address, Bytes);
@@ -226,7 +226,7 @@ pub fn build<S: StateSource>(
     let mut rejected = Vec::new();
     for tx in candidates {
         let left = header.gas_limit - progress.gas_used;
-        if left < LEAST_TRANSACTION_GAS || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+        if left < MIN_TRANSACTION_GAS || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             break;
         }
         if tx.envelope.gas_limit() > left || progress.bytes + tx.raw.len() + 4 > MAX_BLOCK_BYTES {
@@ -280,7 +280,7 @@ fn compare<T: PartialEq + std::fmt::Display>(kind: &'static str, stated: &T, com
     if stated == computed {
         return Ok(());
     }
-    Err(BlockError::invalid(kind, format!("{kind} is stated as {stated}, execution gives {computed}")))
+    Err(BlockError::invalid(kind, format!("{kind} is {stated} in the header, but execution gives {computed}")))
 }
 
 /// Validates a header against its parent, cheapest checks first.
@@ -331,7 +331,7 @@ fn check_header(spec: &ChainSpec, parent: Parent<'_>, header: &Header) -> Result
         ("extension", header.block_access_list_hash.is_none() && header.slot_number.is_none()),
     ];
     match fixed.iter().find(|(_, holds)| !holds) {
-        Some((kind, _)) => fail(kind, format!("the header's {kind} field is not what this chain fixes")),
+        Some((kind, _)) => fail(kind, format!("the header's {kind} field differs from this chain's fixed value")),
         None => Ok(()),
     }
 }

@@ -63,7 +63,7 @@ pub fn decode_block(rlp: &[u8]) -> Result<(Header, Vec<Bytes>), BlockError> {
         let start = list;
         let item = alloy_rlp::Header::decode(&mut list).map_err(from_rlp)?;
         if list.len() < item.payload_length {
-            return Err(bad("a transaction is cut off".into()));
+            return Err(bad("a transaction is truncated".into()));
         }
         let (payload, after) = list.split_at(item.payload_length);
         let raw = if item.list { &start[..start.len() - after.len()] } else { payload };

@@ -45,14 +45,14 @@ impl From<ExecutionResult> for CallResult {
         let (status, error) = match &result {
             ExecutionResult::Success { .. } => ("success", String::new()),
             ExecutionResult::Revert { .. } => ("revert", String::new()),
-            ExecutionResult::Halt { reason, .. } => ("halt", halt_words(reason)),
+            ExecutionResult::Halt { reason, .. } => ("halt", halt_message(reason)),
         };
         Self { status, output: result.into_output().unwrap_or_default(), gas_used, error }
     }
 }
 
 /// geth's error message for a halt.
-fn halt_words(reason: &HaltReason) -> String {
+fn halt_message(reason: &HaltReason) -> String {
     match reason {
         HaltReason::OutOfGas(OutOfGasError::InvalidOperand) => "gas uint64 overflow".into(),
         HaltReason::OutOfGas(_) => "out of gas".into(),
@@ -77,7 +77,7 @@ fn halt_words(reason: &HaltReason) -> String {
 
 /// The state on which a call runs: a stored block.
 #[derive(Debug)]
-pub struct At<'a, S> {
+pub struct CallContext<'a, S> {
     /// Chain rules.
     pub spec: &'a ChainSpec,
     /// Store snapshot.
@@ -121,7 +121,7 @@ impl From<RunError> for RequestError {
     }
 }
 
-impl<S: StateSource> At<'_, S> {
+impl<S: StateSource> CallContext<'_, S> {
     /// An EVM for simulated transactions: no nonce, base fee, block gas limit or EOA checks.
     pub fn simulator(self, overrides: Overrides, gas_price_is_zero: bool) -> Result<Machine<S>, RequestError> {
         let rules = rules(self.spec, self.header);
@@ -265,7 +265,7 @@ pub fn call_gas(request: &TransactionRequest, gas_cap: u64) -> u64 {
 
 /// `eth_call`.
 pub fn call<S: StateSource>(
-    at: At<'_, S>,
+    at: CallContext<'_, S>,
     request: &TransactionRequest,
     overrides: Overrides,
     gas_cap: u64,
@@ -279,7 +279,7 @@ pub fn call<S: StateSource>(
 ///
 /// Returns 0 and the failed result if the transaction fails even with the highest allowed limit.
 pub fn estimate_gas<S: StateSource>(
-    at: At<'_, S>,
+    at: CallContext<'_, S>,
     request: &TransactionRequest,
     overrides: Overrides,
     gas_cap: u64,
@@ -333,7 +333,7 @@ pub fn estimate_gas<S: StateSource>(
 
 /// `eth_createAccessList`: repeats the call until its access list stops changing.
 pub fn access_list<S: StateSource>(
-    at: At<'_, S>,
+    at: CallContext<'_, S>,
     request: &TransactionRequest,
     gas_cap: u64,
 ) -> Result<AccessListResult, RequestError> {

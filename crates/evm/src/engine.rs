@@ -14,7 +14,7 @@ use noria_state::{HeadChange, NewBlock, Options, Reader, Root, Store, StoreError
 
 use crate::block::{self, Attributes, Executed, MAX_BLOCK_BYTES, Parent, SystemCall};
 use crate::block_codec::{decode_block, decode_system_calls, encode_system_calls};
-use crate::call::At;
+use crate::call::CallContext;
 use crate::errors::{BlockError, RequestError};
 use crate::json::Place;
 use crate::overlay::{Overlay, StoredAccount, read_account, read_slot};
@@ -175,11 +175,11 @@ impl Engine {
     pub fn at<T>(
         &self,
         hash: B256,
-        f: impl FnOnce(At<'_, Snapshot>) -> Result<T, RequestError>,
+        f: impl FnOnce(CallContext<'_, Snapshot>) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let reader = self.snapshot()?;
         let block = sealed(&reader, hash)?;
-        f(At { spec: &self.spec, source: reader, header: &block.header, state: block.state })
+        f(CallContext { spec: &self.spec, source: reader, header: &block.header, state: block.state })
     }
 
     /// callTracer output of a transaction of a stored block.

@@ -16,10 +16,10 @@ const CACHE_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// Analysed contract code by hash. Jump destination analysis takes about a microsecond per kilobyte, longer than most
 /// calls run. Entries never become stale.
 #[derive(Debug, Default)]
-pub struct CodeCache(RwLock<Kept>);
+pub struct CodeCache(RwLock<CachedCode>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CachedCode {
     codes: B256Map<Bytecode>,
     bytes: usize,
 }
@@ -30,12 +30,12 @@ impl CodeCache {
     }
 
     fn keep(&self, hash: B256, code: &Bytecode) {
-        let mut kept = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if kept.bytes + code.len() > CACHE_MAX_BYTES {
-            *kept = Kept::default();
+        let mut cache = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if cache.bytes + code.len() > CACHE_MAX_BYTES {
+            *cache = CachedCode::default();
         }
-        if kept.codes.insert(hash, code.clone()).is_none() {
-            kept.bytes += code.len();
+        if cache.codes.insert(hash, code.clone()).is_none() {
+            cache.bytes += code.len();
         }
     }
 }

@@ -106,7 +106,7 @@ impl ChainSpec {
                 .ok_or_else(|| RequestError::invalid(format!("chain specification: unknown hardfork {name:?}")))?;
             if id < SpecId::CANCUN {
                 return Err(RequestError::invalid(format!(
-                    "chain specification: a chain starts at cancun or later, not at {name}"
+                    "chain specification: a chain must start at cancun or later, not at {name}"
                 )));
             }
             if spec.schedule.last().is_some_and(|(t, i)| t > time || *i >= id) {

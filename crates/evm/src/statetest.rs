@@ -185,10 +185,10 @@ fn run_case(test: &Test, fork: &str, case: &Post) -> (B256, Result<(), String>) 
         Ok(change) => change.root.hash,
         Err(error) => return (B256::ZERO, Err(error.to_string())),
     };
-    (after, judge(case, after, executed.map(|result| result.into_logs())))
+    (after, check_outcome(case, after, executed.map(|result| result.into_logs())))
 }
 
-fn judge(case: &Post, after: B256, executed: Result<Vec<alloy_primitives::Log>, String>) -> Result<(), String> {
+fn check_outcome(case: &Post, after: B256, executed: Result<Vec<alloy_primitives::Log>, String>) -> Result<(), String> {
     let logs = match (executed, &case.expect_exception) {
         (Ok(_), Some(expected)) => return Err(format!("accepted, but {expected} was expected")),
         (Err(error), None) => return Err(format!("refused: {error}")),

@@ -8,7 +8,7 @@ use revm::context::TxEnv;
 use revm_inspectors::tracing::{TraceLimitBehavior, TraceLimits, TracingInspector, TracingInspectorConfig};
 
 use crate::block::{Parent, SystemCall, open_block};
-use crate::call::{At, Overrides, call_env, call_gas};
+use crate::call::{CallContext, Overrides, call_env, call_gas};
 use crate::errors::{BlockError, RequestError};
 use crate::evm::Machine;
 use crate::machine::{RunError, run_transaction};
@@ -51,7 +51,7 @@ pub fn trace_transaction<S: StateSource>(
 
 /// Trace a simulated call.
 pub fn trace_call<S: StateSource>(
-    at: At<'_, S>,
+    at: CallContext<'_, S>,
     request: &TransactionRequest,
     overrides: Overrides,
     gas_cap: u64,

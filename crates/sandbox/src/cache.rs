@@ -25,7 +25,7 @@ const TRAILER: u64 = 8 + 32;
 /// Default size limit in bytes: enough for several runtimes and hundreds of programs.
 const QUOTA: u64 = 8 << 30;
 /// Resolution of an entry's last-use time.
-const NOTED_EVERY: Duration = Duration::from_secs(60);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A directory of compiled code.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ pub enum CacheError {
     #[error("no space left for compiled code in {0}; free some and retry")]
     Full(PathBuf),
     /// Any other file system error.
-    #[error("the cache of compiled code fails at {path}: {error}")]
+    #[error("cannot access the cache of compiled code at {path}: {error}")]
     Io {
         /// The directory or file.
         path: PathBuf,
@@ -105,7 +105,7 @@ impl Cache {
         let directory = directory.canonicalize().map_err(fails)?;
         let metadata = fs::metadata(&directory).map_err(fails)?;
         if !metadata.is_dir() {
-            return Err(CacheError::Unsafe { path: directory, reason: "it is no directory".into() });
+            return Err(CacheError::Unsafe { path: directory, reason: "it is not a directory".into() });
         }
         check_owner(&directory, &metadata)?;
         Ok(Self { directory, quota: QUOTA })
@@ -153,7 +153,7 @@ impl Cache {
         let sound = trailer[..8] == MAGIC[..] && trailer[8..] == found[..];
         file.seek(SeekFrom::Start(0)).map_err(fails)?;
         let used = metadata.modified().ok().and_then(|used| used.elapsed().ok());
-        if used.is_some_and(|used| used > NOTED_EVERY) {
+        if used.is_some_and(|used| used > TOUCH_INTERVAL) {
             // The time only orders evictions, so a failure to update it is harmless.
             file.set_modified(SystemTime::now()).ok();
         }
@@ -182,10 +182,10 @@ impl Cache {
         let contents = build().map_err(BuildError::Build)?;
         self.put(key, &contents)?;
         drop(contents);
-        self.drop_oldest(key);
+        self.evict(key);
         let path = self.path(key, "code");
         self.get(key)?.ok_or_else(|| {
-            let error = io::Error::other("what was just written reads back differently");
+            let error = io::Error::other("the new entry failed its hash check; check the disk");
             BuildError::Cache(CacheError::Io { path, error })
         })
     }
@@ -230,7 +230,7 @@ impl Cache {
     }
 
     /// Evicts the least recently used entries until the cache fits its quota. Loaded entries stay usable.
-    fn drop_oldest(&self, written: &B256) {
+    fn evict(&self, written: &B256) {
         let Ok(files) = fs::read_dir(&self.directory) else { return };
         let kept = self.path(written, "code");
         let mut entries: Vec<(SystemTime, u64, PathBuf)> = files

@@ -56,7 +56,7 @@ pub(crate) enum FloatRole {
 
 /// The properties of one instruction.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct OperatorInfo {
     pub price: Price,
     /// The feature that the instruction belongs to, if the profile disables it.
     pub off: Option<&'static str>,
@@ -68,12 +68,12 @@ pub(crate) struct Facts {
     pub float: FloatRole,
 }
 
-static FACTS: LazyLock<Vec<Facts>> = LazyLock::new(|| {
+static FACTS: LazyLock<Vec<OperatorInfo>> = LazyLock::new(|| {
     let facts = |(name, proposal): &(&str, &str)| {
         let name = name.strip_prefix("visit_").unwrap_or(name);
-        Facts {
+        OperatorInfo {
             price: prices::by_name(name),
-            off: feature_that_is_off(proposal),
+            off: disabled_feature(proposal),
             traps: traps(name),
             simd: matches!(*proposal, "simd" | "relaxed_simd"),
             relaxed_simd: *proposal == "relaxed_simd",
@@ -85,17 +85,17 @@ static FACTS: LazyLock<Vec<Facts>> = LazyLock::new(|| {
 });
 
 /// The lookup table for [`facts`]. Fetch it once per function rather than per instruction.
-pub(crate) fn table() -> &'static [Facts] {
+pub(crate) fn table() -> &'static [OperatorInfo] {
     &FACTS
 }
 
 /// Looks up the properties of an instruction.
-pub(crate) fn facts(table: &'static [Facts], operator: &Operator<'_>) -> &'static Facts {
+pub(crate) fn facts(table: &'static [OperatorInfo], operator: &Operator<'_>) -> &'static OperatorInfo {
     &table[id(operator)]
 }
 
 /// The name of a disabled proposal in error messages; `None` if the profile enables it.
-pub(crate) fn feature_that_is_off(proposal: &str) -> Option<&'static str> {
+pub(crate) fn disabled_feature(proposal: &str) -> Option<&'static str> {
     Some(match proposal {
         "mvp"
         | "sign_extension"

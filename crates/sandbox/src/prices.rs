@@ -57,13 +57,13 @@ pub(crate) fn function() -> Price {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operators::{NAMES, feature_that_is_off};
+    use crate::operators::{NAMES, disabled_feature};
 
     #[test]
     fn every_instruction_of_the_profile_has_its_row_and_no_other() {
         let names = || NAMES.iter().map(|(name, proposal)| (name.trim_start_matches("visit_"), proposal));
         for (name, proposal) in names() {
-            assert_eq!(TABLE.contains_key(name), feature_that_is_off(proposal).is_none(), "{name} of {proposal}");
+            assert_eq!(TABLE.contains_key(name), disabled_feature(proposal).is_none(), "{name} of {proposal}");
         }
         for row in TABLE.keys().filter(|row| *row != "function") {
             assert!(names().any(|(name, _)| name == row), "no instruction is called {row}");

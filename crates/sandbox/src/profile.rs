@@ -47,9 +47,7 @@ pub const LOCALS_MAX: u64 = 49_984;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
     /// The bytes are not a WebAssembly core module.
-    #[error(
-        "not a WebAssembly module: {reason}; deliver the binary format (.wasm), not text, an archive or a component"
-    )]
+    #[error("not a WebAssembly module: {reason}; use the binary format (.wasm), not text, an archive or a component")]
     NotWebAssembly {
         /// A description of the mismatch.
         reason: String,

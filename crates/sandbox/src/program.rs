@@ -174,7 +174,7 @@ impl Sandbox {
 fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
     let unknown = info.imports.iter().find(|import| Function::find(&import.module, &import.name).is_none());
     unknown.map_or(Ok(()), |Import { module, name }| {
-        Err(CompileError::NotACommand(format!("nobody offers its import {module}.{name}")))
+        Err(CompileError::NotACommand(format!("the host does not provide the import {module}.{name}")))
     })
 }
 

@@ -200,7 +200,7 @@ fn a_table_bomb_meets_the_limit() {
 }
 
 #[test]
-fn what_is_too_large_at_the_start_never_runs() {
+fn an_oversized_initial_memory_or_table_never_runs() {
     let everywhere = Everywhere::new();
     for part in ["(memory 16385)", "(memory 65536)", "(table 1000001 funcref)", "(memory 1) (table 4000000000 funcref)"]
     {
@@ -375,7 +375,7 @@ fn a_program_sees_its_files() {
 }
 
 #[test]
-fn what_is_no_command_is_refused_by_every_engine() {
+fn every_engine_rejects_non_commands() {
     let everywhere = Everywhere::new();
     for text in [
         "(module)",
@@ -397,7 +397,7 @@ fn what_is_no_command_is_refused_by_every_engine() {
 }
 
 #[test]
-fn what_is_no_module_is_refused_with_a_reason() {
+fn an_invalid_module_is_rejected_with_a_reason() {
     let everywhere = Everywhere::new();
     let good = start("");
     for bytes in [&b""[..], b"#!/bin/sh", &good[..good.len() - 3], &good[..20]] {

@@ -82,7 +82,7 @@ fn an_endless_loop_of_calls_is_stopped_soon() {
 
 /// Some guest and host functions have wrappers. Every kind of reference must still reach the right function.
 #[test]
-fn whoever_is_called_by_whatever_name_counts_the_same() {
+fn every_kind_of_call_is_metered_alike() {
     let text = r#"(module
         (type $t (func (param i32 i64) (result i64 i32)))
         (import "noria" "a" (func $a (type $t)))
@@ -136,7 +136,7 @@ fn whoever_is_called_by_whatever_name_counts_the_same() {
 
 /// A program that defines no functions and references only imports.
 #[test]
-fn a_program_may_be_nothing_but_names_of_the_host() {
+fn a_program_may_consist_only_of_imports() {
     let text = r#"(module (import "noria" "a" (func $a)) (table funcref (elem $a)) (global funcref (ref.func $a))
         (export "run" (func $a)) (start $a))"#;
     let mut guest = Guest::new(&instrument(&wat(text)).unwrap().bytes);
@@ -146,7 +146,7 @@ fn a_program_may_be_nothing_but_names_of_the_host() {
 }
 
 #[test]
-fn a_long_straight_line_is_looked_at_on_its_way() {
+fn long_straight_line_code_has_limit_checks() {
     let line = "(drop (i32.load (i32.const 0)))".repeat(20_000);
     let store = "(i32.store (i32.const 8) (i32.const 1))";
     let text = format!(r#"(module (memory (export "memory") 1) (func (export "run") {line} {store}))"#);

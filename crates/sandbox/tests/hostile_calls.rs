@@ -4,7 +4,7 @@ mod common;
 
 use std::sync::Arc;
 
-use noria_sandbox::wasi::{Files, Function, GuestMemory, Host, LOG_MAX, MOST_PARAMETERS, Meter, OUTPUT_MAX};
+use noria_sandbox::wasi::{Files, Function, GuestMemory, HOST_PARAMETERS_MAX, Host, LOG_MAX, Meter, OUTPUT_MAX};
 use noria_sandbox::{Unit, program_id};
 use proptest::prelude::*;
 
@@ -13,7 +13,7 @@ fn argument() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 0_u64..8, 3 => 0_u64..4_100, 1 => 0xffff_fff0_u64..0x1_0000_0000, 1 => any::<u64>()]
 }
 
-fn call() -> impl Strategy<Value = (usize, [u64; MOST_PARAMETERS])> {
+fn call() -> impl Strategy<Value = (usize, [u64; HOST_PARAMETERS_MAX])> {
     (0..Function::ALL.len(), proptest::array::uniform9(argument()))
 }
 

@@ -134,7 +134,7 @@ fn integers_made_of_a_vector_of_floats_are_its_bits() {
 }
 
 #[test]
-fn half_a_double_is_no_float() {
+fn half_a_double_is_not_canonicalised() {
     // As an `f64`, this number ends in 0xffa00000, which is an `f32` NaN.
     let body = "(local.set $v (f64x2.convert_low_i32x4_u (v128.const i32x4 0x800007fd 0 0 0)))
         (if (i32.eqz (i32.const 1)) (then (local.set $v (f32x4.add (local.get $v) (local.get $v)))))
@@ -156,7 +156,7 @@ fn a_choice_of_two_results_is_canonical() {
 }
 
 #[test]
-fn a_local_is_told_apart_by_what_it_is_set_to() {
+fn definitions_of_a_local_are_tracked_separately() {
     let payload = 0x7ff4_0000_0000_1234;
     let store = "(i64.store (i32.const 0) (i64.const 0x7ff4_0000_0000_1234))";
     for (body, expected) in [

@@ -177,7 +177,7 @@ fn run_a_memory_hungry_program() {
 }
 
 #[test]
-fn an_operating_system_without_memory_is_no_result() {
+fn running_out_of_system_memory_is_an_error() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     // Other engines reserve more address space than this when they start.
     let test = "run_a_memory_hungry_program";

@@ -45,7 +45,7 @@ fn every_feature_that_is_off_is_named() {
 }
 
 #[test]
-fn what_is_on_is_accepted() {
+fn enabled_features_are_accepted() {
     for text in [
         "(module (func (result i32 i64) (i32.const 1) (i64.const 2)))",
         "(module (memory 1) (func (memory.fill (i32.const 0) (i32.const 0) (i32.const 0))))",
@@ -61,7 +61,7 @@ fn what_is_on_is_accepted() {
 }
 
 #[test]
-fn bytes_that_are_no_module() {
+fn non_modules_are_rejected() {
     for bytes in [&b""[..], b"\0", b"\0asm", b"\0asm\x02\0\0\0", b"PK\x03\x04", b"(module)", b"\0asm\x0d\0\x01\0"] {
         let error = instrument(bytes).unwrap_err();
         assert!(matches!(error, ProfileError::NotWebAssembly { .. }), "{bytes:?}: {error:?}");
@@ -83,7 +83,7 @@ fn every_truncation_is_refused_or_harmless() {
 }
 
 #[test]
-fn invalid_code_names_its_function_and_place() {
+fn invalid_code_names_its_function_and_offset() {
     let error = refusal("(module (func) (func (result i32) (i64.const 1)))");
     assert!(matches!(error, ProfileError::Invalid { function: Some(1), .. }), "{error:?}");
     assert!(error.to_string().contains("function 1"), "{error}");
@@ -135,7 +135,7 @@ fn limits_are_named() {
 }
 
 #[test]
-fn what_is_at_a_limit_still_fits_with_what_is_added() {
+fn a_module_at_a_limit_still_fits_when_instrumented() {
     let many = |what: &str, count: usize| what.repeat(count);
     for text in [
         format!("(module {} (func))", many("(type (func (param i32) (result i32 i64)))", 49_999)),
@@ -174,7 +174,7 @@ fn a_function_that_grows_past_the_engines_limit_is_refused() {
 }
 
 #[test]
-fn limits_are_the_same_whoever_applies_the_nan_rule() {
+fn limits_are_the_same_under_both_nan_rules() {
     // `0.0; sqrt; drop` needs no injected code, because the result is unobserved. `i32.reinterpret_f32` observes it.
     let unseen = [&[0x43, 0, 0, 0, 0, 0x91, 0x1a], &[0x01][..]].concat().repeat(400_000);
     let seen = [0x43, 0, 0, 0, 0, 0x91, 0xbc, 0x1a].repeat(400_000);

@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn every_engine_agrees_on_modules_that_once_told_them_apart() {
+fn every_engine_agrees_on_regression_modules() {
     // A vector of floats that `f64x2.convert_low_i32x4_s` reads as integers.
     Everywhere::new().run(include_bytes!("modules/integers_of_a_nan.wasm"), b"some input", 200_000);
 }

@@ -163,7 +163,7 @@ fn words_are_changed_only_if_they_hold_what_is_expected() {
         take(&module(REACTOR), &Recipe { words: &words, ..recipe(&["0123456789"], "write") })
     };
     let error = changed(16).expect_err("no snapshot").to_string();
-    assert!(error.contains("its word at 16 is 17, the recipe says 16"), "{error}");
+    assert!(error.contains("its word at 16 is 17, the recipe expects 16"), "{error}");
     let taken = changed(17).expect("a snapshot");
     let cache = tempfile::tempdir().expect("a folder");
     let sandbox = Sandbox::new(cache.path(), EngineKind::Wasmtime).expect("an engine");
@@ -187,18 +187,18 @@ fn turns_that_fail_are_named() {
 }
 
 #[test]
-fn what_stays_must_not_need_what_is_cut() {
+fn remaining_functions_must_not_need_removed_ones() {
     let needed = Recipe { constructors: None, ..recipe(&[], "write") };
     let error = take(&module(REACTOR), &needed).expect_err("no snapshot");
     assert!(matches!(error, SnapshotError::Needed { user: CONSTRUCTORS, needed: 5 }), "{error}");
     let cut = 5..6;
     let foreign = Recipe { cut: std::slice::from_ref(&cut), ..recipe(&[], "write") };
     let error = take(&module(REACTOR), &foreign).expect_err("no snapshot");
-    assert!(error.to_string().contains("no host offers"), "{error}");
+    assert!(error.to_string().contains("the host does not provide"), "{error}");
 }
 
 #[test]
-fn modules_that_are_no_such_reactors_are_refused() {
+fn unsuitable_reactors_are_rejected() {
     let refused = |text: &str, why: &str| {
         let error = take(&module(text), &Recipe { cut: &[], constructors: None, ..recipe(&[], "x") });
         let error = error.expect_err("no snapshot").to_string();
@@ -206,9 +206,9 @@ fn modules_that_are_no_such_reactors_are_refused() {
     };
     refused("(module)", "exports no memory");
     refused(r#"(module (memory (export "memory") 1))"#, "_initialize");
-    refused(r#"(module (import "wasi_snapshot_preview1" "x" (memory 1)))"#, "no function");
+    refused(r#"(module (import "wasi_snapshot_preview1" "x" (memory 1)))"#, "is not a function");
     refused("(module (table 1 funcref) (func (table.set (i32.const 0) (ref.null func))))", "changes tables");
-    refused("(module (global (mut funcref) (ref.null func)))", "holds no number");
+    refused("(module (global (mut funcref) (ref.null func)))", "is not numeric");
     let error = take(b"\0asm\x01\0\0\0\x01", &recipe(&[], "x")).expect_err("no snapshot");
     assert!(matches!(error, SnapshotError::Invalid(_)), "{error}");
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arbitrary::Unstructured;
 use common::{floats, wat};
 use everywhere::modules::config;
-use noria_sandbox::wasi::{Function, GuestMemory, Host, MOST_PARAMETERS, Meter};
+use noria_sandbox::wasi::{Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter};
 use noria_sandbox::{
     COUNTER_EXPORT, NanRule, Options, START_EXPORT, Unit, fuel_of, instrument_with, program_id, set_fuel, with_fuel,
 };
@@ -119,7 +119,7 @@ fn call(mut caller: Caller<'_, State>, function: Function, given: &[Val], result
     let before = counter.get(&mut caller).i64().expect("an integer");
     let memory = caller.get_export("memory").and_then(Extern::into_memory);
     let seen = digest(&caller, memory);
-    let mut arguments = [0; MOST_PARAMETERS];
+    let mut arguments = [0; HOST_PARAMETERS_MAX];
     for (place, value) in arguments.iter_mut().zip(given) {
         *place = bits(value);
     }
@@ -211,8 +211,6 @@ fn v8_does_what_wasmtime_did() {
     assert!(different.is_empty(), "{different:#?}");
     assert!(node.status.success(), "{}", String::from_utf8_lossy(&node.stderr));
     let (same, unknown, machine) = (count("same"), count("unknown"), count("machine"));
-    println!(
-        "{same} the same; left out: {unknown} that this V8 does not know, {machine} for whom its stack is too small"
-    );
+    println!("{same} the same; skipped: {unknown} unsupported by this V8, {machine} too deep for its stack");
     assert!(same >= 40 && same > 4 * (unknown + machine), "{same} {unknown} {machine}");
 }

@@ -16,7 +16,7 @@ impl Store {
     pub fn init_genesis(&self, genesis: &NewBlock) -> Result<(), StoreError> {
         genesis.check()?;
         if genesis.number != 0 {
-            return Err(genesis.inconsistent("the genesis block has number 0"));
+            return Err(genesis.inconsistent("the genesis block must have number 0"));
         }
         let tables = &self.shared.tables;
         self.shared.write(|txn| match tables.meta_hash(txn, "genesis")? {

@@ -62,7 +62,7 @@ pub(crate) fn check(path: &Path, complete: bool) -> Result<(), StoreError> {
         return Ok(());
     }
     let Some(first) = Meta::read(&mut file, 0).map_err(failed)? else {
-        let reason = if length == 0 { "is empty" } else { "does not begin as one of ours" };
+        let reason = if length == 0 { "is empty" } else { "has an invalid header" };
         return damaged(reason.to_owned());
     };
     let Some(second) = Meta::read(&mut file, first.page_size).map_err(failed)? else {
@@ -71,14 +71,14 @@ pub(crate) fn check(path: &Path, complete: bool) -> Result<(), StoreError> {
     let newest = if second.transaction > first.transaction { second } else { first };
     let needed = newest.last_page.saturating_add(1).saturating_mul(newest.page_size);
     if length < needed {
-        return damaged(format!("has {length} bytes of the {needed} that its head names"));
+        return damaged(format!("has {length} bytes, but its header requires {needed}"));
     }
     Ok(())
 }
 
 /// Extends the file to at least `needed` bytes. LMDB does not write trailing pages that a transaction allocated and
 /// then freed, and [`check`] would mistake that for truncation.
-pub(crate) fn settle_length(path: &Path, needed: u64, sync: bool) -> io::Result<()> {
+pub(crate) fn ensure_length(path: &Path, needed: u64, sync: bool) -> io::Result<()> {
     if fs::metadata(path)?.len() >= needed {
         return Ok(());
     }

@@ -13,9 +13,9 @@ const MARK: &str = "noria.store";
 const MARK_TEXT: &[u8] = b"This directory holds a Noria chain store. Do not edit, move or copy single files of it.\n";
 const DATA: &str = "data.mdb";
 /// Exists while syncing is deferred, and contains the boot id.
-const UNSETTLED: &str = "noria.unsettled";
+const DEFERRED_SYNC: &str = "noria.unsettled";
 /// Source of the boot id. Without it, the store cannot detect a power loss.
-const RUN: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A locked data directory; dropping it releases the lock.
 #[derive(Debug)]
@@ -67,36 +67,36 @@ impl Directory {
 
     /// Durably records that syncing is deferred. Returns `false` if there is no boot id; commits must then keep
     /// syncing, because a power loss would go undetected.
-    pub(crate) fn unsettle(&self) -> Result<bool, StoreError> {
-        let Ok(run) = fs::read(RUN) else { return Ok(false) };
+    pub(crate) fn mark_deferred_sync(&self) -> Result<bool, StoreError> {
+        let Ok(boot_id) = fs::read(BOOT_ID) else { return Ok(false) };
         let write = || {
-            let mut file = File::create(self.path.join(UNSETTLED))?;
-            file.write_all(&run)?;
+            let mut file = File::create(self.path.join(DEFERRED_SYNC))?;
+            file.write_all(&boot_id)?;
             file.sync_all()?;
             File::open(&self.path)?.sync_all()
         };
-        write().map_err(|error| StoreError::io("cannot mark the store as unsettled", &error))?;
+        write().map_err(|error| StoreError::io("cannot write the deferred sync marker", &error))?;
         Ok(true)
     }
 
-    /// Reads the marker of [`Self::unsettle`]: `None` if it is absent, otherwise whether it is from the current boot.
-    pub(crate) fn unsettled(&self) -> Result<Option<bool>, StoreError> {
-        match fs::read(self.path.join(UNSETTLED)) {
-            Ok(run) => Ok(Some(fs::read(RUN).is_ok_and(|now| now == run))),
+    /// Reads the marker of [`Self::mark_deferred_sync`]: `None` if it is absent, otherwise whether it is from the current boot.
+    pub(crate) fn deferred_sync_marker(&self) -> Result<Option<bool>, StoreError> {
+        match fs::read(self.path.join(DEFERRED_SYNC)) {
+            Ok(boot_id) => Ok(Some(fs::read(BOOT_ID).is_ok_and(|now| now == boot_id))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StoreError::io("cannot read the mark of unsettled commits", &error)),
+            Err(error) => Err(StoreError::io("cannot read the deferred sync marker", &error)),
         }
     }
 
     /// Removes the marker. All commits must already be on disk.
-    pub(crate) fn settle(&self) -> Result<(), StoreError> {
+    pub(crate) fn clear_deferred_sync(&self) -> Result<(), StoreError> {
         let remove = || {
-            fs::remove_file(self.path.join(UNSETTLED))?;
+            fs::remove_file(self.path.join(DEFERRED_SYNC))?;
             File::open(&self.path)?.sync_all()
         };
         match remove() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(StoreError::io("cannot remove the mark of unsettled commits", &error))
+                Err(StoreError::io("cannot remove the deferred sync marker", &error))
             }
             _ => Ok(()),
         }

@@ -11,13 +11,13 @@ use crate::node::NodeId;
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// A node that a parent refers to is not in the source.
-    #[error("trie node {0:#x} is missing; the state is damaged, restore the data directory or sync it anew")]
+    #[error("trie node {0:#x} is missing; the state is damaged, restore the data directory or sync it again")]
     MissingNode(NodeId),
     /// A stored node cannot be decoded.
-    #[error("trie node {0:#x} is malformed; the state is damaged, restore the data directory or sync it anew")]
+    #[error("trie node {0:#x} is malformed; the state is damaged, restore the data directory or sync it again")]
     MalformedNode(NodeId),
     /// A stored node does not match the hash in its parent.
-    #[error("trie node {id:#x} hashes to {found}, expected {expected}; restore the data directory or sync it anew")]
+    #[error("trie node {id:#x} hashes to {found}, expected {expected}; restore the data directory or sync it again")]
     WrongHash {
         /// Id of the node.
         id: NodeId,
@@ -30,7 +30,7 @@ pub enum StateError {
     #[error("trie changes must be sorted by key without duplicates; change {0} is not after the one before")]
     Unsorted(usize),
     /// A key longer than [`crate::MAX_KEY_BYTES`].
-    #[error("trie key of {0} bytes; the longest allowed has {max}", max = crate::update::MAX_KEY_BYTES)]
+    #[error("trie key of {0} bytes exceeds the limit of {max}", max = crate::update::MAX_KEY_BYTES)]
     KeyTooLong(usize),
     /// The underlying database failed.
     #[error("cannot read the state: {0}")]
@@ -77,7 +77,7 @@ pub enum StoreError {
     )]
     Unsettled(PathBuf),
     /// The disk is full or the size limit is reached. The commit was rolled back.
-    #[error("the store is full ({0}); free disk space or raise the maximum size, nothing of this commit was kept")]
+    #[error("the store is full ({0}) and the commit was rolled back; free disk space or raise the maximum size")]
     Full(String),
     /// The parent of a block is not stored.
     #[error("block {block} has parent {parent} (number {number} - 1), which is not stored; import the parent first")]
@@ -110,7 +110,7 @@ pub enum StoreError {
     #[error(transparent)]
     State(#[from] StateError),
     /// A stored record cannot be decoded.
-    #[error("the store is damaged: {0}; restore the data directory or sync it anew")]
+    #[error("the store is damaged: {0}; restore the data directory or sync it again")]
     Damaged(String),
     /// Any other operating system or database error.
     #[error("the store cannot be used: {0}; check the disk and the permissions of the data directory")]

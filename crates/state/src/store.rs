@@ -18,7 +18,7 @@ use crate::schema::{MAX_TABLES, Tables};
 const MAX_READERS: u32 = 4096;
 /// The map size is rounded down to a multiple of this, which suits every page size.
 const SIZE_STEP: u64 = 1 << 16;
-const LEAST_BYTES: u64 = 1 << 20;
+const MIN_BYTES: u64 = 1 << 20;
 
 /// Options for opening a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,8 +86,8 @@ impl Store {
     /// A new store is empty until [`Store::init_genesis`].
     pub fn open(path: &Path, options: Options) -> Result<Self, StoreError> {
         let mut directory = Directory::acquire(path)?;
-        let unsettled = directory.unsettled()?;
-        if unsettled == Some(false) {
+        let deferred_sync_marker = directory.deferred_sync_marker()?;
+        if deferred_sync_marker == Some(false) {
             return Err(StoreError::Unsettled(path.to_owned()));
         }
         data_file::check(&directory.data_file(), directory.complete)?;
@@ -95,9 +95,9 @@ impl Store {
         let tables = Tables::open(&env)?;
         directory.mark_complete()?;
         let shared = Shared { env, tables, directory, options, writer: Mutex::new(()) };
-        shared.settle_length();
+        shared.ensure_length();
         let store = Self { shared: Arc::new(shared) };
-        if unsettled.is_some() {
+        if deferred_sync_marker.is_some() {
             // The process died without a reboot, so its writes are still in the page cache.
             store.settle()?;
         }
@@ -135,20 +135,20 @@ impl Store {
     ///
     /// Has no effect if the store was opened without `sync`, or if the system provides no boot id.
     pub fn relax(&self) -> Result<(), StoreError> {
-        let _alone = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.shared.options.sync && self.shared.directory.unsettle()? {
-            self.shared.set_sync(FlagSetMode::Enable)?;
+        let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.shared.options.sync && self.shared.directory.mark_deferred_sync()? {
+            self.shared.set_no_sync(FlagSetMode::Enable)?;
         }
         Ok(())
     }
 
     /// Flushes all commits to disk and makes later commits synchronous again.
     pub fn settle(&self) -> Result<(), StoreError> {
-        let _alone = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync {
-            self.shared.set_sync(FlagSetMode::Disable)?;
+            self.shared.set_no_sync(FlagSetMode::Disable)?;
             self.shared.env.force_sync()?;
-            self.shared.directory.settle()?;
+            self.shared.directory.clear_deferred_sync()?;
         }
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Store {
 }
 
 fn open_environment(directory: &Directory, options: Options) -> Result<Env<WithoutTls>, StoreError> {
-    let max_bytes = options.max_bytes.max(LEAST_BYTES) / SIZE_STEP * SIZE_STEP;
+    let max_bytes = options.max_bytes.max(MIN_BYTES) / SIZE_STEP * SIZE_STEP;
     let map_size = usize::try_from(max_bytes).unwrap_or(usize::MAX / 2 / SIZE_STEP as usize * SIZE_STEP as usize);
     let mut settings = EnvOpenOptions::new().read_txn_without_tls();
     settings.map_size(map_size).max_readers(MAX_READERS).max_dbs(MAX_TABLES);
@@ -181,8 +181,8 @@ fn open_environment(directory: &Directory, options: Options) -> Result<Env<Witho
         let damaged = |reason: &str| StoreError::Truncated { path: directory.data_file(), reason: reason.to_owned() };
         match error {
             heed::Error::EnvAlreadyOpened => StoreError::Locked(directory.path.clone()),
-            heed::Error::Mdb(MdbError::VersionMismatch) => damaged("has another format of the database"),
-            heed::Error::Mdb(MdbError::Invalid | MdbError::Corrupted) => damaged("does not begin as one of ours"),
+            heed::Error::Mdb(MdbError::VersionMismatch) => damaged("has an unsupported LMDB version"),
+            heed::Error::Mdb(MdbError::Invalid | MdbError::Corrupted) => damaged("has an invalid header"),
             heed::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                 StoreError::Io(format!("cannot map {max_bytes} bytes of address space; lower the maximum size"))
             }
@@ -195,7 +195,7 @@ impl Shared {
     /// Runs `change` in one atomic transaction.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut RwTxn<'_>) -> Result<T, Failure>) -> Result<T, StoreError> {
         // Poisoning is harmless: a writer that panicked has aborted its transaction.
-        let _alone = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = self.env.write_txn().map_err(Failure::from).and_then(|mut txn| {
             let done = change(&mut txn)?;
             txn.commit()?;
@@ -205,14 +205,14 @@ impl Shared {
             Failure::Store(error) => error,
             Failure::Database(error) => self.explain(error),
         })?;
-        self.settle_length();
+        self.ensure_length();
         Ok(done)
     }
 
     /// Enables or disables LMDB's no-sync flags. The caller must hold `writer`.
-    fn set_sync(&self, not: FlagSetMode) -> Result<(), StoreError> {
+    fn set_no_sync(&self, mode: FlagSetMode) -> Result<(), StoreError> {
         // SAFETY: the writer lock excludes other threads. `Store::relax` describes the risk of data loss.
-        Ok(unsafe { self.env.set_flags(EnvFlags::NO_SYNC | EnvFlags::NO_META_SYNC, not) }?)
+        Ok(unsafe { self.env.set_flags(EnvFlags::NO_SYNC | EnvFlags::NO_META_SYNC, mode) }?)
     }
 
     /// Converts an LMDB error, detecting a full disk behind a generic input/output error.
@@ -230,10 +230,10 @@ impl Shared {
         }
     }
 
-    /// See [`data_file::settle_length`]. Ignores errors, because the commit has succeeded and the next one retries.
-    fn settle_length(&self) {
+    /// See [`data_file::ensure_length`]. Ignores errors, because the commit has succeeded and the next one retries.
+    fn ensure_length(&self) {
         let pages = self.env.info().last_page_number as u64 + 1;
         let needed = pages * u64::from(self.env.unnamed_database_stat().page_size);
-        let _ = data_file::settle_length(&self.directory.data_file(), needed, self.options.sync);
+        let _ = data_file::ensure_length(&self.directory.data_file(), needed, self.options.sync);
     }
 }

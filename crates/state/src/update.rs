@@ -140,11 +140,11 @@ impl<'a, S: NodeSource + ?Sized> Pass<'a, S> {
             }
             changed = true;
         }
-        if changed { self.settle(&branch) } else { Ok(Outcome::Same) }
+        if changed { self.write_branch(&branch) } else { Ok(Outcome::Same) }
     }
 
     /// Writes a changed branch, collapsing it if it has fewer than two entries.
-    fn settle(&mut self, branch: &Branch<'_>) -> Result<Outcome, StateError> {
+    fn write_branch(&mut self, branch: &Branch<'_>) -> Result<Outcome, StateError> {
         let mut children = (0u8..16).filter(|&at| branch.links[usize::from(at)].exists());
         let link = match (children.next(), children.next(), branch.value) {
             (None, _, None) => return Ok(Outcome::Gone),

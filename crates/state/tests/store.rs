@@ -148,7 +148,7 @@ fn a_state_reads_back_under_old_and_new_roots() {
 }
 
 #[test]
-fn what_cannot_be_stored_is_refused_and_leaves_nothing() {
+fn a_rejected_block_leaves_the_store_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), QUICK).unwrap();
     let good = child(&store.reader().unwrap(), genesis(0).hash, 1, 2);

@@ -36,7 +36,7 @@ fn an_entry_is_built_once() {
 }
 
 #[test]
-fn what_is_broken_is_built_again() {
+fn a_corrupt_entry_is_rebuilt() {
     let (_directory, cache) = fresh();
     let path = cache.path(&KEY, "code");
     build(&cache, b"some code");
@@ -53,7 +53,7 @@ fn what_is_broken_is_built_again() {
 }
 
 #[test]
-fn half_an_entry_left_by_a_killed_process_is_no_entry() {
+fn a_partial_entry_from_a_killed_process_is_ignored() {
     let (_directory, cache) = fresh();
     fs::write(cache.path(&KEY, "part"), b"half").expect("a writable directory");
     fs::write(cache.path(&KEY, "lock"), b"").expect("a writable directory");
@@ -114,7 +114,7 @@ fn entries_that_others_may_write_and_links_are_refused() {
 }
 
 #[test]
-fn of_many_who_ask_at_once_one_builds() {
+fn concurrent_requests_build_once() {
     let (_directory, cache) = fresh();
     let (builds, waits) = (AtomicU32::new(0), AtomicU32::new(0));
     thread::scope(|scope| {
@@ -146,7 +146,7 @@ fn an_entry_that_cannot_be_written_is_an_error_of_the_cache() {
 }
 
 #[test]
-fn what_was_not_used_for_longest_goes_when_the_quota_is_passed() {
+fn least_recently_used_entries_are_evicted() {
     let (_directory, cache) = fresh();
     let size = 1_000;
     let cache = cache.with_quota(3 * (size + TRAILER));

@@ -27,7 +27,7 @@ use crate::progress::Progress;
 use crate::unit::{Outcome, Unit};
 use crate::wasi::Files;
 
-pub(crate) use self::state::offer;
+pub(crate) use self::state::define_imports;
 pub use self::wasmi::Wasmi;
 pub use self::wasmtime::Wasmtime;
 pub(crate) use self::wasmtime::{THREAD_STACK, snapshot_settings};
@@ -86,7 +86,7 @@ impl fmt::Display for EngineKind {
 
 /// An unrecognised engine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no engine; choose wasmtime, baseline, pulley or wasmi")]
+#[error("unknown engine {0:?}; choose wasmtime, baseline, pulley or wasmi")]
 pub struct UnknownEngine(pub String);
 
 impl FromStr for EngineKind {
@@ -141,7 +141,7 @@ pub trait Compiled: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
     /// The module uses a feature that this engine does not support.
-    #[error("the engine {engine} does not know {what}; run it with wasmtime or pulley")]
+    #[error("the engine {engine} does not support {what}; run it with wasmtime or pulley")]
     Unsupported {
         /// The engine.
         engine: EngineKind,
@@ -150,7 +150,7 @@ pub enum CompileError {
     },
     /// The module is not a WASI command.
     #[error(
-        "not a command: {0}; a program exports `_start` without parameters and results, and `memory` if it calls its host"
+        "not a command: {0}; export `_start` without parameters or results, and `memory` if the program calls the host"
     )]
     NotACommand(String),
     /// Compilation failed.
@@ -170,7 +170,7 @@ pub enum MachineError {
     #[error("no memory for the unit: {0}; free memory or run fewer units at once, then retry")]
     NoMemory(String),
     /// The native stack overflowed before the program reached the protocol's stack limit.
-    #[error("the machine's stack ended before the stack limit of the protocol; this is a defect of the engine")]
+    #[error("the native stack overflowed before the protocol's stack limit; this is a bug in the engine")]
     Stack,
     /// The engine failed in a way that no unit can cause.
     #[error("the engine failed: {0}")]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::engine::MachineError;
 use crate::instrument::{fuel_of, set_fuel, stack_of, with_fuel};
 use crate::unit::{Outcome, Status, Unit};
-use crate::wasi::{Files, Function, GuestMemory, Host, MOST_PARAMETERS, Meter, Stop};
+use crate::wasi::{Files, Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
 use crate::{FUEL_MAX, MEMORY_MAX_PAGES, STACK_MAX, TABLE_MAX};
 
 /// Maximum size of an instance's linear memory, in bytes.
@@ -46,7 +46,7 @@ impl Run {
     pub(super) fn call(
         &mut self,
         function: Function,
-        arguments: &[u64; MOST_PARAMETERS],
+        arguments: &[u64; HOST_PARAMETERS_MAX],
         memory: &mut [u8],
         counter: i64,
     ) -> (i64, Option<i32>) {
@@ -66,12 +66,12 @@ impl Run {
     }
 
     /// Whether a memory may grow to `desired` bytes.
-    pub(super) fn memory_may_be(desired: usize) -> bool {
+    pub(super) fn memory_fits(desired: usize) -> bool {
         desired <= MEMORY_MAX
     }
 
     /// Whether a table may grow to `desired` entries.
-    pub(super) fn table_may_be(desired: usize) -> bool {
+    pub(super) fn table_fits(desired: usize) -> bool {
         desired as u64 <= TABLE_MAX
     }
 
@@ -120,27 +120,27 @@ impl Unsigned for i64 {
 
 /// Defines every host function in a linker. The calling module must provide the types `Caller`, `State` and `Error`,
 /// and a function `call` with the engine-specific part of a host call.
-macro_rules! offer {
+macro_rules! define_imports {
     ($linker:ident $($variant:ident $module:literal $name:literal ($($parameter:ident),*) -> $result:ident;)*) => {
-        $(offer!(@named $linker, $variant, $module, $name, $result, ($($parameter),*), (a b c d e f g h i), ());)*
+        $(define_imports!(@named $linker, $variant, $module, $name, $result, ($($parameter),*), (a b c d e f g h i), ());)*
     };
     // Give each parameter a name, one by one.
     (@named $linker:ident, $variant:ident, $module:literal, $name:literal, $result:ident,
      ($next:ident $(, $rest:ident)*), ($first:ident $($names:ident)*), ($($named:ident $type:ident)*)) => {
-        offer!(@named $linker, $variant, $module, $name, $result, ($($rest),*), ($($names)*), ($($named $type)* $first $next))
+        define_imports!(@named $linker, $variant, $module, $name, $result, ($($rest),*), ($($names)*), ($($named $type)* $first $next))
     };
     (@named $linker:ident, $variant:ident, $module:literal, $name:literal, $result:ident,
      (), ($($names:ident)*), ($($named:ident $type:ident)*)) => {
         $linker.func_wrap(
             $module,
             $name,
-            |caller: Caller<'_, State> $(, $named: $type)*| -> Result<offer!(@type $result), Error> {
+            |caller: Caller<'_, State> $(, $named: $type)*| -> Result<define_imports!(@type $result), Error> {
                 #[allow(unused_mut, reason = "some functions have no parameter")]
-                let mut arguments = [0; $crate::wasi::MOST_PARAMETERS];
+                let mut arguments = [0; $crate::wasi::HOST_PARAMETERS_MAX];
                 let given: &[u64] = &[$($crate::engine::state::Unsigned::unsigned($named)),*];
                 arguments[..given.len()].copy_from_slice(given);
                 let errno = call(caller, $crate::wasi::Function::$variant, &arguments)?;
-                Ok(offer!(@answer $result, errno))
+                Ok(define_imports!(@answer $result, errno))
             },
         )?
     };
@@ -149,4 +149,4 @@ macro_rules! offer {
     (@answer i32, $errno:ident) => { $errno };
     (@answer nothing, $errno:ident) => {{ let _ = $errno; }};
 }
-pub(crate) use offer;
+pub(crate) use define_imports;

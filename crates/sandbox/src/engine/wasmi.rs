@@ -13,7 +13,7 @@ use wasmi::{
 
 use wasmi_core::LimiterError;
 
-use super::state::{End, Run, offer};
+use super::state::{End, Run, define_imports};
 use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
 use crate::STACK_MAX;
 use crate::info::ModuleInfo;
@@ -22,7 +22,7 @@ use crate::profile::TABLES_MAX;
 use crate::progress::Progress;
 use crate::unit::{Outcome, Unit};
 use crate::wasi::functions::host_functions;
-use crate::wasi::{Files, Function, MOST_PARAMETERS, Type};
+use crate::wasi::{Files, Function, HOST_PARAMETERS_MAX, Type};
 
 /// Capacity of the interpreter's value stack. A program must always reach the protocol's stack limit first.
 const STACK_VALUES: usize = 64 << 20;
@@ -97,14 +97,15 @@ impl Engine for Wasmi {
         link(&mut linker).map_err(failed)?;
         for import in module.imports() {
             if !is_offered(&import) {
-                let reason = format!("nobody offers its import {}.{} of this type", import.module(), import.name());
+                let reason =
+                    format!("the host does not provide the import {}.{} of this type", import.module(), import.name());
                 return Err(CompileError::NotACommand(reason));
             }
         }
         let start = module.get_export("_start");
         let start = start.as_ref().and_then(|export| export.func());
         if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
-            return Err(CompileError::NotACommand("there is no function `_start` of this type".into()));
+            return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
         }
         Ok(Arc::new(Program { linker, module }))
     }
@@ -144,7 +145,11 @@ impl fmt::Display for Stopped {
 impl HostError for Stopped {}
 
 /// The engine-specific part of a host call.
-fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOST_PARAMETERS]) -> Result<i32, Error> {
+fn call(
+    mut caller: Caller<'_, State>,
+    function: Function,
+    arguments: &[u64; HOST_PARAMETERS_MAX],
+) -> Result<i32, Error> {
     let counter = caller.data().counter.ok_or_else(|| Error::host(Stopped))?;
     let before = counter.get(&caller).i64().unwrap_or(-1);
     let (after, errno) = match caller.data().memory {
@@ -160,11 +165,11 @@ fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOS
 
 impl ResourceLimiter for State {
     fn memory_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
-        Ok(Run::memory_may_be(desired))
+        Ok(Run::memory_fits(desired))
     }
 
     fn table_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
-        Ok(Run::table_may_be(desired))
+        Ok(Run::table_fits(desired))
     }
 
     fn memory_grow_failed(&mut self, error: &MemoryError) -> Result<(), LimiterError> {
@@ -196,7 +201,7 @@ impl ResourceLimiter for State {
 
 /// Defines every host function.
 fn link(linker: &mut Linker<State>) -> Result<(), Error> {
-    host_functions!(offer linker);
+    host_functions!(define_imports linker);
     Ok(())
 }
 

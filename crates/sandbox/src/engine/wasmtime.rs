@@ -12,14 +12,14 @@ use wasmtime::{
     OptLevel, ResourceLimiter, Store, Strategy, Trap, TypedFunc, Val,
 };
 
-use super::state::{End, Run, offer};
+use super::state::{End, Run, define_imports};
 use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
 use crate::progress::Progress;
 use crate::unit::{Outcome, Unit};
 use crate::wasi::functions::host_functions;
-use crate::wasi::{Files, Function, MOST_PARAMETERS};
+use crate::wasi::{Files, Function, HOST_PARAMETERS_MAX};
 
 /// Bytes of stack for guest code. A program must always reach the protocol's stack limit first: 65,535 units of eight
 /// values each, at most 16 bytes per value, plus the compiler's frame overhead.
@@ -150,7 +150,7 @@ impl Engine for Wasmtime {
             linker.instantiate_pre(&module).map_err(|error| CompileError::NotACommand(format!("{error:#}")))?;
         let start = module.get_export("_start").and_then(|export| export.func().cloned());
         if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
-            return Err(CompileError::NotACommand("there is no function `_start` of this type".into()));
+            return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
         }
         Ok(Arc::new(Program { instance }))
     }
@@ -192,7 +192,7 @@ struct State {
 
 impl ResourceLimiter for State {
     fn memory_growing(&mut self, _current: usize, desired: usize, maximum: Option<usize>) -> Result<bool, Error> {
-        let allowed = Run::memory_may_be(desired);
+        let allowed = Run::memory_fits(desired);
         self.memory_is_due = allowed && maximum.is_none_or(|maximum| desired <= maximum);
         Ok(allowed)
     }
@@ -207,7 +207,7 @@ impl ResourceLimiter for State {
     }
 
     fn table_growing(&mut self, _current: usize, desired: usize, _maximum: Option<usize>) -> Result<bool, Error> {
-        Ok(Run::table_may_be(desired))
+        Ok(Run::table_fits(desired))
     }
 }
 
@@ -217,7 +217,11 @@ impl ResourceLimiter for State {
 struct Stopped;
 
 /// The engine-specific part of a host call.
-fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOST_PARAMETERS]) -> Result<i32, Error> {
+fn call(
+    mut caller: Caller<'_, State>,
+    function: Function,
+    arguments: &[u64; HOST_PARAMETERS_MAX],
+) -> Result<i32, Error> {
     let counter = caller.data().counter.ok_or(Stopped)?;
     let before = counter.get(&mut caller).i64().unwrap_or(-1);
     let (after, errno) = match caller.data().memory {
@@ -233,7 +237,7 @@ fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOS
 
 /// Defines every host function.
 fn link(linker: &mut Linker<State>) -> Result<(), Error> {
-    host_functions!(offer linker);
+    host_functions!(define_imports linker);
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use wasm_encoder::{BlockType, Encode, InstructionSink, ValType};
 
 use super::counter::{self, BEYOND, STACK_BITS, STACK_MASK};
 use super::function::Context;
-use super::plan::{Action, Instead, Kind, Plan};
+use super::plan::{Action, Kind, Plan, Replacement};
 use super::{Counter, NanRule, Options};
 use crate::operators::Shape;
 use crate::profile::FUNCTION_MAX;
@@ -95,7 +95,7 @@ fn written(body: &[u8], plan: &Plan, global: u32, context: Context<'_>) -> Vec<u
         writer.code.extend_from_slice(&body[copied..at]);
         copied = at;
         writer.action(action);
-        if let Kind::Instead { end, .. } = action.kind {
+        if let Kind::Replacement { end, .. } = action.kind {
             copied = end as usize;
         }
         if writer.code.len() as u64 > FUNCTION_MAX {
@@ -148,7 +148,7 @@ impl Writer<'_> {
             Kind::HostCheck => self.host_check(),
             Kind::Leave => self.leave(),
             Kind::Finish { caught } => self.finish(caught),
-            Kind::Instead { of, .. } => self.instead(of),
+            Kind::Replacement { of, .. } => self.replacement(of),
             Kind::Bulk { per, every } => self.bulk(per, every),
             Kind::Canonical { .. } => {}
         }
@@ -291,32 +291,32 @@ impl Writer<'_> {
         self.sink().i64_const(0).i64_lt_s().if_(BlockType::Empty).unreachable().end();
     }
 
-    fn instead(&mut self, of: Instead) {
+    fn replacement(&mut self, of: Replacement) {
         let Context { passing_types, import_wrappers, .. } = self.context;
         let moved = self.plan.locals;
         match of {
-            Instead::Call { function } => {
+            Replacement::Call { function } => {
                 self.get_counter();
                 self.sink().call(function);
                 self.set_counter();
             }
-            Instead::CallIndirect { ty, table } => {
+            Replacement::CallIndirect { ty, table } => {
                 let place = self.locals.length();
                 self.sink().local_set(place);
                 self.get_counter();
                 self.sink().local_get(place).call_indirect(table, passing_types + ty);
                 self.set_counter();
             }
-            Instead::RefFunc { import } => {
+            Replacement::RefFunc { import } => {
                 self.sink().ref_func(import_wrappers + import);
             }
-            Instead::LocalGet => {
+            Replacement::LocalGet => {
                 self.sink().local_get(moved);
             }
-            Instead::LocalSet => {
+            Replacement::LocalSet => {
                 self.sink().local_set(moved);
             }
-            Instead::LocalTee => {
+            Replacement::LocalTee => {
                 self.sink().local_tee(moved);
             }
         }

@@ -12,7 +12,7 @@ use wasmparser::{Catch, FrameKind, Operator};
 
 use super::function::Context;
 use super::plan::{Action, Kind, has_length};
-use crate::operators::Facts;
+use crate::operators::OperatorInfo;
 
 /// Maximum fuel along a path between two limit checks.
 const CHECK_DISTANCE: u64 = 10_000;
@@ -83,7 +83,7 @@ impl Flow {
     }
 
     /// Charges for the instruction at `at` and plans the code that must precede it.
-    pub fn before(&mut self, at: u32, operator: &Operator<'_>, facts: &Facts) {
+    pub fn before(&mut self, at: u32, operator: &Operator<'_>, facts: &OperatorInfo) {
         let price = match operator {
             Operator::TryTable { try_table } => facts.price.of(try_table.catches.len() as u64),
             _ => u64::from(facts.price.fuel),

@@ -5,7 +5,7 @@ use wasmparser::{self, FuncValidatorAllocations, FunctionBody, Operator, Operato
 
 use super::flow::Flow;
 use super::nan::NanFlow;
-use super::plan::{Action, Instead, Kind, Plan};
+use super::plan::{Action, Kind, Plan, Replacement};
 use super::{Counter, Options};
 use crate::operators;
 use crate::prices;
@@ -80,23 +80,23 @@ fn mentions_exceptions(operator: &Operator<'_>) -> bool {
 }
 
 /// The replacement for an instruction, if passing the counter requires one.
-fn instead(operator: &Operator<'_>, context: Context<'_>, parameters: u32) -> Option<Instead> {
+fn replacement(operator: &Operator<'_>, context: Context<'_>, parameters: u32) -> Option<Replacement> {
     if !context.passes() {
         return None;
     }
     match *operator {
         Operator::Call { function_index } if function_index >= context.imports => {
-            Some(Instead::Call { function: function_index })
+            Some(Replacement::Call { function: function_index })
         }
         Operator::CallIndirect { type_index, table_index } => {
-            Some(Instead::CallIndirect { ty: type_index, table: table_index })
+            Some(Replacement::CallIndirect { ty: type_index, table: table_index })
         }
         Operator::RefFunc { function_index } if function_index < context.imports => {
-            Some(Instead::RefFunc { import: function_index })
+            Some(Replacement::RefFunc { import: function_index })
         }
-        Operator::LocalGet { local_index } if local_index == parameters => Some(Instead::LocalGet),
-        Operator::LocalSet { local_index } if local_index == parameters => Some(Instead::LocalSet),
-        Operator::LocalTee { local_index } if local_index == parameters => Some(Instead::LocalTee),
+        Operator::LocalGet { local_index } if local_index == parameters => Some(Replacement::LocalGet),
+        Operator::LocalSet { local_index } if local_index == parameters => Some(Replacement::LocalSet),
+        Operator::LocalTee { local_index } if local_index == parameters => Some(Replacement::LocalTee),
         _ => None,
     }
 }
@@ -141,7 +141,7 @@ fn walk(validator: &mut Validator, body: &FunctionBody<'_>, ty: u32, context: Co
         validator.op(at, &operator)?;
         let height = validator.operand_stack_height();
         if height > deepest {
-            limit("operands waiting in a function", height.into(), OPERANDS_MAX, at)?;
+            limit("operands on the stack of a function", height.into(), OPERANDS_MAX, at)?;
             deepest = height;
         }
         if matches!(
@@ -156,8 +156,8 @@ fn walk(validator: &mut Validator, body: &FunctionBody<'_>, ty: u32, context: Co
         plan.exceptions |= facts.exceptions || mentions_exceptions(&operator);
         let next = offset(operators.original_position());
         flow.before(offset(at), &operator, facts);
-        if let Some(of) = instead(&operator, context, parameters) {
-            flow.actions.push(Action { at: offset(at), kind: Kind::Instead { end: next, of } });
+        if let Some(of) = replacement(&operator, context, parameters) {
+            flow.actions.push(Action { at: offset(at), kind: Kind::Replacement { end: next, of } });
         }
         if let Operator::RefFunc { function_index } = operator {
             plan.references.push(function_index);

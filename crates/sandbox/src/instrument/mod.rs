@@ -11,10 +11,10 @@
 //!    [`STACK_MAX`](crate::STACK_MAX) stack units mean status 4.
 
 mod counter;
+mod definitions;
 mod emit;
 mod flow;
 mod function;
-mod joined;
 mod module;
 mod nan;
 mod plan;

@@ -5,14 +5,14 @@
 //! canonicalisation can wait until an observing read. If it may also hold bits from memory or parameters, it cannot
 //! wait: a NaN payload loaded from memory must survive, as it does under an engine's own NaN rule.
 //!
-//! This module simulates the operand stack and records writes to locals. `joined` then decides where to canonicalise.
+//! This module simulates the operand stack and records writes to locals. `webs` then decides where to canonicalise.
 
 use wasmparser::{FuncValidator, Operator, ValType, ValidatorResources};
 
-use super::joined::{Joined, joined};
+use super::definitions::{self, Event, Trace};
 use super::plan::{Action, Kind};
-use super::webs::{self, Event, Trace};
-use crate::operators::{Facts, FloatRole, Shape};
+use super::webs::{Webs, build_webs};
+use crate::operators::{FloatRole, OperatorInfo, Shape};
 
 /// An abstract value on the operand stack.
 #[derive(Clone, Copy)]
@@ -94,7 +94,7 @@ impl NanFlow {
         &mut self,
         actions: &mut Vec<Action>,
         operator: &Operator<'_>,
-        facts: &Facts,
+        facts: &OperatorInfo,
         (takes, leaves): (u32, u32),
         (height, next): (u32, u32),
     ) {
@@ -245,7 +245,7 @@ impl NanFlow {
     /// Marks the points that need code. `body` is the function's length in bytes.
     pub fn finish(mut self, actions: &mut [Action], body: usize) {
         let trace = self.trace(body);
-        let Joined { webs, read_by } = joined(&mut self.points, &trace, self.parameters, &self.set_to, &self.chosen);
+        let Webs { webs, read_by } = build_webs(&mut self.points, &trace, self.parameters, &self.set_to, &self.chosen);
         for (point, web) in self.points.iter().zip(read_by) {
             let (shape, needed) = match web.map(|web| webs[web as usize]) {
                 None => (point.shape, point.observed),
@@ -269,11 +269,11 @@ impl NanFlow {
         let budget = body.saturating_mul(STEPS_FOR_EACH_BYTE).saturating_add(STEPS_AT_LEAST).min(STEPS_AT_MOST);
         if self.floats.iter().any(|float| *float)
             && !self.catches
-            && let Some(trace) = webs::trace(&self.events, locals, budget)
+            && let Some(trace) = definitions::trace(&self.events, locals, budget)
         {
             return trace;
         }
-        let mut trace = Trace { places: locals, unknown: true, ..Trace::default() };
+        let mut trace = Trace { defs: locals, unknown: true, ..Trace::default() };
         for event in &self.events {
             match *event {
                 Event::Set { local, value } => trace.sets.push((local, value)),

@@ -30,7 +30,7 @@ pub(super) enum Kind {
     /// The function's final `end`. Also closes the wrapping block, if any.
     Finish { caught: bool },
     /// Replaces the instruction that ends at offset `end`.
-    Instead { end: u32, of: Instead },
+    Replacement { end: u32, of: Replacement },
     /// Charges for the length on top of the stack and checks the limit.
     Bulk { per: u32, every: u32 },
     /// Canonicalises the value on top of the stack, if `needed`.
@@ -39,7 +39,7 @@ pub(super) enum Kind {
 
 /// A replacement instruction, used when functions pass the counter.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Instead {
+pub(super) enum Replacement {
     /// A call that passes the counter and receives it back.
     Call {
         function: u32,

@@ -1,301 +1,191 @@
-//! Reaching definitions of float locals.
-//!
-//! Compilers reuse one local for many variables: an integer counter in one loop may be a float sum in the next. The
-//! analysis therefore distinguishes the definitions of a local, and joins them only where control flow merges and the
-//! result is read.
+//! Groups values into webs: the values that can reach one read of a local, or the operands of a `select`. Decides for
+//! each web whether to canonicalise its values on write or on read.
 
-/// An instruction that is relevant to the analysis.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Event {
-    /// A write to a float local. `value` is an identifier chosen by the caller.
-    Set {
-        local: u32,
-        value: u32,
-    },
-    /// A read of a float local. `read` is an identifier chosen by the caller.
-    Get {
-        local: u32,
-        read: u32,
-    },
-    /// `block`, or `try_table` without clauses.
-    Block,
-    Loop,
-    If,
-    Else,
-    End,
-    /// A branch that may be taken, with its relative depth.
-    Branch(u32),
-    /// Control does not fall through to the next instruction.
-    Leave,
+use super::definitions::{Definition, Trace};
+use super::nan::{Point, Value};
+use crate::operators::Shape;
+
+/// Maximum loop depth in the frequency estimate. Each level multiplies the estimate by eight.
+const MAX_LOOP_DEPTH: u32 = 15;
+
+/// A set of definitions that share a read.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Web {
+    /// The common shape of its arithmetic results.
+    pub shape: Option<Shape>,
+    /// The web may hold bits that must be preserved, so arithmetic results are canonicalised on write.
+    exact: bool,
+    /// The web is observed more often than written, so canonicalising on write is cheaper.
+    canonical_on_write: bool,
+    written: u64,
+    observed: u64,
 }
 
-/// Index of a definition: a local's initial value, a `set`, or a merge of control flow.
-pub(super) type Place = u32;
+impl Web {
+    /// Whether values read from the web already have deterministic bits.
+    pub fn determined(&self) -> bool {
+        self.exact || self.canonical_on_write
+    }
 
-/// The data flow graph of a function's locals.
-#[derive(Debug, Default)]
-pub(super) struct Trace {
-    /// Number of definitions. The first ones are the initial values of the locals.
-    pub places: u32,
-    /// Edges from a definition to the merge that it flows into.
-    pub edges: Vec<(Place, Place)>,
-    /// For each `set`, in event order: its definition and the caller's identifier.
-    pub sets: Vec<(Place, u32)>,
-    /// For each `get`, in event order: the definition that it reads and the caller's identifier.
-    pub gets: Vec<(Place, u32)>,
-    /// The analysis was skipped, so any definition may hold any bits.
-    pub unknown: bool,
+    /// Merges in the properties of a value. Returns whether the web changed.
+    fn take(&mut self, exact: bool, shape: Option<Shape>) -> bool {
+        let before = (self.exact, self.shape);
+        self.exact |= exact || (shape.is_some() && self.shape.is_some() && self.shape != shape);
+        self.shape = self.shape.or(shape);
+        (self.exact, self.shape) != before
+    }
 }
 
-/// Analyses a function with `locals` locals. Returns `None` after `budget` steps, because a crafted function can take
-/// quadratic time.
-pub(super) fn trace(events: &[Event], locals: u32, budget: usize) -> Option<Trace> {
-    let changed = changed(events, budget)?;
-    let mut walk = Walk {
-        trace: Trace { places: locals, ..Trace::default() },
-        state: (0..locals).collect(),
-        frames: Vec::new(),
-        reachable: true,
-        left: budget,
-    };
-    let mut opened = changed.iter();
-    for event in events {
-        match *event {
-            Event::Set { local, value } => {
-                let place = walk.new_places(1);
-                walk.state[local as usize] = place;
-                walk.trace.sets.push((place, value));
-            }
-            Event::Get { local, read } => walk.trace.gets.push((walk.state[local as usize], read)),
-            Event::Block | Event::Loop | Event::If => walk.open(*event, opened.next()?)?,
-            Event::Else => walk.otherwise()?,
-            Event::End => walk.close()?,
-            Event::Branch(depth) => {
-                if let Some(frame) = walk.frames.len().checked_sub(depth as usize + 1) {
-                    walk.join(frame)?;
-                }
-            }
-            Event::Leave => walk.reachable = false,
-        }
-    }
-    Some(walk.trace)
+/// The result of the analysis.
+pub(super) struct Webs {
+    pub webs: Vec<Web>,
+    /// For each point, the web that it reads.
+    pub read_by: Vec<Option<u32>>,
 }
 
-/// For each block, in opening order: the locals that it writes.
-fn changed(events: &[Event], budget: usize) -> Option<Vec<Vec<u32>>> {
-    let mut all: Vec<Vec<u32>> = Vec::new();
-    let mut open: Vec<usize> = Vec::new();
-    let mut left = budget;
-    for event in events {
-        match event {
-            Event::Block | Event::Loop | Event::If => {
-                open.push(all.len());
-                all.push(Vec::new());
-            }
-            Event::Set { local, .. } => {
-                if let Some(&block) = open.last() {
-                    all[block].push(*local);
-                }
-            }
-            Event::End => {
-                let Some(block) = open.pop() else { continue };
-                all[block].sort_unstable();
-                all[block].dedup();
-                left = left.checked_sub(all[block].len())?;
-                if let Some(&outer) = open.last() {
-                    let (before, inner) = all.split_at_mut(block);
-                    before[outer].extend_from_slice(&inner[0]);
-                }
-            }
-            _ => {}
-        }
+/// Groups definitions into webs and marks the points whose results must be canonicalised on write.
+pub(super) fn build_webs(
+    points: &mut [Point],
+    trace: &Trace,
+    parameters: u32,
+    set_to: &[Value],
+    chosen: &[(u32, [Value; 2])],
+) -> Webs {
+    let defs = trace.defs + chosen.len() as u32;
+    let selects = || (trace.defs..).zip(chosen);
+    let live = live(defs, trace);
+    let mut union = UnionFind((0..defs).collect());
+    for &(from, to) in trace.edges.iter().filter(|edge| live[edge.1 as usize]) {
+        union.join(from, to);
     }
-    Some(all)
-}
-
-struct Frame<'a> {
-    kind: Event,
-    /// Locals written inside the block.
-    changed: &'a [u32],
-    /// The first of the merge definitions at the block's label, one per changed local.
-    label: Option<Place>,
-    /// For `if`: the definitions of the changed locals on entry.
-    before: Vec<Place>,
-    reachable_before: bool,
-}
-
-struct Walk<'a> {
-    trace: Trace,
-    /// The current definition of each local.
-    state: Vec<Place>,
-    frames: Vec<Frame<'a>>,
-    reachable: bool,
-    left: usize,
-}
-
-impl<'a> Walk<'a> {
-    fn new_places(&mut self, count: usize) -> Place {
-        let first = self.trace.places;
-        self.trace.places += count as u32;
-        first
+    let mut read_by = vec![None; points.len()];
+    for &(def, point) in &trace.gets {
+        read_by[point as usize] = Some(union.find(def));
     }
-
-    fn open(&mut self, kind: Event, changed: &'a [u32]) -> Option<()> {
-        let before = match kind {
-            Event::If => changed.iter().map(|local| self.state[*local as usize]).collect(),
-            _ => Vec::new(),
-        };
-        self.left = self.left.checked_sub(before.len())?;
-        self.frames.push(Frame { kind, changed, label: None, before, reachable_before: self.reachable });
-        if matches!(kind, Event::Loop) {
-            self.join(self.frames.len() - 1)?;
-            self.enter_label(self.frames.len() - 1);
-        }
-        Some(())
+    for (def, (point, _)) in selects() {
+        read_by[*point as usize] = Some(def);
     }
+    let mut given: Vec<(u32, Value)> = Vec::new();
+    let sets = trace.sets.iter().filter(|set| live[set.0 as usize]);
+    given.extend(sets.map(|&(def, value)| (union.find(def), set_to[value as usize])));
+    given.extend(selects().flat_map(|(def, (_, values))| values.map(|value| (def, value))));
 
-    /// Adds edges from the current definitions to a frame's label.
-    fn join(&mut self, frame: usize) -> Option<()> {
-        if !self.reachable {
-            return Some(());
-        }
-        let changed = self.frames[frame].changed;
-        self.left = self.left.checked_sub(changed.len())?;
-        let label = match self.frames[frame].label {
-            Some(label) => label,
-            None => self.new_places(changed.len()),
-        };
-        self.frames[frame].label = Some(label);
-        for (&local, place) in changed.iter().zip(label..) {
-            let from = self.state[local as usize];
-            if from != place {
-                self.trace.edges.push((from, place));
-            }
-        }
-        Some(())
+    let mut webs = vec![Web::default(); defs as usize];
+    let from_elsewhere = if trace.unknown { trace.defs } else { parameters };
+    for def in 0..from_elsewhere {
+        webs[union.find(def) as usize].exact |= live[def as usize];
     }
-
-    /// Continues at a frame's label.
-    fn enter_label(&mut self, frame: usize) {
-        let frame = &self.frames[frame];
-        let Some(label) = frame.label else { return };
-        self.reachable = true;
-        for (&local, place) in frame.changed.iter().zip(label..) {
-            self.state[local as usize] = place;
-        }
+    for &(web, value) in &given {
+        take(&mut webs[web as usize], value, points, &read_by);
     }
-
-    fn otherwise(&mut self) -> Option<()> {
-        let at = self.frames.len().checked_sub(1)?;
-        self.join(at)?;
-        self.back_to_the_start(at);
-        self.frames[at].kind = Event::Else;
-        Some(())
-    }
-
-    fn back_to_the_start(&mut self, frame: usize) {
-        let frame = &self.frames[frame];
-        self.reachable = frame.reachable_before;
-        for (&local, &place) in frame.changed.iter().zip(&frame.before) {
-            self.state[local as usize] = place;
-        }
-    }
-
-    fn close(&mut self) -> Option<()> {
-        let Some(at) = self.frames.len().checked_sub(1) else { return Some(()) };
-        let kind = self.frames[at].kind;
-        // Merge the fall-through path and, for an `if` without `else`, the path that skips it.
-        if matches!(kind, Event::If | Event::Else) || (matches!(kind, Event::Block) && self.frames[at].label.is_some())
+    spread(&mut webs, &given, &read_by);
+    choose_canonical_on_write(&mut webs, points, &given, &read_by);
+    for &(web, value) in &given {
+        if let Value::From { point, .. } = value
+            && webs[web as usize].determined()
         {
-            self.join(at)?;
+            points[point as usize].observed = true;
         }
-        if matches!(kind, Event::If) {
-            self.back_to_the_start(at);
-            self.join(at)?;
+    }
+    Webs { webs, read_by }
+}
+
+/// Finds the definitions that can reach a read.
+fn live(defs: u32, trace: &Trace) -> Vec<bool> {
+    let mut edges = trace.edges.clone();
+    edges.sort_unstable_by_key(|edge| edge.1);
+    let mut live = vec![false; defs as usize];
+    let mut waiting: Vec<Definition> = trace.gets.iter().map(|get| get.0).collect();
+    while let Some(def) = waiting.pop() {
+        if std::mem::replace(&mut live[def as usize], true) {
+            continue;
         }
-        if !matches!(kind, Event::Loop) {
-            self.enter_label(at);
+        let first = edges.partition_point(|edge| edge.1 < def);
+        waiting.extend(edges[first..].iter().take_while(|edge| edge.1 == def).map(|edge| edge.0));
+    }
+    live
+}
+
+fn take(web: &mut Web, value: Value, points: &mut [Point], read_by: &[Option<u32>]) {
+    match value {
+        Value::Clean => {}
+        Value::From { point, direct: true } => {
+            let from = &points[point as usize];
+            if read_by[point as usize].is_none() {
+                web.take(false, from.shape);
+            }
+            web.written = web.written.saturating_add(weight(from));
         }
-        self.frames.pop();
-        Some(())
+        Value::From { point, direct: false } => {
+            points[point as usize].observed = true;
+            web.exact = true;
+        }
+        Value::Exact => web.exact = true,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::Event::{Block, Branch, Else, End, Get, If, Leave, Loop, Set};
-    use super::*;
-
-    /// The identifiers of the `set`s that reach each read. Initial values are numbered from 1000.
-    fn reaching(events: &[Event]) -> Vec<Vec<u32>> {
-        let trace = trace(events, 4, 10_000).expect("a small function");
-        let name = |place: Place| {
-            let set = trace.sets.iter().find(|set| set.0 == place).map(|set| set.1);
-            set.or((place < 4).then_some(1000 + place))
-        };
-        let from = |place: Place| {
-            let (mut seen, mut waiting) = (vec![place], vec![place]);
-            while let Some(next) = waiting.pop() {
-                for (from, _) in trace.edges.iter().filter(|edge| edge.1 == next) {
-                    if !seen.contains(from) {
-                        seen.push(*from);
-                        waiting.push(*from);
-                    }
-                }
+/// Propagates exactness and shapes along copies between webs until it reaches a fixed point.
+fn spread(webs: &mut [Web], given: &[(u32, Value)], read_by: &[Option<u32>]) {
+    let copy = |&(to, value): &(u32, Value)| match value {
+        Value::From { point, .. } => read_by[point as usize].map(|from| (from, to)),
+        _ => None,
+    };
+    let mut copies: Vec<(u32, u32)> = given.iter().filter_map(copy).collect();
+    copies.sort_unstable();
+    copies.dedup();
+    let mut waiting: Vec<u32> = copies.iter().map(|copy| copy.0).collect();
+    while let Some(from) = waiting.pop() {
+        let Web { exact, shape, .. } = webs[from as usize];
+        let first = copies.partition_point(|copy| copy.0 < from);
+        for &(_, to) in copies[first..].iter().take_while(|copy| copy.0 == from) {
+            if webs[to as usize].take(exact, shape) {
+                waiting.push(to);
             }
-            let mut names: Vec<u32> = seen.into_iter().filter_map(name).collect();
-            names.sort_unstable();
-            names
-        };
-        trace.gets.iter().map(|(place, _)| from(*place)).collect()
+        }
+    }
+}
+
+/// Chooses canonicalisation on write for webs that are observed more often than written.
+fn choose_canonical_on_write(webs: &mut [Web], points: &[Point], given: &[(u32, Value)], read_by: &[Option<u32>]) {
+    // A copy into an exact web also counts as an observation.
+    let mut observed: Vec<bool> = points.iter().map(|point| point.observed).collect();
+    for &(web, value) in given {
+        if let Value::From { point, .. } = value {
+            observed[point as usize] |= webs[web as usize].exact;
+        }
+    }
+    for ((point, observed), web) in points.iter().zip(observed).zip(read_by) {
+        if let Some(web) = web
+            && observed
+        {
+            let web = &mut webs[*web as usize];
+            web.observed = web.observed.saturating_add(weight(point));
+        }
+    }
+    for web in webs {
+        web.canonical_on_write = web.shape.is_some() && web.written < web.observed;
+    }
+}
+
+fn weight(point: &Point) -> u64 {
+    1 << (3 * point.loops.min(MAX_LOOP_DEPTH))
+}
+
+/// A union-find structure over definitions.
+struct UnionFind(Vec<u32>);
+
+impl UnionFind {
+    fn find(&mut self, mut def: u32) -> u32 {
+        while self.0[def as usize] != def {
+            self.0[def as usize] = self.0[self.0[def as usize] as usize];
+            def = self.0[def as usize];
+        }
+        def
     }
 
-    fn set(local: u32, value: u32) -> Event {
-        Set { local, value }
-    }
-
-    const GET: Event = Get { local: 0, read: 0 };
-
-    #[test]
-    fn the_last_set_on_a_straight_line_counts() {
-        assert_eq!(reaching(&[GET, set(0, 1), GET, set(0, 2), set(1, 3), GET]), [vec![1000], vec![1], vec![2]]);
-    }
-
-    #[test]
-    fn ways_join_after_an_if() {
-        let with_else = [set(0, 1), If, GET, set(0, 2), Else, GET, set(0, 3), End, GET];
-        assert_eq!(reaching(&with_else), [vec![1], vec![1], vec![2, 3]]);
-        assert_eq!(reaching(&[set(0, 1), If, set(0, 2), End, GET]), [vec![1, 2]]);
-        assert_eq!(reaching(&[set(0, 1), If, set(0, 2), Leave, End, GET]), [vec![1]]);
-        assert_eq!(reaching(&[set(0, 1), If, set(0, 2), Leave, Else, set(0, 3), End, GET]), [vec![3]]);
-    }
-
-    #[test]
-    fn a_branch_takes_what_was_set_before_it() {
-        let events = [Block, set(0, 1), Branch(0), set(0, 2), Branch(0), Leave, set(0, 3), End, GET];
-        assert_eq!(reaching(&events), [vec![1, 2]]);
-        let past_a_block = [Block, Block, Branch(1), set(0, 1), End, set(0, 2), End, GET];
-        assert_eq!(reaching(&past_a_block), [vec![2, 1000]]);
-    }
-
-    #[test]
-    fn a_loop_sees_its_own_sets_again() {
-        assert_eq!(reaching(&[set(0, 1), Loop, GET, set(0, 2), Branch(0), End, GET]), [vec![1, 2], vec![2]]);
-        // The set also reaches an exit that precedes it in the loop.
-        let out = [set(0, 1), Block, Loop, Branch(1), set(0, 2), Branch(0), Leave, End, End, GET];
-        assert_eq!(reaching(&out), [vec![1, 2]]);
-        assert_eq!(reaching(&[set(0, 1), Loop, set(0, 2), Branch(0), GET, End]), [vec![2]]);
-        let nested = [Loop, Loop, GET, Branch(0), set(0, 1), Branch(1), End, End];
-        assert_eq!(reaching(&nested), [vec![1, 1000]]);
-    }
-
-    #[test]
-    fn a_function_written_to_be_slow_is_given_up() {
-        let locals = 1_000;
-        let mut events = vec![Block; 1_000];
-        events.extend((0..locals).map(|local| set(local, 0)));
-        events.extend([End; 1_000]);
-        assert!(trace(&events, locals, 100_000).is_none());
-        assert!(trace(&events, locals, 10_000_000).is_some());
+    fn join(&mut self, one: u32, other: u32) {
+        let (one, other) = (self.find(one), self.find(other));
+        // The lower index becomes the root, so that the result does not depend on the order of joins.
+        self.0[one.max(other) as usize] = one.min(other);
     }
 }

@@ -22,7 +22,7 @@ const STACK_POINTER: u32 = 0;
 pub(super) fn cut(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
     let survey = survey(module, recipe.cut, recipe.constructors)?;
     if !recipe.padded.is_empty() && !survey.globals.contains(&STACK_POINTER) {
-        return Err(SnapshotError::Unfit("its first global is no stack pointer".into()));
+        return Err(SnapshotError::Unfit("its first global is not a stack pointer".into()));
     }
     let mut cutter = Cutter { next_body: survey.imports.len() as u32, survey, padded: recipe.padded, types: 0 };
     let mut out = Module::new();
@@ -35,7 +35,7 @@ struct Survey {
     /// For each import, whether it is kept.
     imports: Vec<bool>,
     /// The new index of each function; `None` if it is removed.
-    places: Vec<Option<u32>>,
+    new_indices: Vec<Option<u32>>,
     /// Index of the trapping stub that replaces removed functions in tables.
     trap: u32,
     /// The function whose calls to removed functions are dropped.
@@ -45,7 +45,7 @@ struct Survey {
 }
 
 fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Result<Survey, SnapshotError> {
-    let goes = |index: u32| ranges.iter().any(|range| range.contains(&index));
+    let is_cut = |index: u32| ranges.iter().any(|range| range.contains(&index));
     let mut known = Vec::new();
     let mut globals = Vec::new();
     let mut used = BTreeSet::new();
@@ -58,7 +58,7 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
                 for import in section.into_imports() {
                     let import = import?;
                     if !matches!(import.ty, TypeRef::Func(_)) {
-                        return Err(SnapshotError::Unfit(format!("it imports {}, no function", import.name)));
+                        return Err(SnapshotError::Unfit(format!("its import {} is not a function", import.name)));
                     }
                     known.push(HostFunction::find(import.module, import.name).is_some());
                 }
@@ -71,7 +71,7 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
                         let number =
                             matches!(ty.content_type, ValType::I32 | ValType::I64 | ValType::F32 | ValType::F64);
                         if !number {
-                            return Err(SnapshotError::Unfit(format!("global {index} holds no number")));
+                            return Err(SnapshotError::Unfit(format!("global {index} is not numeric")));
                         }
                         globals.push(index as u32);
                     }
@@ -80,11 +80,11 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
             Payload::CodeSectionEntry(body) => {
                 let index = next;
                 next += 1;
-                if goes(index) {
+                if is_cut(index) {
                     continue;
                 }
                 for needed in needs(&body)? {
-                    if !goes(needed) {
+                    if !is_cut(needed) {
                         used.insert(needed);
                     } else if constructors != Some(index) {
                         return Err(SnapshotError::Needed { user: index, needed });
@@ -95,21 +95,21 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
         }
     }
     let mut count = 0;
-    let mut places = Vec::with_capacity(next as usize);
+    let mut new_indices = Vec::with_capacity(next as usize);
     let mut imports = Vec::with_capacity(known.len());
     for index in 0..next {
         let import = known.get(index as usize).copied();
         if import == Some(false) && used.contains(&index) {
-            return Err(SnapshotError::Unfit(format!("it calls import {index}, which no host offers")));
+            return Err(SnapshotError::Unfit(format!("it calls import {index}, which the host does not provide")));
         }
-        let stays = import.unwrap_or_else(|| !goes(index));
+        let stays = import.unwrap_or_else(|| !is_cut(index));
         if import.is_some() {
             imports.push(stays);
         }
-        places.push(stays.then_some(count));
+        new_indices.push(stays.then_some(count));
         count += u32::from(stays);
     }
-    Ok(Survey { imports, places, trap: count, constructors, globals })
+    Ok(Survey { imports, new_indices, trap: count, constructors, globals })
 }
 
 /// The functions that a body calls or references.
@@ -187,9 +187,9 @@ impl Reencode for Cutter<'_> {
     type Error = SnapshotError;
 
     fn function_index(&mut self, index: u32) -> Encoded<u32> {
-        let place = self.survey.places.get(index as usize).copied();
-        let place = place.ok_or_else(|| SnapshotError::Invalid(format!("there is no function {index}")));
-        Ok(place.map_err(reencode::Error::UserError)?.unwrap_or(self.survey.trap))
+        let new_index = self.survey.new_indices.get(index as usize).copied();
+        let new_index = new_index.ok_or_else(|| SnapshotError::Invalid(format!("there is no function {index}")));
+        Ok(new_index.map_err(reencode::Error::UserError)?.unwrap_or(self.survey.trap))
     }
 
     fn parse_type_section(
@@ -224,7 +224,7 @@ impl Reencode for Cutter<'_> {
     ) -> Encoded<()> {
         let first = self.survey.imports.len();
         for (ty, index) in section.into_iter().zip(first..) {
-            if self.survey.places[index].is_some() {
+            if self.survey.new_indices[index].is_some() {
                 functions.function(ty?);
             }
         }
@@ -264,7 +264,7 @@ impl Reencode for Cutter<'_> {
     fn parse_function_body(&mut self, code: &mut CodeSection, body: FunctionBody<'_>) -> Encoded<()> {
         let index = self.next_body;
         self.next_body += 1;
-        if self.survey.places[index as usize].is_none() {
+        if self.survey.new_indices[index as usize].is_none() {
             return Ok(());
         }
         if let Some((_, bytes)) = self.padded.iter().find(|(function, _)| *function == index) {
@@ -280,7 +280,7 @@ impl Reencode for Cutter<'_> {
             let operator = operator?;
             // Constructors have no parameters or results. If one does, the module fails validation later.
             let gone = matches!(operator, Operator::Call { function_index }
-                if self.survey.places.get(function_index as usize) == Some(&None));
+                if self.survey.new_indices.get(function_index as usize) == Some(&None));
             if !gone {
                 function.instruction(&self.instruction(operator)?);
             }

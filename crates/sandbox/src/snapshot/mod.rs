@@ -65,10 +65,10 @@ pub enum SnapshotError {
     #[error("invalid module: {0}")]
     Invalid(String),
     /// The module is not a suitable reactor, or has state that a snapshot cannot capture.
-    #[error("no snapshot can be taken of this module: {0}")]
+    #[error("cannot snapshot this module: {0}")]
     Unfit(String),
     /// A remaining function needs a removed one.
-    #[error("function {user} needs function {needed}, which the recipe cuts; cut both or none")]
+    #[error("function {user} needs function {needed}, which the recipe cuts; cut both or neither")]
     Needed {
         /// Index of the remaining function in the original module.
         user: u32,

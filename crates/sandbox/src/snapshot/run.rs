@@ -7,9 +7,9 @@ use noria_crypto::B256;
 use wasmtime::{Caller, Engine, Error, Linker, Memory, Module, Store, TypedFunc, Val};
 
 use super::{Recipe, SnapshotError, Word, global_export};
-use crate::engine::{MachineError, THREAD_STACK, offer, snapshot_settings};
+use crate::engine::{MachineError, THREAD_STACK, define_imports, snapshot_settings};
 use crate::wasi::functions::host_functions;
-use crate::wasi::{Function, GuestMemory, Host, MOST_PARAMETERS, Meter, Stop};
+use crate::wasi::{Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
 
 /// The state of the instance after the last turn.
 pub(super) struct Image {
@@ -89,7 +89,7 @@ fn run_here(engine: &Engine, module: &Module, recipe: &Recipe<'_>) -> Result<Ima
             continue;
         };
         let global = instance.get_global(&mut store, export.name());
-        let global = global.ok_or_else(|| SnapshotError::Unfit(format!("{} is no variable", export.name())))?;
+        let global = global.ok_or_else(|| SnapshotError::Unfit(format!("{} is not a global", export.name())))?;
         globals.push((index, global.get(&mut store)));
     }
     Ok(Image { memory: memory.data(&store).to_vec(), globals, entry })
@@ -105,7 +105,7 @@ fn change(word: Word, memory: Memory, store: &mut Store<State>) -> Result<(), Sn
     let place = place.ok_or_else(|| SnapshotError::Unfit(format!("it has no memory at {at}")))?;
     if place != word.from.to_le_bytes() {
         let found = u32::from_le_bytes([place[0], place[1], place[2], place[3]]);
-        return Err(SnapshotError::Unfit(format!("its word at {at} is {found}, the recipe says {}", word.from)));
+        return Err(SnapshotError::Unfit(format!("its word at {at} is {found}, the recipe expects {}", word.from)));
     }
     place.copy_from_slice(&word.to.to_le_bytes());
     Ok(())
@@ -119,11 +119,11 @@ fn place(
     memory: Memory,
     store: &mut Store<State>,
 ) -> Result<(i32, i32), SnapshotError> {
-    let length = i32::try_from(text.len()).map_err(|_| failed(turn, "its text is too long", store))?;
+    let length = i32::try_from(text.len()).map_err(|_| failed(turn, "the script is too long", store))?;
     let pointer = alloc.call(&mut *store, length).map_err(|error| failed(turn, &format!("{error:#}"), store))?;
     let at = pointer.cast_unsigned() as usize;
     if pointer == 0 || memory.write(&mut *store, at, text.as_bytes()).is_err() {
-        return Err(failed(turn, "the module gives no room for its text", store));
+        return Err(failed(turn, "the module did not allocate memory for the script", store));
     }
     Ok((pointer, length))
 }
@@ -138,7 +138,11 @@ fn failed(turn: usize, reason: &str, store: &mut Store<State>) -> SnapshotError 
     SnapshotError::Turn { turn, reason, log }
 }
 
-fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOST_PARAMETERS]) -> Result<i32, Error> {
+fn call(
+    mut caller: Caller<'_, State>,
+    function: Function,
+    arguments: &[u64; HOST_PARAMETERS_MAX],
+) -> Result<i32, Error> {
     let Some(memory) = caller.data().memory else { return Err(Stopped.into()) };
     let (bytes, state) = memory.data_and_store_mut(&mut caller);
     let mut meter = Meter::new(state.used, u64::MAX);
@@ -154,6 +158,6 @@ fn call(mut caller: Caller<'_, State>, function: Function, arguments: &[u64; MOS
 }
 
 fn link(linker: &mut Linker<State>) -> Result<(), Error> {
-    host_functions!(offer linker);
+    host_functions!(define_imports linker);
     Ok(())
 }

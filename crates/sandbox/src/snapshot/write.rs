@@ -60,7 +60,7 @@ impl Writer<'_> {
                     }
                 }
                 Payload::DataCountSection { .. } => {
-                    return Err(SnapshotError::Unfit("it counts its data segments, so it may drop them".into()));
+                    return Err(SnapshotError::Unfit("it has a data count section, so it may drop segments".into()));
                 }
                 Payload::StartSection { .. } => {
                     return Err(SnapshotError::Unfit("it has a start function, which would run again".into()));
@@ -73,7 +73,7 @@ impl Writer<'_> {
 
     fn start(&self) -> Result<Function, SnapshotError> {
         let (Some(turn), Some(exit)) = (self.turn, self.exit) else {
-            return Err(SnapshotError::Unfit("it exports no turn, or does not import proc_exit".into()));
+            return Err(SnapshotError::Unfit("it must export turn and import proc_exit".into()));
         };
         let mut start = Function::new([]);
         start
@@ -138,7 +138,7 @@ impl Reencode for Writer<'_> {
                         Val::F32(bits) => ConstExpr::f32_const(wasm_encoder::Ieee32::new(bits)),
                         Val::F64(bits) => ConstExpr::f64_const(wasm_encoder::Ieee64::new(bits)),
                         _ => {
-                            let error = SnapshotError::Unfit(format!("global {index} holds no number"));
+                            let error = SnapshotError::Unfit(format!("global {index} is not numeric"));
                             return Err(reencode::Error::UserError(error));
                         }
                     };

@@ -34,13 +34,13 @@ pub struct Files {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
     /// A path that is empty, absolute, too long, or has an empty, `.`, `..` or overlong part.
-    #[error("{0:?} is no path of a file: give parts of 1 to 255 bytes between slashes, without `.` and `..`")]
+    #[error("invalid file path {0:?}: use a relative path with components of 1 to 255 bytes, without `.` and `..`")]
     Path(String),
     /// A path that is given twice, or is both a file and a directory.
     #[error("{0:?} is given twice, or is both a file and a directory")]
     Duplicate(String),
     /// More files than [`FILES_MAX`].
-    #[error("{0} files are too many: a program may bring {FILES_MAX}; pack them into an archive")]
+    #[error("too many files: {0}, limit {FILES_MAX}; pack them into an archive")]
     TooMany(usize),
 }
 
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_cannot_be_are_refused_by_name() {
+    fn invalid_paths_are_rejected() {
         let overlong = "x".repeat(256);
         for path in ["", "/a", "a//b", "a/", "./a", "a/../b", "a\0", overlong.as_str()] {
             assert_eq!(tree(&[path]).err(), Some(FilesError::Path(path.to_owned())));

@@ -10,7 +10,7 @@ pub enum Type {
 }
 
 /// The most parameters that a host function has.
-pub const MOST_PARAMETERS: usize = 9;
+pub const HOST_PARAMETERS_MAX: usize = 9;
 
 /// The module from which WASI preview 1 is imported.
 pub const WASI: &str = "wasi_snapshot_preview1";
@@ -148,7 +148,7 @@ mod tests {
     fn every_function_is_found_by_its_name() {
         for function in Function::ALL {
             assert_eq!(Function::find(function.module(), function.name()), Some(*function));
-            assert!(function.parameters().len() <= MOST_PARAMETERS);
+            assert!(function.parameters().len() <= HOST_PARAMETERS_MAX);
         }
         assert_eq!(Function::ALL.len(), 46, "preview 1 has 46 functions");
         assert_eq!(Function::find(WASI, "path_openat"), None);

@@ -37,7 +37,7 @@ use noria_crypto::B256;
 use descriptors::Descriptors;
 pub use errno::Errno;
 pub use files::{Files, FilesError};
-pub use functions::{Function, MOST_PARAMETERS, Type};
+pub use functions::{Function, HOST_PARAMETERS_MAX, Type};
 pub use memory::GuestMemory;
 pub use price::Meter;
 
@@ -83,7 +83,7 @@ impl From<Stop> for Failure {
     }
 }
 
-type Answer = Result<(), Failure>;
+type HostResult = Result<(), Failure>;
 
 /// The host of one running unit.
 pub struct Host {
@@ -134,7 +134,7 @@ impl Host {
     pub fn call(
         &mut self,
         function: Function,
-        arguments: &[u64; MOST_PARAMETERS],
+        arguments: &[u64; HOST_PARAMETERS_MAX],
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
     ) -> Result<Errno, Stop> {
@@ -148,10 +148,10 @@ impl Host {
     fn dispatch(
         &mut self,
         function: Function,
-        arguments: &[u64; MOST_PARAMETERS],
+        arguments: &[u64; HOST_PARAMETERS_MAX],
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         meter.charge(price::CALL)?;
         let long = arguments;
         let int = arguments.map(|argument| argument as u32);
@@ -192,8 +192,8 @@ impl Host {
             Function::FdPrestatDirName => self.fd_prestat_dir_name(int[0], int[1], int[2], memory),
             Function::FdReaddir => self.fd_readdir(int[0], int[1], int[2], long[3], int[4], memory, meter),
             Function::PathOpen => {
-                let asked = paths::Asked { oflags: int[4], rights: long[5] };
-                self.path_open(int[0], int[2], int[3], asked, int[8], memory, meter)
+                let request = paths::OpenRequest { oflags: int[4], rights: long[5] };
+                self.path_open(int[0], int[2], int[3], request, int[8], memory, meter)
             }
             Function::PathFilestatGet => self.path_filestat_get(int[0], int[2], int[3], int[4], memory, meter),
             Function::PathReadlink => self.path_readlink(int[0], int[1], int[2], memory, meter),
@@ -222,7 +222,7 @@ impl Host {
 }
 
 /// `args_get` and `environ_get`: writes the zero-terminated strings at `at` and their addresses at `pointers`.
-fn strings(list: &[&str], pointers: u32, at: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> Answer {
+fn strings(list: &[&str], pointers: u32, at: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> HostResult {
     let length: usize = list.iter().map(|string| string.len() + 1).sum();
     meter.charge(price::copy(length as u64))?;
     memory.probe(pointers, 4 * list.len() as u32)?;
@@ -238,7 +238,7 @@ fn strings(list: &[&str], pointers: u32, at: u32, memory: &mut GuestMemory<'_>, 
     Ok(())
 }
 
-fn string_sizes(list: &[&str], count: u32, length: u32, memory: &mut GuestMemory<'_>) -> Answer {
+fn string_sizes(list: &[&str], count: u32, length: u32, memory: &mut GuestMemory<'_>) -> HostResult {
     let total: usize = list.iter().map(|string| string.len() + 1).sum();
     memory.probe(length, 4)?;
     memory.write(count, &(list.len() as u32).to_le_bytes())?;
@@ -247,12 +247,12 @@ fn string_sizes(list: &[&str], count: u32, length: u32, memory: &mut GuestMemory
 }
 
 /// Accepts the real-time, monotonic, process and thread clocks, which are all the same clock.
-fn clock(id: u32) -> Answer {
+fn clock(id: u32) -> HostResult {
     if id < 4 { Ok(()) } else { Err(Errno::INVAL.into()) }
 }
 
 /// Completes `count` subscriptions immediately, in order. Timers expire; waiting on a descriptor is unsupported.
-fn poll(from: u32, to: u32, count: u32, stored: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> Answer {
+fn poll(from: u32, to: u32, count: u32, stored: u32, memory: &mut GuestMemory<'_>, meter: &mut Meter) -> HostResult {
     const SUBSCRIPTION: u32 = 48;
     const EVENT: u32 = 32;
     if count == 0 || count > VECTORS_MAX {

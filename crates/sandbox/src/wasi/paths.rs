@@ -3,7 +3,7 @@
 use super::descriptors::{Descriptor, PREOPENED};
 use super::files::{Node, PATH_MAX};
 use super::streams::{DIRECTORY, REGULAR, filestat};
-use super::{Answer, Errno, Failure, GuestMemory, Host, Meter, price};
+use super::{Errno, Failure, GuestMemory, Host, HostResult, Meter, price};
 
 /// The name of the preopened directory.
 const ROOT_NAME: &[u8] = b"/";
@@ -16,14 +16,14 @@ const RIGHT_TO_WRITE: u64 = 1 << 6;
 
 /// The flags and rights passed to `path_open`.
 #[derive(Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct OpenRequest {
     pub(super) oflags: u32,
     pub(super) rights: u64,
 }
 
 impl Host {
     /// `fd_prestat_get`: one directory is preopened.
-    pub(super) fn fd_prestat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> Answer {
+    pub(super) fn fd_prestat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> HostResult {
         self.preopened(fd)?;
         let mut record = [0; 8];
         record[4..].copy_from_slice(&(ROOT_NAME.len() as u32).to_le_bytes());
@@ -37,7 +37,7 @@ impl Host {
         pointer: u32,
         length: u32,
         memory: &mut GuestMemory<'_>,
-    ) -> Answer {
+    ) -> HostResult {
         self.preopened(fd)?;
         if (length as usize) < ROOT_NAME.len() {
             return Err(Errno::NAMETOOLONG.into());
@@ -74,20 +74,20 @@ impl Host {
         fd: u32,
         pointer: u32,
         length: u32,
-        asked: Asked,
+        request: OpenRequest,
         result: u32,
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         memory.probe(result, 4)?;
-        let wants = |flag| asked.oflags & flag != 0;
+        let wants = |flag| request.oflags & flag != 0;
         let index = match self.look_up(fd, pointer, length, memory, meter)? {
             Ok(_) if wants(CREATE) && wants(EXCLUSIVE) => return Err(Errno::EXIST.into()),
             Ok(index) => index,
             Err(Errno::NOENT) if wants(CREATE) => return Err(Errno::ROFS.into()),
             Err(errno) => return Err(errno.into()),
         };
-        let writes = wants(TRUNCATE) || asked.rights & RIGHT_TO_WRITE != 0;
+        let writes = wants(TRUNCATE) || request.rights & RIGHT_TO_WRITE != 0;
         match self.files.node(index) {
             Node::File(_) if wants(MUST_BE_DIRECTORY) => return Err(Errno::NOTDIR.into()),
             Node::File(_) if writes => return Err(Errno::ROFS.into()),
@@ -107,7 +107,7 @@ impl Host {
         result: u32,
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         let index = self.look_up(fd, pointer, length, memory, meter)??;
         let (inode, kind, size) = self.stat_node(index);
         Ok(memory.write(result, &filestat(inode, kind, size))?)
@@ -121,7 +121,7 @@ impl Host {
         length: u32,
         memory: &GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         self.look_up(fd, pointer, length, memory, meter)??;
         Err(Errno::INVAL.into())
     }
@@ -137,7 +137,7 @@ impl Host {
         used: u32,
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         let Descriptor::Node { index, .. } = self.descriptors.get(fd)? else { return Err(Errno::NOTDIR.into()) };
         let Node::Directory { parent, entries } = self.files.node(index) else { return Err(Errno::NOTDIR.into()) };
         memory.probe(pointer, length)?;

@@ -4,7 +4,7 @@ use super::descriptors::Descriptor;
 use super::files::Node;
 use super::memory::u32_at;
 use super::{
-    Answer, EPOCH_NS, Errno, Failure, GuestMemory, Host, LOG_MAX, Meter, OUTPUT_MAX, Stop, VECTORS_MAX, price,
+    EPOCH_NS, Errno, Failure, GuestMemory, Host, HostResult, LOG_MAX, Meter, OUTPUT_MAX, Stop, VECTORS_MAX, price,
 };
 
 /// File types of preview 1.
@@ -45,7 +45,7 @@ impl Host {
         read: u32,
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         let descriptor = self.descriptors.get(fd)?;
         let (content, position): (&[u8], u64) = match descriptor {
             Descriptor::Input { position } => (&self.input, position),
@@ -84,7 +84,7 @@ impl Host {
         written: u32,
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
-    ) -> Answer {
+    ) -> HostResult {
         let descriptor = self.descriptors.get(fd)?;
         if !matches!(descriptor, Descriptor::Output | Descriptor::Log) {
             return Err(Errno::BADF.into());
@@ -121,7 +121,7 @@ impl Host {
         whence: u32,
         result: u32,
         memory: &mut GuestMemory<'_>,
-    ) -> Answer {
+    ) -> HostResult {
         let (position, end) = match self.descriptors.get(fd)? {
             Descriptor::Input { position } => (position, self.input.len() as u64),
             Descriptor::Node { index, position } => match self.files.node(index) {
@@ -144,7 +144,7 @@ impl Host {
     }
 
     /// `fd_fdstat_get`: the type of a descriptor.
-    pub(super) fn fd_fdstat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> Answer {
+    pub(super) fn fd_fdstat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> HostResult {
         let mut record = [0; 24];
         record[0] = self.stat(self.descriptors.get(fd)?).1;
         record[8..16].copy_from_slice(&ALL_RIGHTS.to_le_bytes());
@@ -153,7 +153,7 @@ impl Host {
     }
 
     /// `fd_filestat_get`: type, size and times of an open descriptor.
-    pub(super) fn fd_filestat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> Answer {
+    pub(super) fn fd_filestat_get(&self, fd: u32, result: u32, memory: &mut GuestMemory<'_>) -> HostResult {
         let (inode, kind, size) = self.stat(self.descriptors.get(fd)?);
         Ok(memory.write(result, &filestat(inode, kind, size))?)
     }

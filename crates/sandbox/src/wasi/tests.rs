@@ -29,7 +29,7 @@ impl Guest {
 
     fn try_call(&mut self, function: Function, given: &[u64]) -> Result<Errno, Stop> {
         assert_eq!(given.len(), function.parameters().len(), "{}", function.name());
-        let mut arguments = [0; MOST_PARAMETERS];
+        let mut arguments = [0; HOST_PARAMETERS_MAX];
         arguments[..given.len()].copy_from_slice(given);
         self.host.call(function, &arguments, &mut GuestMemory::new(&mut self.memory), &mut self.meter)
     }
@@ -376,7 +376,7 @@ fn argument() -> impl Strategy<Value = u64> {
     ]
 }
 
-fn calls() -> impl Strategy<Value = Vec<(Function, [u64; MOST_PARAMETERS])>> {
+fn calls() -> impl Strategy<Value = Vec<(Function, [u64; HOST_PARAMETERS_MAX])>> {
     let function = proptest::sample::select(Function::ALL);
     proptest::collection::vec((function, proptest::array::uniform9(argument())), 1..60)
 }

@@ -1,5 +1,5 @@
-// Runs instrumented modules on V8 and compares every step that can be seen from outside with what another engine did: each
-// host call with its arguments, the counter and the whole memory at that moment, and the same at the end.
+// Replays instrumented modules on V8 and compares them with a recording from another engine: the arguments, counter and
+// whole memory at each host call and at the end.
 //
 // node replay.mjs FOLDER: takes FOLDER/*.json, each with its module beside it; prints one line of JSON for each.
 
