@@ -77,7 +77,7 @@ fn a_directory_of_others_is_refused() {
 
     let (directory, cache) = fresh();
     fs::set_permissions(&cache.directory, fs::Permissions::from_mode(0o777)).expect("our directory");
-    let open = Cache::open(&cache.directory).expect_err("anybody could write there");
+    let open = Cache::open(&cache.directory).expect_err("a world-writable directory");
     assert!(open.to_string().contains("others may write"), "{open}");
 
     let file = directory.path().join("file");
@@ -97,7 +97,7 @@ fn files_of_others_are_refused() {
     assert!(matches!(cache.get(&KEY), Err(CacheError::Unsafe { .. })));
 
     std::os::unix::fs::chown(&cache.directory, Some(65_534), None).expect("root");
-    let refused = Cache::open(&cache.directory).expect_err("somebody else's directory");
+    let refused = Cache::open(&cache.directory).expect_err("a directory of another user");
     assert!(refused.to_string().contains("belongs to user 65534"), "{refused}");
 }
 
