@@ -1,4 +1,4 @@
-//! Where peers can be reached: `/ip4/127.0.0.1/tcp/30400/p2p/12D3Koo…`.
+//! Peer addresses, such as `/ip4/127.0.0.1/tcp/30400/p2p/12D3Koo…`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,30 +6,33 @@ use libp2p_core::Multiaddr;
 use libp2p_core::multiaddr::Protocol;
 use libp2p_identity::PeerId;
 
-/// Whether this transport can use an address; the error says what one looks like.
+const EXAMPLE: &str = "/ip4/127.0.0.1/tcp/30400";
+
+/// Check that this transport can use an address. The error shows the expected form.
 pub fn check(address: &Multiaddr) -> Result<(), String> {
     let mut parts = address.iter();
     let usable = matches!(parts.next(), Some(Protocol::Ip4(_) | Protocol::Ip6(_)))
         && matches!(parts.next(), Some(Protocol::Tcp(_)))
         && matches!(parts.next(), None | Some(Protocol::P2p(_)))
         && parts.next().is_none();
-    if usable { Ok(()) } else { Err(format!("an address is like /ip4/127.0.0.1/tcp/30400, unlike {address}")) }
+    if usable { Ok(()) } else { Err(format!("invalid address {address}: expected the form {EXAMPLE}")) }
 }
 
-/// Read an address.
+/// Parse and check an address.
 pub fn parse(text: &str) -> Result<Multiaddr, String> {
-    let address = text.parse().map_err(|_| format!("an address is like /ip4/127.0.0.1/tcp/30400, unlike {text:?}"))?;
+    let address = text.parse().map_err(|_| format!("invalid address {text:?}: expected the form {EXAMPLE}"))?;
     check(&address)?;
     Ok(address)
 }
 
-/// Read a peer's name.
+/// Parse a peer ID.
 pub fn parse_peer(text: &str) -> Result<PeerId, String> {
-    text.parse()
-        .map_err(|_| format!("a peer's name is like 12D3KooW…, unlike {:?}", text.chars().take(80).collect::<String>()))
+    text.parse().map_err(|_| {
+        format!("invalid peer ID {:?}: expected the form 12D3KooW…", text.chars().take(80).collect::<String>())
+    })
 }
 
-/// The peer that an address names, if it does.
+/// The peer ID at the end of an address, if any.
 pub fn peer(address: &Multiaddr) -> Option<PeerId> {
     match address.iter().last() {
         Some(Protocol::P2p(peer)) => Some(peer),
@@ -37,17 +40,17 @@ pub fn peer(address: &Multiaddr) -> Option<PeerId> {
     }
 }
 
-/// The address without the peer's name.
+/// The address without its peer ID.
 pub fn bare(address: &Multiaddr) -> Multiaddr {
     address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }
 
-/// The address with the peer's name.
+/// The address with the given peer ID.
 pub fn with_peer(address: &Multiaddr, peer: PeerId) -> Multiaddr {
     bare(address).with(Protocol::P2p(peer))
 }
 
-/// The internet address in it.
+/// The IP address of a multiaddress.
 pub fn ip(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => Some(ip.into()),
@@ -56,7 +59,7 @@ pub fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// The internet address and the port.
+/// The IP address and port of a multiaddress.
 pub fn socket(address: &Multiaddr) -> Option<SocketAddr> {
     let port = address.iter().find_map(|part| match part {
         Protocol::Tcp(port) => Some(port),
@@ -65,13 +68,16 @@ pub fn socket(address: &Multiaddr) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip(address)?, port))
 }
 
-/// Whether a peer connected from `seen` may be dialled at `told`, which it says is its own: a real address and port,
-/// and a loopback address only where it came over one.
-pub fn believable(told: &Multiaddr, seen: &Multiaddr) -> bool {
-    let real_port = socket(told).is_some_and(|socket| socket.port() != 0);
-    match (ip(told), ip(seen)) {
-        (Some(told), Some(seen)) => {
-            real_port && !told.is_unspecified() && !told.is_multicast() && (!told.is_loopback() || seen.is_loopback())
+/// Whether to dial the address that a peer advertises, given the address that it connected from. It needs a unicast IP
+/// address and a port. Only a peer that connected over loopback may advertise a loopback address.
+pub fn is_plausible(advertised: &Multiaddr, seen: &Multiaddr) -> bool {
+    let real_port = socket(advertised).is_some_and(|socket| socket.port() != 0);
+    match (ip(advertised), ip(seen)) {
+        (Some(advertised), Some(seen)) => {
+            real_port
+                && !advertised.is_unspecified()
+                && !advertised.is_multicast()
+                && (!advertised.is_loopback() || seen.is_loopback())
         }
         _ => false,
     }
@@ -82,24 +88,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_can_be_dialled_is_an_address() {
+    fn only_tcp_addresses_are_valid() {
         for good in ["/ip4/127.0.0.1/tcp/0", "/ip6/::1/tcp/30400"] {
             assert_eq!(parse(good).unwrap().to_string(), good);
         }
         for bad in
             ["", "127.0.0.1:1", "/ip4/127.0.0.1", "/ip4/127.0.0.1/udp/1", "/dns4/a.example/tcp/1", "/ip4/1/tcp/1"]
         {
-            assert!(parse(bad).unwrap_err().contains("unlike"), "{bad}");
+            assert!(parse(bad).unwrap_err().contains("invalid address"), "{bad}");
         }
     }
 
     #[test]
-    fn a_peer_is_not_believed_that_it_lives_on_our_loopback() {
+    fn a_remote_peer_cannot_advertise_a_loopback_address() {
         let address = |text: &str| parse(text).unwrap();
-        assert!(believable(&address("/ip4/10.0.0.2/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
-        assert!(believable(&address("/ip4/127.0.0.1/tcp/9"), &address("/ip4/127.0.0.1/tcp/4000")));
-        assert!(!believable(&address("/ip4/127.0.0.1/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
-        assert!(!believable(&address("/ip4/0.0.0.0/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
-        assert!(!believable(&address("/ip4/10.0.0.2/tcp/0"), &address("/ip4/10.0.0.2/tcp/4000")));
+        assert!(is_plausible(&address("/ip4/10.0.0.2/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
+        assert!(is_plausible(&address("/ip4/127.0.0.1/tcp/9"), &address("/ip4/127.0.0.1/tcp/4000")));
+        assert!(!is_plausible(&address("/ip4/127.0.0.1/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
+        assert!(!is_plausible(&address("/ip4/0.0.0.0/tcp/9"), &address("/ip4/10.0.0.2/tcp/4000")));
+        assert!(!is_plausible(&address("/ip4/10.0.0.2/tcp/0"), &address("/ip4/10.0.0.2/tcp/4000")));
     }
 }

@@ -1,7 +1,7 @@
-//! Yamux that writes what it has all at once.
+//! Yamux with batched writes.
 //!
-//! Yamux flushes after each frame, which would make each message of gossip an encrypted record and a system call of its
-//! own. Before it waits for more it always reads: what was written is sent then, together.
+//! Yamux flushes after each frame, so each gossip message would cost one encrypted record and one system call. Yamux
+//! always reads before it waits for more work, so this wrapper defers the flush until that read.
 
 use std::io;
 use std::pin::Pin;
@@ -44,7 +44,7 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     }
 }
 
-/// A connection that sends what was written when somebody reads, or closes it, and not before.
+/// A connection that flushes its writes only when it is read or closed.
 pub struct FlushedByReading<C> {
     inner: C,
     unsent: bool,
@@ -58,7 +58,7 @@ impl<C> FlushedByReading<C> {
 
 impl<C: AsyncRead + AsyncWrite + Unpin> AsyncRead for FlushedByReading<C> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        // Where it cannot all be sent yet, the task is woken when there is room, and reads again.
+        // If the flush is incomplete, the task wakes when the socket is writable and reads again.
         if self.unsent && Pin::new(&mut self.inner).poll_flush(cx)?.is_ready() {
             self.unsent = false;
         }
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts how often it was flushed, and has nothing to read.
+    /// A connection that counts flushes and never has data to read.
     #[derive(Default)]
     struct Wire {
         written: usize,

@@ -1,4 +1,4 @@
-//! Everything that a connection does, in one behaviour.
+//! The combined libp2p behaviour of a node.
 
 use std::io;
 use std::time::Duration;
@@ -12,23 +12,23 @@ use libp2p_swarm::behaviour::toggle::Toggle;
 use crate::config::Config;
 use crate::gossip::{self, KnownTopics};
 use crate::streams::Served;
-use crate::{gate, hearing, pings, streams};
+use crate::{gossip_watch, ip_limit, pings, streams};
 
-/// Both ends may dial at once: with one connection each, both would close the other's.
+/// Two peers may dial each other at once. With a limit of one, each would close the other's connection.
 const CONNECTIONS_PER_PEER: u32 = 2;
 
 #[derive(NetworkBehaviour)]
 #[behaviour(prelude = "libp2p_swarm::derive_prelude")]
 pub struct Behaviour {
-    // Those who turn connections away come first.
+    // Behaviours that deny connections must come first.
     pub bans: libp2p_allow_block_list::Behaviour<BlockedPeers>,
-    pub gate: gate::Behaviour,
+    pub ip_limit: ip_limit::Behaviour,
     pub limits: libp2p_connection_limits::Behaviour,
     pub ping: libp2p_ping::Behaviour,
     pub identify: libp2p_identify::Behaviour,
     pub mdns: Toggle<libp2p_mdns::tokio::Behaviour>,
     pub gossip: gossip::Behaviour,
-    pub hearing: hearing::Behaviour,
+    pub gossip_watch: gossip_watch::Behaviour,
     pub streams: streams::Behaviour,
 }
 
@@ -36,7 +36,7 @@ impl Behaviour {
     pub fn new(config: &Config, keypair: &Keypair, topics: KnownTopics, served: Served) -> io::Result<Self> {
         let limits = ConnectionLimits::default()
             .with_max_established(Some(config.limits.connections))
-            // Room for peers that this node has chosen itself: those who dial it may all be one and the same.
+            // Reserve a quarter for outbound connections: one attacker may control all inbound ones.
             .with_max_established_incoming(Some(config.limits.connections.div_ceil(4) * 3))
             .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER))
             .with_max_pending_incoming(Some(config.limits.pending_connections))
@@ -53,13 +53,13 @@ impl Behaviour {
         };
         Ok(Self {
             bans: libp2p_allow_block_list::Behaviour::default(),
-            gate: gate::Behaviour::new(config.limits.connections_per_ip),
+            ip_limit: ip_limit::Behaviour::new(config.limits.connections_per_ip),
             limits: libp2p_connection_limits::Behaviour::new(limits),
             ping: libp2p_ping::Behaviour::new(pings::config(Duration::from_secs_f64(config.limits.ping_seconds))),
             identify: libp2p_identify::Behaviour::new(identify),
             mdns: mdns.into(),
             gossip: gossip::build(config, topics).map_err(io::Error::other)?,
-            hearing: hearing::Behaviour::default(),
+            gossip_watch: gossip_watch::Behaviour::default(),
             streams: streams::Behaviour::new(served),
         })
     }

@@ -1,4 +1,4 @@
-//! Token buckets, and a connection that is read no faster than one allows.
+//! Token buckets, and a connection with a limited read rate.
 
 use std::future::Future;
 use std::io;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::config::Budget;
 
-/// Tokens that come back with time.
+/// A token bucket.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     budget: Budget,
@@ -31,7 +31,7 @@ impl Bucket {
         self.counted = now;
     }
 
-    /// Take a token if one is there.
+    /// Take a token if one is available.
     pub fn take(&mut self, now: Instant) -> bool {
         self.refill(now);
         if self.tokens < 1.0 {
@@ -41,19 +41,19 @@ impl Bucket {
         true
     }
 
-    /// How many whole tokens are there, or when the next ones will be.
+    /// The number of whole tokens or, if there are none, the time to try again.
     fn available(&mut self, now: Instant) -> Result<usize, Instant> {
         self.refill(now);
         if self.tokens >= 1.0 {
             return Ok(self.tokens as usize);
         }
-        // Not for every single byte: a sleep costs more than a hundredth of a second's worth.
+        // Wait for 10 ms worth of tokens. Sleeping for each byte would cost too much.
         let enough = (self.budget.per_second / 100.0).clamp(1.0, self.budget.burst);
         Err(now + Duration::from_secs_f64((enough - self.tokens) / self.budget.per_second))
     }
 }
 
-/// A connection that is read no faster than its budget. What is not read fills the sender's buffers, not ours.
+/// A connection with a limited read rate. Unread data backs up at the sender.
 pub struct Metered<S> {
     inner: S,
     bucket: Bucket,

@@ -1,4 +1,4 @@
-//! Whom to dial, and when: bootstrap addresses always, peers met before while too few are connected.
+//! Dial scheduling. The node always redials bootstrap addresses, and dials known peers while it has too few.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -10,15 +10,15 @@ use tokio::time::Instant;
 
 use crate::addresses;
 
-/// Peers met before that are remembered, and addresses of each.
+/// Maximum number of known peers, and of addresses per peer.
 const KNOWN_MAX: usize = 1024;
 const ADDRESSES_MAX: usize = 4;
-/// A peer met before is forgotten after so many failures in a row.
+/// Consecutive failed redials after which the dialer forgets a known peer.
 const FAILURES_MAX: u32 = 8;
-/// Dials that are started in one round.
+/// Maximum number of dials per round.
 const DIALS_PER_ROUND: usize = 8;
 
-/// Waits that double, each a random half longer or shorter so that two peers do not meet for ever.
+/// Exponential backoff with ±50 % jitter, so that the dials of two peers do not keep colliding.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     pub shortest: Duration,
@@ -34,22 +34,22 @@ impl Backoff {
 }
 
 /// A bootstrap address.
-struct Anchor {
+struct Bootnode {
     address: Multiaddr,
-    /// Who is named in the address: nobody else may answer there.
+    /// The peer ID in the address. If set, the dial accepts no other peer.
     named: Option<PeerId>,
-    /// Who answered there last.
+    /// The peer that last answered at this address.
     met: Option<PeerId>,
-    /// This node itself answers there.
+    /// Whether the address belongs to this node.
     own: bool,
     attempt: Attempt,
 }
 
-/// A peer met before.
+/// A peer with known addresses.
 #[derive(Default)]
 struct Known {
     addresses: Vec<Multiaddr>,
-    /// Dialled however many others are connected.
+    /// Dial this peer even if enough others are connected.
     wanted: bool,
     attempt: Attempt,
 }
@@ -58,12 +58,12 @@ struct Known {
 struct Attempt {
     failures: u32,
     next: Option<Instant>,
-    under_way: bool,
+    in_flight: bool,
 }
 
 impl Attempt {
     fn due(&self, now: Instant) -> bool {
-        !self.under_way && self.next.is_none_or(|next| next <= now)
+        !self.in_flight && self.next.is_none_or(|next| next <= now)
     }
 }
 
@@ -75,26 +75,26 @@ pub struct Dial {
     pub addresses: Vec<Multiaddr>,
 }
 
-/// For whom a dial is made.
+/// The origin of a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    Anchor(usize),
+    Bootnode(usize),
     Known(PeerId),
-    /// Somebody has asked for it, and is told what came of it.
+    /// The application requested the dial and receives its outcome under this ticket.
     Ticket(u64),
 }
 
 pub struct Dialer {
     backoff: Backoff,
-    anchors: Vec<Anchor>,
+    bootnodes: Vec<Bootnode>,
     known: HashMap<PeerId, Known>,
 }
 
 impl Dialer {
     pub fn new(own: PeerId, bootstrap: &[Multiaddr], backoff: Backoff) -> Self {
-        let anchors = bootstrap
+        let bootnodes = bootstrap
             .iter()
-            .map(|address| Anchor {
+            .map(|address| Bootnode {
                 address: addresses::bare(address),
                 named: addresses::peer(address),
                 met: addresses::peer(address),
@@ -102,13 +102,13 @@ impl Dialer {
                 attempt: Attempt::default(),
             })
             .collect();
-        Self { backoff, anchors, known: HashMap::new() }
+        Self { backoff, bootnodes, known: HashMap::new() }
     }
 
-    /// Remember where a peer can be reached.
+    /// Record an address of a peer.
     pub fn learn(&mut self, peer: PeerId, address: &Multiaddr) {
         if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&peer) {
-            // Whoever failed most makes room; with none, the newcomer is not remembered.
+            // Evict the peer with the most failures. If no peer has failed, drop the new one.
             let worst = self.known.iter().max_by_key(|(_, known)| known.attempt.failures);
             match worst.filter(|(_, known)| known.attempt.failures > 0).map(|(peer, _)| *peer) {
                 Some(worst) => self.known.remove(&worst),
@@ -126,7 +126,7 @@ impl Dialer {
         known.addresses.push(address);
     }
 
-    /// Forget a peer: it is banned, of another network, or this node itself.
+    /// Forget a peer that is banned, belongs to another network or is this node.
     pub fn forget(&mut self, peer: &PeerId) {
         self.known.remove(peer);
     }
@@ -140,12 +140,12 @@ impl Dialer {
         is_banned: impl Fn(&PeerId) -> bool,
     ) -> Vec<Dial> {
         let mut dials = Vec::new();
-        for (index, anchor) in self.anchors.iter_mut().enumerate() {
-            let wanted = !anchor.own && !anchor.met.is_some_and(|peer| is_connected(&peer) || is_banned(&peer));
-            if wanted && anchor.attempt.due(now) && dials.len() < DIALS_PER_ROUND {
-                anchor.attempt.under_way = true;
-                let addresses = vec![anchor.address.clone()];
-                dials.push(Dial { target: Target::Anchor(index), peer: anchor.named, addresses });
+        for (index, bootnode) in self.bootnodes.iter_mut().enumerate() {
+            let wanted = !bootnode.own && !bootnode.met.is_some_and(|peer| is_connected(&peer) || is_banned(&peer));
+            if wanted && bootnode.attempt.due(now) && dials.len() < DIALS_PER_ROUND {
+                bootnode.attempt.in_flight = true;
+                let addresses = vec![bootnode.address.clone()];
+                dials.push(Dial { target: Target::Bootnode(index), peer: bootnode.named, addresses });
             }
         }
         let mut due: Vec<(bool, u32, PeerId)> = self
@@ -160,36 +160,36 @@ impl Dialer {
         let wanted = due.iter().filter(|(unwanted, ..)| !unwanted).count();
         for (.., peer) in due.into_iter().take(missing.max(wanted).min(DIALS_PER_ROUND - dials.len())) {
             if let Some(known) = self.known.get_mut(&peer) {
-                known.attempt.under_way = true;
+                known.attempt.in_flight = true;
                 dials.push(Dial { target: Target::Known(peer), peer: Some(peer), addresses: known.addresses.clone() });
             }
         }
         dials
     }
 
-    /// A dial has succeeded.
+    /// Record a successful dial.
     pub fn succeeded(&mut self, target: Target, peer: PeerId, now: Instant) {
         match target {
-            Target::Anchor(index) => {
-                let anchor = &mut self.anchors[index];
-                anchor.met = Some(peer);
-                anchor.attempt = Attempt { failures: 0, next: Some(now + self.backoff.wait(0)), under_way: false };
+            Target::Bootnode(index) => {
+                let bootnode = &mut self.bootnodes[index];
+                bootnode.met = Some(peer);
+                bootnode.attempt = Attempt { failures: 0, next: Some(now + self.backoff.wait(0)), in_flight: false };
             }
             Target::Known(_) | Target::Ticket(_) => {}
         }
         if let Some(known) = self.known.get_mut(&peer) {
-            known.attempt = Attempt { failures: 0, next: Some(now + self.backoff.wait(0)), under_way: false };
+            known.attempt = Attempt { failures: 0, next: Some(now + self.backoff.wait(0)), in_flight: false };
             known.wanted = false;
         }
     }
 
-    /// A dial has failed, or this node itself has answered.
+    /// Record a failed dial. `own` means that the dial reached this node.
     pub fn failed(&mut self, target: Target, own: bool, now: Instant) {
         let attempt = match target {
-            Target::Anchor(index) => {
-                let anchor = &mut self.anchors[index];
-                anchor.own |= own;
-                &mut anchor.attempt
+            Target::Bootnode(index) => {
+                let bootnode = &mut self.bootnodes[index];
+                bootnode.own |= own;
+                &mut bootnode.attempt
             }
             Target::Known(peer) => {
                 let Some(known) = self.known.get_mut(&peer) else { return };
@@ -201,20 +201,20 @@ impl Dialer {
             }
             Target::Ticket(_) => return,
         };
-        attempt.under_way = false;
+        attempt.in_flight = false;
         attempt.next = Some(now + self.backoff.wait(attempt.failures));
         attempt.failures += 1;
     }
 
-    /// A peer is gone: it may be dialled again, soon and not at once, and is if it is wanted back.
+    /// Record a disconnection and allow a redial after a short delay. `wanted` forces the redial.
     pub fn lost(&mut self, peer: &PeerId, wanted: bool, now: Instant) {
         let next = Some(now + self.backoff.wait(0));
         if let Some(known) = self.known.get_mut(peer) {
             known.attempt = Attempt { next, ..Attempt::default() };
             known.wanted = wanted;
         }
-        for anchor in self.anchors.iter_mut().filter(|anchor| anchor.met == Some(*peer)) {
-            anchor.attempt = Attempt { next, ..Attempt::default() };
+        for bootnode in self.bootnodes.iter_mut().filter(|bootnode| bootnode.met == Some(*peer)) {
+            bootnode.attempt = Attempt { next, ..Attempt::default() };
         }
     }
 }
@@ -246,9 +246,9 @@ mod tests {
         let mut dialer = Dialer::new(PeerId::random(), &[address(1)], BACKOFF);
         let mut now = Instant::now();
         for _ in 0..50 {
-            assert_eq!(due(&mut dialer, now, 0), [Target::Anchor(0)]);
+            assert_eq!(due(&mut dialer, now, 0), [Target::Bootnode(0)]);
             assert_eq!(due(&mut dialer, now, 0), [], "one is under way");
-            dialer.failed(Target::Anchor(0), false, now);
+            dialer.failed(Target::Bootnode(0), false, now);
             assert_eq!(due(&mut dialer, now, 0), [], "too early");
             now += Duration::from_secs(91);
         }
@@ -259,8 +259,8 @@ mod tests {
         let own = PeerId::random();
         let mut dialer = Dialer::new(own, &[address(1), addresses::with_peer(&address(2), own)], BACKOFF);
         let now = Instant::now();
-        assert_eq!(due(&mut dialer, now, 0), [Target::Anchor(0)], "the other one names this node");
-        dialer.failed(Target::Anchor(0), true, now);
+        assert_eq!(due(&mut dialer, now, 0), [Target::Bootnode(0)], "the other one names this node");
+        dialer.failed(Target::Bootnode(0), true, now);
         assert_eq!(due(&mut dialer, now + Duration::from_secs(1000), 0), []);
     }
 
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_wanted_back_is_dialled_though_nobody_is_missing() {
+    fn a_wanted_peer_is_redialled_even_with_enough_peers() {
         let mut dialer = Dialer::new(PeerId::random(), &[], BACKOFF);
         let (wanted, other, now) = (PeerId::random(), PeerId::random(), Instant::now());
         for peer in [wanted, other] {

@@ -1,4 +1,4 @@
-//! What a network tells, and the bounded queue in which it waits to be fetched.
+//! Network events and the bounded queue that delivers them.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -9,39 +9,31 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use libp2p_core::Multiaddr;
 use libp2p_identity::PeerId;
 
-use crate::byte_streams::ByteStream;
-
-/// Why something that was asked for did not happen.
+/// The reason why a command failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The peer is not connected, or was disconnected meanwhile.
+    /// The peer is not connected, or disconnected during the request.
     NotConnected,
-    /// The peer does not speak the protocol.
+    /// The peer does not support the protocol.
     Unsupported,
-    /// The time is up.
+    /// The request timed out.
     Timeout,
-    /// The peer has said no; the message says why.
+    /// The peer refused the request. The message holds its reason.
     Refused,
-    /// The peer has said no for now: its budget for this node is used up.
+    /// The peer refused for now, because this node has exhausted its budget there.
     OverBudget,
-    /// What the peer sent is no answer, or too long.
+    /// The response is malformed or too long.
     Malformed,
-    /// Too much is under way already.
+    /// Too many operations are in flight.
     Busy,
-    /// The connection could not be made.
+    /// The dial failed.
     Dial,
-    /// The stream is gone: one of the ends has reset it, or the connection is closed.
-    Reset,
-    /// Nothing moved on the stream for too long, or it was not opened in time.
-    Stalled,
-    /// This end has said that nothing will follow.
-    Ended,
     /// The network has been closed.
     Closed,
 }
 
 impl FailureKind {
-    /// The stable word for it.
+    /// The stable name that the bindings expose.
     pub fn name(self) -> &'static str {
         match self {
             Self::NotConnected => "not-connected",
@@ -52,15 +44,12 @@ impl FailureKind {
             Self::Malformed => "malformed",
             Self::Busy => "busy",
             Self::Dial => "dial",
-            Self::Reset => "reset",
-            Self::Stalled => "stalled",
-            Self::Ended => "ended",
             Self::Closed => "closed",
         }
     }
 }
 
-/// Why something that was asked for did not happen, in a word and in a sentence.
+/// The kind and description of a failed command.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub kind: FailureKind,
@@ -73,11 +62,11 @@ impl Failure {
     }
 }
 
-/// What has happened to a peer.
+/// The kind of a peer event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoticeKind {
     Connected,
-    /// It has said what it runs and speaks.
+    /// The peer has reported its agent and protocols.
     Identified,
     Disconnected,
     Banned,
@@ -85,7 +74,7 @@ pub enum NoticeKind {
 }
 
 impl NoticeKind {
-    /// The stable word for it.
+    /// The stable name that the bindings expose.
     pub fn name(self) -> &'static str {
         match self {
             Self::Connected => "connected",
@@ -97,46 +86,41 @@ impl NoticeKind {
     }
 }
 
-/// Something that has happened to a peer.
+/// A change in a peer's state.
 #[derive(Clone, Debug)]
 pub struct Notice {
     pub kind: NoticeKind,
     pub peer: PeerId,
     pub address: Option<Multiaddr>,
-    /// Why, where there is a reason.
+    /// The cause, or an empty string.
     pub reason: String,
 }
 
-/// Something that a network tells.
+/// An event for the application.
 #[derive(Debug)]
 pub enum Event {
-    /// A message that awaits its verdict.
+    /// A gossip message that awaits validation.
     Message {
         handle: u64,
         topic: String,
         source: PeerId,
         data: Vec<u8>,
     },
-    /// A request that awaits its answer.
+    /// An inbound request that awaits its response.
     Request {
         handle: u64,
         protocol: String,
         peer: PeerId,
         data: Vec<u8>,
     },
-    /// What came of something that was asked for under this ticket.
+    /// The outcome of the command with this ticket.
     Outcome {
         ticket: u64,
         result: Result<Vec<u8>, Failure>,
     },
-    /// A stream that a peer has opened, or that was asked for under this ticket. It is reset when it is dropped.
-    Stream {
-        ticket: Option<u64>,
-        stream: ByteStream,
-    },
     Peer(Notice),
     Listening(Multiaddr),
-    /// So many notices about peers have been lost, because nobody fetched them.
+    /// The number of notices that were dropped because the queue was full.
     Lagged(u64),
 }
 
@@ -149,37 +133,37 @@ impl Event {
         }
     }
 
-    /// Whether it was asked for: such events are bounded by what may be asked.
-    fn is_answer(&self) -> bool {
-        matches!(self, Self::Outcome { .. } | Self::Stream { ticket: Some(_), .. })
+    /// Outcomes bypass the queue limit, because the limits on commands already bound them.
+    fn is_outcome(&self) -> bool {
+        matches!(self, Self::Outcome { .. })
     }
 }
 
 struct Queued {
-    /// What rings and what listens; gone when the queue is closed.
-    bell: Option<(UnixStream, UnixStream)>,
+    /// The write and read ends of the wake-up socket, or `None` once the queue is closed.
+    wakeup: Option<(UnixStream, UnixStream)>,
     events: VecDeque<Event>,
-    /// Of them, those that count against the limit.
+    /// Number of events that count against the limit.
     counted: usize,
     bytes: usize,
     lost: u64,
     signalled: bool,
 }
 
-/// Events in order, fetched by one reader, who waits for the file descriptor to become readable.
+/// A FIFO event queue with one reader, which waits for a file descriptor to become readable.
 pub struct EventQueue {
     queued: Mutex<Queued>,
     limit: usize,
 }
 
 impl EventQueue {
-    /// A queue of at most `limit` events besides what was asked for.
+    /// A queue of at most `limit` events, not counting outcomes.
     pub fn new(limit: usize) -> io::Result<Self> {
-        let (bell, ear) = UnixStream::pair()?;
-        bell.set_nonblocking(true)?;
-        ear.set_nonblocking(true)?;
+        let (writer, reader) = UnixStream::pair()?;
+        writer.set_nonblocking(true)?;
+        reader.set_nonblocking(true)?;
         let queued = Queued {
-            bell: Some((bell, ear)),
+            wakeup: Some((writer, reader)),
             events: VecDeque::new(),
             counted: 0,
             bytes: 0,
@@ -189,18 +173,18 @@ impl EventQueue {
         Ok(Self { queued: Mutex::new(queued), limit })
     }
 
-    /// Readable while there is something to fetch; none when the queue is closed.
+    /// A descriptor that is readable while events are queued, or `None` once the queue is closed.
     pub fn descriptor(&self) -> Option<RawFd> {
-        self.lock().bell.as_ref().map(|(_, ear)| ear.as_raw_fd())
+        self.lock().wakeup.as_ref().map(|(_, reader)| reader.as_raw_fd())
     }
 
-    /// Add an event, or return false where it does not fit. Lost notices about peers are counted and told.
+    /// Add an event, or return false if it does not fit. `Event::Lagged` later reports the dropped notices.
     pub fn push(&self, event: Event) -> bool {
         let mut queued = self.lock();
-        if queued.bell.is_none() {
+        if queued.wakeup.is_none() {
             return false;
         }
-        if !event.is_answer() {
+        if !event.is_outcome() {
             if queued.counted >= self.limit {
                 queued.lost += u64::from(matches!(event, Event::Peer(_) | Event::Listening(_)));
                 return false;
@@ -209,43 +193,43 @@ impl EventQueue {
         }
         queued.bytes += event.bytes();
         queued.events.push_back(event);
-        ring(&mut queued);
+        signal(&mut queued);
         true
     }
 
-    /// Take at most `limit` events; the descriptor stays readable while more are there.
+    /// Take at most `limit` events. The descriptor stays readable while more remain.
     pub fn drain(&self, limit: usize) -> Vec<Event> {
         let mut queued = self.lock();
-        if let Some((_, ear)) = &mut queued.bell {
-            // It rings once at a time, so that one read silences it.
-            let _ = ear.read(&mut [0; 16]);
+        if let Some((_, reader)) = &mut queued.wakeup {
+            // At most one byte is pending, so one read clears the signal.
+            let _ = reader.read(&mut [0; 16]);
         }
         queued.signalled = false;
         let taken = limit.min(queued.events.len());
         let mut events: Vec<Event> = queued.events.drain(..taken).collect();
         for event in &events {
-            queued.counted -= usize::from(!event.is_answer());
+            queued.counted -= usize::from(!event.is_outcome());
             queued.bytes -= event.bytes();
         }
         if queued.lost > 0 && queued.events.is_empty() {
             events.push(Event::Lagged(std::mem::take(&mut queued.lost)));
         }
         if !queued.events.is_empty() {
-            ring(&mut queued);
+            signal(&mut queued);
         }
         events
     }
 
-    /// How many events and bytes wait to be fetched.
+    /// The number of queued events and their size in bytes.
     pub fn waiting(&self) -> (usize, usize) {
         let queued = self.lock();
         (queued.events.len(), queued.bytes)
     }
 
-    /// Forget what waits, and take nothing more. The descriptor is closed.
+    /// Drop all events, accept no more and close the descriptor.
     pub fn close(&self) {
         let mut queued = self.lock();
-        queued.bell = None;
+        queued.wakeup = None;
         queued.events.clear();
         (queued.counted, queued.bytes, queued.lost) = (0, 0, 0);
     }
@@ -255,26 +239,22 @@ impl EventQueue {
     }
 }
 
-fn ring(queued: &mut Queued) {
+fn signal(queued: &mut Queued) {
     if !queued.signalled
-        && let Some((bell, _)) = &mut queued.bell
+        && let Some((writer, _)) = &mut queued.wakeup
     {
         queued.signalled = true;
-        let _ = bell.write(&[1]);
+        let _ = writer.write(&[1]);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::byte_streams;
-    use crate::config::StreamSpec;
 
-    /// Whether the bell has rung; asking silences it, as fetching does.
-    fn rung(queue: &EventQueue) -> bool {
-        queue.lock().bell.as_mut().is_some_and(|(_, ear)| ear.read(&mut [0; 8]).is_ok_and(|rings| rings == 1))
+    /// Whether the descriptor is readable. This clears the signal, as draining does.
+    fn is_signalled(queue: &EventQueue) -> bool {
+        queue.lock().wakeup.as_mut().is_some_and(|(_, reader)| reader.read(&mut [0; 8]).is_ok_and(|count| count == 1))
     }
 
     fn request(size: usize) -> Event {
@@ -286,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_and_outcomes_always_fit() {
+    fn a_full_queue_accepts_only_outcomes() {
         let queue = EventQueue::new(2).unwrap();
         assert!(queue.push(request(5)) && queue.push(request(6)));
         assert!(!queue.push(request(7)));
@@ -298,23 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_s_stream_counts_and_one_that_was_asked_for_does_not() {
-        let queue = Arc::new(EventQueue::new(1).unwrap());
-        let spec = StreamSpec { name: "/raw".to_owned(), idle_seconds: 1.0, streams_per_peer: 1, buffer_bytes: 1 };
-        let stream = |ticket| {
-            let (wire, tickets) = (futures::io::Cursor::new(Vec::<u8>::new()), Arc::default());
-            let (stream, _) = byte_streams::new(wire, PeerId::random(), &spec, queue.clone(), tickets);
-            Event::Stream { ticket, stream }
-        };
-        assert!(queue.push(stream(None)));
-        assert!(!queue.push(stream(None)));
-        assert!(queue.push(stream(Some(1))) && queue.push(stream(Some(2))));
-        assert_eq!(queue.drain(9).len(), 3);
-        assert!(queue.push(stream(None)));
-    }
-
-    #[test]
-    fn lost_notices_are_told_after_what_was_kept() {
+    fn lost_notices_are_reported_after_the_queued_events() {
         let queue = EventQueue::new(1).unwrap();
         let notice = || {
             Event::Peer(Notice {
@@ -332,16 +296,16 @@ mod tests {
     }
 
     #[test]
-    fn the_bell_rings_once_and_again_while_something_is_left() {
+    fn the_descriptor_is_signalled_while_events_remain() {
         let queue = EventQueue::new(9).unwrap();
-        assert!(!rung(&queue));
+        assert!(!is_signalled(&queue));
         queue.push(outcome(1));
         queue.push(outcome(2));
-        assert!(rung(&queue), "two wait, and it rang once");
+        assert!(is_signalled(&queue), "two events cause one signal");
         assert_eq!(queue.drain(1).len(), 1);
-        assert!(rung(&queue), "one is left");
+        assert!(is_signalled(&queue), "one is left");
         assert_eq!(queue.drain(1).len(), 1);
-        assert!(!rung(&queue), "none is left");
+        assert!(!is_signalled(&queue), "none is left");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Gossip: how gossipsub is set up, how it judges peers, and the messages that await their verdict.
+//! Gossipsub configuration, peer scoring and the table of messages that await validation.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -17,14 +17,14 @@ use crate::config::{Config, Limits};
 
 pub type Behaviour = gossipsub::Behaviour<KnownTopics, MaxCountSubscriptionFilter<WhitelistSubscriptionFilter>>;
 
-/// What was found of a message.
+/// The result of validating a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on to others.
+    /// Forward the message.
     Accept,
-    /// It goes no further, and nobody is blamed.
+    /// Drop the message without a penalty.
     Ignore,
-    /// It goes no further, and those who sent it are scored down.
+    /// Drop the message and penalise the peers that sent it.
     Reject,
 }
 
@@ -38,7 +38,7 @@ impl From<Verdict> for MessageAcceptance {
     }
 }
 
-/// Refuses messages of topics that this node does not listen to: gossipsub would keep them for a while.
+/// Rejects messages on topics that this node has not subscribed to. Gossipsub would otherwise cache them.
 #[derive(Clone, Default)]
 pub struct KnownTopics(Arc<RwLock<HashSet<TopicHash>>>);
 
@@ -56,7 +56,7 @@ impl KnownTopics {
 impl DataTransform for KnownTopics {
     fn inbound_transform(&self, raw: RawMessage) -> Result<Message, io::Error> {
         if !self.0.read().unwrap_or_else(PoisonError::into_inner).contains(&raw.topic) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "not a topic of ours"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "not subscribed to this topic"));
         }
         Ok(Message { source: raw.source, data: raw.data, sequence_number: raw.sequence_number, topic: raw.topic })
     }
@@ -66,7 +66,7 @@ impl DataTransform for KnownTopics {
     }
 }
 
-/// A message's identity: BLAKE3 of its topic's name, the name's length before it, and its bytes.
+/// The message ID: BLAKE3 of the topic name's length, the topic name and the data.
 pub fn message_id(message: &Message) -> MessageId {
     let topic = message.topic.as_str().as_bytes();
     let mut hasher = blake3::Hasher::new();
@@ -74,36 +74,36 @@ pub fn message_id(message: &Message) -> MessageId {
     MessageId::new(hasher.finalize().as_bytes())
 }
 
-/// Bytes of protocol around a message.
+/// Protocol overhead per message.
 const ENVELOPE_BYTES: usize = 256;
-/// Bytes of control messages (what others have, want, do not want) that every peer takes in one packet. Who gets more
-/// closes the stream, and after five times there is no gossip on the connection.
+/// Size of the control messages (IHAVE, IWANT, IDONTWANT) that every peer accepts in one packet. A peer that receives
+/// more closes the stream, and after five closed streams it disables gossip on the connection.
 const CONTROL_BYTES_SENT: usize = 32 << 10;
-/// A message's name in a list of them.
-const NAME_BYTES: usize = 34;
-/// Names in one list, so that it fits with the topic's own.
-const NAMES_SENT: usize = (CONTROL_BYTES_SENT - ENVELOPE_BYTES) / NAME_BYTES;
-/// Peers of the first release send gossipsub's 5,000 names.
-const CONTROL_BYTES_TAKEN: usize = 5_000 * NAME_BYTES + ENVELOPE_BYTES;
-/// Messages that wait to be sent to one peer: all that it can have asked for within the time for its answers, and the
-/// stream of new ones for a moment.
-const SENDING_MAX: usize = 2_048;
-/// After this long without a message that a peer said it had, another one is asked.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long a message waits to be sent before it is left out.
-const SENDING_TIME: Duration = Duration::from_secs(10);
-/// Peers that a node passes each message on to: wanted, least and most. Each more is another copy of every message, and
-/// authors send to all their peers anyway.
+/// Encoded size of a message ID in a list.
+const ID_BYTES: usize = 34;
+/// Maximum number of IDs per list, leaving space for the topic name.
+const IDS_SENT: usize = (CONTROL_BYTES_SENT - ENVELOPE_BYTES) / ID_BYTES;
+/// Peers of the first release send gossipsub's default of 5,000 IDs.
+const CONTROL_BYTES_ACCEPTED: usize = 5_000 * ID_BYTES + ENVELOPE_BYTES;
+/// Capacity of the send queue per peer. It holds all messages that the peer can request within the IWANT timeout, plus
+/// a short burst of new ones.
+const SEND_QUEUE_MAX: usize = 2_048;
+/// If an advertised message does not arrive within this time, the node asks another peer.
+const IWANT_TIME: Duration = Duration::from_secs(2);
+/// How long a message may wait in a send queue before it is dropped.
+const SEND_QUEUE_TIME: Duration = Duration::from_secs(10);
+/// Mesh size: target, minimum and maximum. Each extra mesh peer costs another copy of every message, and authors
+/// publish to all their peers anyway.
 const MESH: (usize, usize, usize) = (4, 3, 6);
-/// Messages up to this size are sent twice rather than refused beforehand: that takes a packet to each peer too.
-const UNREFUSED_BYTES: usize = 16 << 10;
-/// Time for which a message's name is remembered, so that it is taken once.
-const REMEMBERED: Duration = Duration::from_secs(30);
+/// Messages up to this size trigger no IDONTWANT, which costs a packet per peer just as a duplicate does.
+const IDONTWANT_THRESHOLD_BYTES: usize = 16 << 10;
+/// How long the duplicate cache keeps a message ID.
+const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
 
-/// A gossipsub whose messages carry no author: what they say is signed inside, where it matters.
+/// Build an anonymous gossipsub. Payloads that need authentication carry their own signatures.
 pub fn build(config: &Config, topics: KnownTopics) -> Result<Behaviour, String> {
     let heartbeat = Duration::from_secs_f64(config.heartbeat_seconds);
-    // A message must outlive the time for its verdict in the cache from which it is forwarded.
+    // The forwarding cache must keep a message for longer than its validation may take.
     let kept = (config.limits.validation_seconds / config.heartbeat_seconds).ceil() as usize + 3;
     let longest = config.topics.iter().map(|topic| topic.bytes_max).max().unwrap_or_default();
     let mut builder = gossipsub::ConfigBuilder::default();
@@ -114,20 +114,20 @@ pub fn build(config: &Config, topics: KnownTopics) -> Result<Behaviour, String> 
         .heartbeat_interval(heartbeat)
         .heartbeat_initial_delay(heartbeat / 2)
         .history_gossip(3)
-        // Who is in no mesh, as some are that know only one peer, hears of each message from everybody all the same.
+        // Advertise each message to all peers. A node with only one peer may be in no mesh.
         .gossip_factor(1.0)
-        .iwant_followup_time(ANSWER_TIME)
+        .iwant_followup_time(IWANT_TIME)
         .history_length(kept.max(6))
-        .duplicate_cache_time(REMEMBERED)
-        // The codec measures what it has read, which may be the beginning of the next packet too.
-        .max_transmit_size(longest + ENVELOPE_BYTES + CONTROL_BYTES_TAKEN + (64 << 10))
-        .max_control_message_size(CONTROL_BYTES_TAKEN)
-        .max_control_messages_sent(NAMES_SENT)
+        .duplicate_cache_time(DUPLICATE_CACHE_TIME)
+        // The codec measures its whole read buffer, which may include the start of the next packet.
+        .max_transmit_size(longest + ENVELOPE_BYTES + CONTROL_BYTES_ACCEPTED + (64 << 10))
+        .max_control_message_size(CONTROL_BYTES_ACCEPTED)
+        .max_control_messages_sent(IDS_SENT)
         .max_publish_messages(64)
-        .connection_handler_queue_len(SENDING_MAX)
-        .publish_queue_duration(SENDING_TIME)
-        .forward_queue_duration(SENDING_TIME)
-        .idontwant_message_size_threshold(UNREFUSED_BYTES)
+        .connection_handler_queue_len(SEND_QUEUE_MAX)
+        .publish_queue_duration(SEND_QUEUE_TIME)
+        .forward_queue_duration(SEND_QUEUE_TIME)
+        .idontwant_message_size_threshold(IDONTWANT_THRESHOLD_BYTES)
         .mesh_n(MESH.0)
         .mesh_n_low(MESH.1)
         .mesh_n_high(MESH.2)
@@ -153,11 +153,12 @@ pub fn build(config: &Config, topics: KnownTopics) -> Result<Behaviour, String> 
     Ok(behaviour)
 }
 
-/// How peers are judged: by what only a faulty or hostile one does, and by nothing that load can cause. A peer that does
-/// not send in time what it said it had, or takes messages slowly, has too much to do. A message that was rejected costs the square of how many there were lately, five times:
-/// one is forgiven, seven in a few minutes are a ban at the default of -200. First deliveries earn a little, so that
-/// a long honest life outweighs one mistake; nothing is lost by having nothing to deliver, because a network with
-/// little traffic would punish everybody. Addresses are limited when they connect, not scored.
+/// Peer scoring. It penalises only faulty or hostile behaviour, never the effects of load.
+///
+/// A peer that delivers advertised messages late or reads slowly is merely busy. `n` recently rejected messages cost `5
+/// n²`: one is harmless, and seven within a few minutes reach the default ban score of -200. First deliveries earn a
+/// small reward, so a long honest history outweighs one mistake. A low delivery rate costs nothing, because a quiet
+/// network would penalise every peer. IP addresses are limited at connection time and not scored.
 fn scores(config: &Config) -> PeerScoreParams {
     let topics = config.topics.iter().map(|topic| (IdentTopic::new(&topic.name).hash(), topic_scores(topic.weight)));
     PeerScoreParams {
@@ -165,12 +166,12 @@ fn scores(config: &Config) -> PeerScoreParams {
         topic_score_cap: 40.0,
         app_specific_weight: 1.0,
         ip_colocation_factor_weight: 0.0,
-        // Promised messages that did not come, and joining a mesh again too early, as after a quick restart.
+        // No penalty for undelivered IHAVE promises, or for rejoining a mesh early, as after a quick restart.
         behaviour_penalty_weight: 0.0,
         decay_interval: Duration::from_secs(1),
-        // A peer that was banned comes back as a stranger, no sooner forgotten than its ban ends.
+        // Keep a disconnected peer's score for half the ban time, so a banned peer returns with a clean score.
         retain_score: Duration::from_secs_f64(config.ban_seconds * 0.5),
-        // Messages that a peer did not take in time.
+        // No penalty for reading slowly.
         slow_peer_weight: 0.0,
         ..PeerScoreParams::default()
     }
@@ -197,14 +198,15 @@ fn thresholds(ban_score: f64) -> PeerScoreThresholds {
     PeerScoreThresholds {
         gossip_threshold: ban_score * 0.2,
         publish_threshold: ban_score * 0.4,
-        // Not before the ban: what nobody listens to any more is not judged, and would never become worse.
+        // Gossipsub does not validate a greylisted peer's messages, so with a higher threshold its score would never
+        // fall to the ban score.
         graylist_threshold: ban_score,
         accept_px_threshold: 1e6,
         opportunistic_graft_threshold: 1.0,
     }
 }
 
-/// A message that awaits its verdict.
+/// A message that awaits validation.
 struct Pending {
     id: MessageId,
     source: PeerId,
@@ -212,7 +214,7 @@ struct Pending {
     until: Instant,
 }
 
-/// The messages that await their verdict, so many and no more; no peer may take more than a quarter of the room.
+/// A bounded table of the messages that await validation. One peer may fill at most a quarter of its entries.
 pub struct PendingMessages {
     limit: usize,
     bytes_limit: usize,
@@ -236,7 +238,7 @@ impl PendingMessages {
         }
     }
 
-    /// Remember a message under a handle, if there is room.
+    /// Add a message and return its handle, or `None` if a limit is reached.
     pub fn add(&mut self, id: MessageId, source: PeerId, bytes: usize) -> Option<u64> {
         let of_peer = self.by_peer.get(&source).copied().unwrap_or_default();
         if self.waiting.len() >= self.limit
@@ -253,7 +255,7 @@ impl PendingMessages {
         Some(handle)
     }
 
-    /// The message of a handle, which is forgotten.
+    /// Remove a message and return its ID and source.
     pub fn take(&mut self, handle: u64) -> Option<(MessageId, PeerId)> {
         let pending = self.waiting.remove(&handle)?;
         self.bytes -= pending.bytes;
@@ -266,9 +268,9 @@ impl PendingMessages {
         Some((pending.id, pending.source))
     }
 
-    /// A handle whose time is up.
+    /// The handle of a message whose validation has timed out, if any.
     pub fn expired(&self, now: Instant) -> Option<u64> {
-        // All have the same time: the oldest is up first.
+        // All messages have the same timeout, so the oldest expires first.
         self.waiting.first_key_value().filter(|(_, pending)| pending.until <= now).map(|(handle, _)| *handle)
     }
 
@@ -301,15 +303,15 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_list_of_names_fits_into_what_every_peer_takes() {
-        // Protobuf has a tag and a length before each name, the topic, the list, and all control messages.
+    fn the_longest_id_list_fits_the_control_size_limit() {
+        // Protobuf puts a tag and a length before each ID, the topic, the list and the control section.
         let (longest_topic, tag_and_length) = (128, 4);
-        let packet = NAMES_SENT * (2 + blake3::OUT_LEN) + longest_topic + 3 * tag_and_length;
+        let packet = IDS_SENT * (2 + blake3::OUT_LEN) + longest_topic + 3 * tag_and_length;
         assert!(packet <= CONTROL_BYTES_SENT, "{packet}");
     }
 
     #[test]
-    fn no_peer_takes_all_the_room() {
+    fn one_peer_cannot_fill_the_table() {
         let mut pending = PendingMessages::new(&Limits { pending_messages: 8, ..limits() });
         let (greedy, other) = (PeerId::random(), PeerId::random());
         let handles: Vec<u64> = (0..8).filter_map(|number| pending.add(id(number), greedy, 1)).collect();
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_nobody_judges_expires() {
+    fn an_unvalidated_message_expires() {
         let mut pending = PendingMessages::new(&Limits { validation_seconds: 5.0, ..limits() });
         let handle = pending.add(id(1), PeerId::random(), 8).unwrap();
         assert_eq!(pending.expired(Instant::now()), None);

@@ -1,37 +1,34 @@
-//! Noria's peers: gossip that is validated before it goes on, requests, streams, and what is known of who is connected.
+//! Noria's peer-to-peer layer: validated gossip, requests and peer management.
 //!
-//! A [`Network`] runs a libp2p swarm on threads of its own. It is driven by its methods, none of which waits, and
-//! tells what happened through one bounded [`EventQueue`], which wakes its reader through a file descriptor. What a
-//! message means is nobody's business here: topics, protocols, sizes and times are given in the [`Config`].
+//! A [`Network`] runs a libp2p swarm on its own threads. Its methods do not block. It reports events through one
+//! bounded [`EventQueue`], which wakes the reader through a file descriptor. The crate does not interpret messages: the
+//! [`Config`] declares all topics, protocols, sizes and timeouts.
 //!
-//! Nothing that a peer sends makes this crate hold more than the configuration allows: bytes are taken from a
-//! connection no faster than its budget, messages await their verdict in a bounded table, requests and streams are
-//! counted, and peers who go on misbehaving are banned.
+//! A peer cannot make this crate hold more memory than the configuration allows. Reads are rate-limited per connection,
+//! messages await validation in a bounded table, open requests are limited, and peers that keep misbehaving are banned.
 
 pub mod addresses;
 mod batching;
 mod behaviour;
 mod budget;
-mod byte_streams;
 mod config;
 mod dialer;
 mod events;
-mod gate;
 mod gossip;
-mod hearing;
+mod gossip_watch;
+mod ip_limit;
 mod network;
 mod peers;
+mod permits;
 mod pings;
+mod reputation;
 mod requests;
 mod service;
-mod slots;
-mod standing;
 mod streams;
 mod transport;
 mod view;
 
-pub use byte_streams::ByteStream;
-pub use config::{Budget, Config, InvalidConfig, Limits, Protocol, StreamSpec, Topic};
+pub use config::{Budget, Config, InvalidConfig, Limits, Protocol, Topic};
 pub use events::{Event, EventQueue, Failure, FailureKind, Notice, NoticeKind};
 pub use gossip::Verdict;
 pub use libp2p_identity::PeerId;

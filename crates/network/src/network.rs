@@ -1,6 +1,6 @@
 //! The handle of a running network.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,15 +17,15 @@ use tokio::time::timeout;
 
 use crate::addresses;
 use crate::behaviour::Behaviour;
-use crate::config::{Config, InvalidConfig, Protocol, StreamSpec};
+use crate::config::{Config, InvalidConfig, Protocol};
 use crate::dialer::{Backoff, Dialer};
 use crate::events::{EventQueue, Failure, FailureKind};
 use crate::gossip::{KnownTopics, PendingMessages, Verdict};
+use crate::permits::Permits;
 use crate::pings::Pings;
+use crate::reputation::Reputations;
 use crate::requests::{Answer, OpenRequests};
-use crate::service::{Command, Service, StreamPlaces};
-use crate::slots::Slots;
-use crate::standing::Standings;
+use crate::service::{Command, Service};
 use crate::streams::Served;
 use crate::transport;
 use crate::view::{Ban, PeerView, View};
@@ -35,7 +35,7 @@ use crate::view::{Ban, PeerView, View};
 pub enum StartError {
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    #[error("an identity is made from 32 bytes, not {0}")]
+    #[error("an identity seed must have 32 bytes, not {0}")]
     Seed(usize),
     #[error("cannot listen on {0}: {1}; choose another address or port")]
     Listen(Multiaddr, String),
@@ -43,18 +43,18 @@ pub enum StartError {
     System(#[from] io::Error),
 }
 
-/// Commands that wait to be carried out.
+/// Capacity of the command queue.
 const COMMANDS_MAX: usize = 4096;
-/// How long opening the listeners may take.
+/// Time limit for opening the listeners.
 const LISTEN_TIME: Duration = Duration::from_secs(5);
-/// How long closing may take, in all.
+/// Time limit for each step of the shutdown.
 const CLOSE_TIME: Duration = Duration::from_secs(3);
-/// Streams of one connection that are in the middle of agreeing on a protocol.
+/// Maximum number of streams per connection in protocol negotiation.
 const NEGOTIATING_MAX: usize = 32;
-/// A connection that nobody uses stays: it is for the budget of connections to make room.
+/// Idle connections stay open. The connection limits bound their number.
 const IDLE: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The peer that an identity's seed makes.
+/// The peer ID that an identity seed yields.
 pub fn peer_id(seed: &[u8]) -> Result<PeerId, StartError> {
     Ok(keypair(seed)?.public().to_peer_id())
 }
@@ -65,30 +65,26 @@ fn keypair(seed: &[u8]) -> Result<Keypair, StartError> {
 
 struct Running {
     runtime: Runtime,
-    leave: oneshot::Sender<()>,
+    shutdown: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-/// A running network. Its methods do not wait, except `start` and `close`.
+/// A running network. Only `start` and `close` block.
 pub struct Network {
     peer: PeerId,
     topics: HashMap<String, usize>,
     protocols: HashMap<String, Protocol>,
-    /// The protocols of streams.
-    streams: HashSet<String>,
-    /// How long opening one may take.
-    open_time: Duration,
     commands: mpsc::Sender<Command>,
     events: Arc<EventQueue>,
     view: Arc<View>,
     open: Arc<OpenRequests>,
     served: Served,
-    tickets: Arc<AtomicU64>,
+    tickets: AtomicU64,
     running: Mutex<Option<Running>>,
 }
 
 impl Network {
-    /// Start a network under the identity of a seed of 32 bytes; it listens when this returns.
+    /// Start a network with a 32-byte identity seed. The listeners are open when this returns.
     pub fn start(seed: &[u8], config: Config) -> Result<Self, StartError> {
         let keypair = keypair(seed)?;
         let own = keypair.public().to_peer_id();
@@ -105,9 +101,6 @@ impl Network {
         let events = Arc::new(EventQueue::new(config.limits.queued_events)?);
         let (view, open) = (Arc::<View>::default(), Arc::<OpenRequests>::default());
         let own_requests = Arc::new(Semaphore::new(config.limits.own_requests_open));
-        let tickets = Arc::new(AtomicU64::new(1));
-        let streams = config.streams.iter().map(|spec| spec.name.clone()).collect();
-        let open_time = Duration::from_secs_f64(config.limits.handshake_seconds);
         let (known, served) = (KnownTopics::default(), Served::default());
         let mut swarm = {
             let _context = runtime.enter();
@@ -126,7 +119,7 @@ impl Network {
             longest: Duration::from_secs_f64(config.redial_seconds.1),
         };
         let longest = config.protocols.iter().map(|one| one.request_bytes_max.max(one.response_bytes_max)).max();
-        let room = config.limits.peer_request_bytes.max(2 * longest.unwrap_or(0));
+        let quota = config.limits.peer_request_bytes.max(2 * longest.unwrap_or(0));
         let service = Service {
             own,
             swarm,
@@ -135,15 +128,13 @@ impl Network {
             view: view.clone(),
             open: open.clone(),
             pending: PendingMessages::new(&config.limits),
-            asking: Slots::new(config.limits.streams_per_connection / 2, own_requests),
-            slots: Slots::new(
+            outbound_requests: Permits::new(config.limits.streams_per_connection / 2, own_requests),
+            inbound_requests: Permits::new(
                 config.limits.peer_requests_open,
                 Arc::new(Semaphore::new(config.limits.peer_requests_open * config.limits.connections as usize)),
             ),
-            rooms: Slots::new(room, Arc::new(Semaphore::new(room * config.limits.connections as usize))),
-            streams: stream_places(&config),
-            tickets: tickets.clone(),
-            standings: Standings::new(config.limits.clone()),
+            inbound_bytes: Permits::new(quota, Arc::new(Semaphore::new(quota * config.limits.connections as usize))),
+            reputations: Reputations::new(config.limits.clone()),
             dialer: Dialer::new(own, &config.bootstrap, backoff),
             dials: HashMap::new(),
             pings: Pings::new(Duration::from_secs_f64(config.limits.ping_seconds)),
@@ -151,61 +142,59 @@ impl Network {
             config,
         };
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
-        let (leave, told_to_leave) = oneshot::channel();
-        let task = runtime.spawn(service.run(received, told_to_leave));
+        let (shutdown, shutdown_signal) = oneshot::channel();
+        let task = runtime.spawn(service.run(received, shutdown_signal));
         Ok(Self {
             peer: own,
             topics,
             protocols,
-            streams,
-            open_time,
             commands,
             events,
             view,
             open,
             served,
-            tickets,
-            running: Mutex::new(Some(Running { runtime, leave, task })),
+            tickets: AtomicU64::new(1),
+            running: Mutex::new(Some(Running { runtime, shutdown, task })),
         })
     }
 
-    /// Who this node is.
+    /// This node's peer ID.
     pub fn peer(&self) -> PeerId {
         self.peer
     }
 
-    /// What happens.
+    /// The event queue.
     pub fn events(&self) -> &EventQueue {
         &self.events
     }
 
-    /// Send a message to everybody; the outcome is one byte, 1 where at least one peer was there to be sent it.
+    /// Publish a message. The outcome is one byte: 1 if the message had at least one recipient.
     pub fn publish(&self, topic: &str, data: Vec<u8>) -> Result<u64, Failure> {
         let most = self.topic(topic)?;
         if data.len() > most {
-            let message = format!("a message of {topic} has at most {most} bytes, not {}", data.len());
+            let message = format!("a message on {topic} may have at most {most} bytes, not {}", data.len());
             return Err(Failure::new(FailureKind::Malformed, message));
         }
         self.ticketed(|ticket| Command::Publish { ticket, topic: topic.to_owned(), data })
     }
 
-    /// Take part in a topic, or leave it.
+    /// Subscribe to a topic, or unsubscribe from it.
     pub fn subscribe(&self, topic: &str, wanted: bool) -> Result<(), Failure> {
         self.topic(topic)?;
         self.send(Command::Subscribe { topic: topic.to_owned(), wanted })
     }
 
-    /// Say what was found of a message. Too late is no error: the message was ignored by then.
+    /// Report a validation result. A late verdict has no effect, because the swarm has already ignored the message.
     pub fn verdict(&self, handle: u64, verdict: Verdict) -> Result<(), Failure> {
         self.send(Command::Verdict { handle, verdict })
     }
 
-    /// Ask a connected peer; the outcome is its answer.
+    /// Send a request to a connected peer. The outcome is the response.
     pub fn request(&self, peer: PeerId, protocol: &str, data: Vec<u8>, time: Option<Duration>) -> Result<u64, Failure> {
         let protocol = self.protocol(protocol)?.clone();
         if data.len() > protocol.request_bytes_max {
             let most = protocol.request_bytes_max;
-            let message = format!("a request of {} has at most {most} bytes, not {}", protocol.name, data.len());
+            let message = format!("a request on {} may have at most {most} bytes, not {}", protocol.name, data.len());
             return Err(Failure::new(FailureKind::Malformed, message));
         }
         let longest = Duration::from_secs_f64(protocol.timeout_seconds);
@@ -213,70 +202,60 @@ impl Network {
         self.ticketed(|ticket| Command::Request { ticket, peer, protocol, data, time })
     }
 
-    /// Take requests of these protocols, and streams of those, from now on, and no others.
-    pub fn serve(&self, protocols: &[String], streams: &[String]) -> Result<(), Failure> {
+    /// Replace the set of protocols for which this node accepts requests.
+    pub fn serve(&self, protocols: &[String]) -> Result<(), Failure> {
         let mut names = Vec::new();
         for name in protocols {
             names.push(self.protocol(name)?.name.clone());
-        }
-        for name in streams {
-            names.push(self.stream(name)?.clone());
         }
         self.served.set(names.into_iter().filter_map(|name| StreamProtocol::try_from_owned(name).ok()).collect());
         Ok(())
     }
 
-    /// Open a stream to a connected peer; it comes as an event under this ticket.
-    pub fn open_stream(&self, peer: PeerId, protocol: &str, time: Option<Duration>) -> Result<u64, Failure> {
-        let protocol = self.stream(protocol)?.clone();
-        let time = time.unwrap_or(self.open_time).min(self.open_time);
-        self.ticketed(|ticket| Command::OpenStream { ticket, peer, protocol, time })
-    }
-
-    /// Answer a peer's request; false where nobody waits any more.
+    /// Respond to an inbound request. Returns false if the request is no longer open.
     pub fn respond(&self, handle: u64, answer: Answer) -> bool {
         self.open.answer(handle, answer)
     }
 
-    /// Connect to an address; the outcome is the name of the peer that answers there.
+    /// Connect to an address. The outcome is the remote peer ID.
     pub fn dial(&self, address: Multiaddr) -> Result<u64, Failure> {
         self.ticketed(|ticket| Command::Dial { ticket, address })
     }
 
-    /// Close all connections to a peer. It may come back.
+    /// Close all connections to a peer. The peer may reconnect.
     pub fn disconnect(&self, peer: PeerId) -> Result<(), Failure> {
         self.send(Command::Disconnect(peer))
     }
 
-    /// Change what the application thinks of a peer; at the score that bans, it is banned for this reason.
+    /// Add `delta` to a peer's application score. If that causes a ban, the ban records `reason`.
     pub fn score(&self, peer: PeerId, delta: f64, reason: String) -> Result<(), Failure> {
         if !delta.is_finite() {
-            return Err(Failure::new(FailureKind::Malformed, format!("a score changes by a number, not {delta}")));
+            return Err(Failure::new(FailureKind::Malformed, format!("a score change must be finite, not {delta}")));
         }
         self.send(Command::Score { peer, delta, reason })
     }
 
-    /// Close all connections to a peer, and take none from it for a time.
+    /// Disconnect a peer and deny its connections for the given time.
     pub fn ban(&self, peer: PeerId, time: Duration, reason: String) -> Result<(), Failure> {
         self.send(Command::Ban { peer, time, reason })
     }
 
-    /// End a ban.
+    /// Lift a ban.
     pub fn unban(&self, peer: PeerId) -> Result<(), Failure> {
         self.send(Command::Unban(peer))
     }
 
-    /// Who is connected.
+    /// The connected peers.
     pub fn peers(&self) -> Vec<PeerView> {
         self.view.lock().peers.values().cloned().collect()
     }
 
-    /// Who is banned.
+    /// The active bans.
     pub fn bans(&self) -> Vec<Ban> {
         self.view.lock().bans.values().cloned().collect()
     }
 
-    /// Where this node listens.
+    /// The listen addresses.
     pub fn listening(&self) -> Vec<Multiaddr> {
         self.view.lock().listening.clone()
     }
@@ -286,11 +265,11 @@ impl Network {
         self.view.statistics.all()
     }
 
-    /// Say goodbye and stop all threads. Closing twice is no error.
+    /// Disconnect all peers and stop all threads. Further calls do nothing.
     pub fn close(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(Running { runtime, leave, task }) = running {
-            let _ = leave.send(());
+        if let Some(Running { runtime, shutdown, task }) = running {
+            let _ = shutdown.send(());
             let _ = runtime.block_on(async { timeout(CLOSE_TIME, task).await });
             runtime.shutdown_timeout(CLOSE_TIME);
         }
@@ -309,13 +288,6 @@ impl Network {
         })
     }
 
-    fn stream(&self, name: &str) -> Result<&String, Failure> {
-        self.streams.get(name).ok_or_else(|| {
-            let message = format!("there is no protocol of streams {name:?} in the configuration");
-            Failure::new(FailureKind::Unsupported, message)
-        })
-    }
-
     fn ticketed(&self, command: impl FnOnce(u64) -> Command) -> Result<u64, Failure> {
         let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
         self.send(command(ticket))?;
@@ -325,7 +297,7 @@ impl Network {
     fn send(&self, command: Command) -> Result<(), Failure> {
         self.commands.try_send(command).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
-                Failure::new(FailureKind::Busy, "too many commands wait: ask for less at a time")
+                Failure::new(FailureKind::Busy, "the command queue is full: retry later")
             }
             mpsc::error::TrySendError::Closed(_) => Failure::new(FailureKind::Closed, "the network is closed"),
         })
@@ -335,23 +307,11 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(Running { runtime, leave, .. }) = running {
-            let _ = leave.send(());
+        if let Some(Running { runtime, shutdown, .. }) = running {
+            let _ = shutdown.send(());
             runtime.shutdown_background();
         }
     }
-}
-
-/// Every protocol of streams, with places for the peers of each, out of those that there are for all.
-fn stream_places(config: &Config) -> HashMap<String, StreamPlaces> {
-    let theirs = Arc::new(Semaphore::new(config.limits.streams_open));
-    let own = Arc::new(Semaphore::new(config.limits.own_streams_open));
-    let places = |spec: &StreamSpec| StreamPlaces {
-        theirs: Slots::new(spec.streams_per_peer, theirs.clone()),
-        own: Slots::new(spec.streams_per_peer, own.clone()),
-        spec: spec.clone(),
-    };
-    config.streams.iter().map(|spec| (spec.name.clone(), places(spec))).collect()
 }
 
 /// Open the listeners and return their addresses, with the ports that the system chose.
@@ -385,7 +345,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, wanted: &[Multiaddr]) -> Result<Ve
         Ok(result) => result?,
         Err(_) => {
             let address = wanted.first().cloned().unwrap_or_else(Multiaddr::empty);
-            return Err(StartError::Listen(address, "the system gives no address".to_owned()));
+            return Err(StartError::Listen(address, "timed out waiting for a listen address".to_owned()));
         }
     }
     Ok(listening)
@@ -399,7 +359,7 @@ fn root(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-/// The swarm shares a port with whoever listens on it already. Ask the system for it alone first.
+/// Check that the port is free by binding it exclusively. The swarm would silently share it with another listener.
 fn ensure_free(address: &Multiaddr) -> Result<(), StartError> {
     match addresses::socket(address) {
         Some(socket) if socket.port() != 0 => std::net::TcpListener::bind(socket)

@@ -1,4 +1,4 @@
-//! The part of the swarm's task that knows peers: who is connected, banned, to be dialled, and what they are worth.
+//! Peer management in the swarm task: connections, scores, bans and dials.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::addresses;
 use crate::dialer::{Dial, Target};
 use crate::events::{Event, Failure, FailureKind, Notice, NoticeKind};
 use crate::gossip::Verdict;
-use crate::service::{Parting, Service, TOLD_MAX};
+use crate::service::{ADVERTISED_MAX, CloseReason, Service};
 use crate::view::{Ban, PeerView, count};
 
-/// Bans that are kept; the one that ends first makes room.
+/// Maximum number of bans. A new ban evicts the one that expires first.
 const BANS_MAX: usize = 4096;
-/// The part of the score for a ban that a peer can lose by asking too much: less than what cuts it off from gossip.
-const STRAIN_MAX: f64 = 0.1;
-/// A peer of another network is left alone for this long.
+/// Fraction of the ban score that excess requests can cost. It is too small to exclude a peer from gossip.
+const EXCESS_PENALTY_MAX: f64 = 0.1;
+/// Ban time for a peer of another network.
 const FOREIGN_BAN: Duration = Duration::from_secs(60);
 
 impl Service {
@@ -49,7 +49,7 @@ impl Service {
                 since: std::time::Instant::now(),
             };
             self.view.lock().peers.insert(peer, view);
-            let score = self.standings.of(peer).score(now);
+            let score = self.reputations.of(peer).score(now);
             self.swarm.behaviour_mut().gossip.set_application_score(&peer, score);
             self.notice(NoticeKind::Connected, peer, Some(address), String::new());
         }
@@ -61,23 +61,22 @@ impl Service {
         }
     }
 
-    pub(crate) fn on_disconnected(&mut self, peer: PeerId, reason: String, wanted_back: bool) {
+    pub(crate) fn on_disconnected(&mut self, peer: PeerId, reason: String, redial: bool) {
         let address = self.view.lock().peers.remove(&peer).map(|view| view.address);
-        self.slots.forget(&peer);
-        self.rooms.forget(&peer);
-        self.asking.forget(&peer);
-        for places in self.streams.values_mut() {
-            places.theirs.forget(&peer);
-            places.own.forget(&peer);
-        }
-        self.dialer.lost(&peer, wanted_back, Instant::now());
+        self.inbound_requests.forget(&peer);
+        self.inbound_bytes.forget(&peer);
+        self.outbound_requests.forget(&peer);
+        self.dialer.lost(&peer, redial, Instant::now());
         self.notice(NoticeKind::Disconnected, peer, address, reason);
     }
 
     pub(crate) fn on_identified(&mut self, peer: PeerId, info: libp2p_identify::Info) {
         if info.protocol_version != self.config.network {
-            let reason =
-                format!("it is of the network {:?}, not {:?}", clean(&info.protocol_version), self.config.network);
+            let reason = format!(
+                "the peer belongs to network {:?}, not {:?}",
+                clean(&info.protocol_version),
+                self.config.network
+            );
             self.ban(peer, FOREIGN_BAN, reason);
             return;
         }
@@ -85,17 +84,17 @@ impl Service {
         let Some(view) = seen.peers.get_mut(&peer) else { return };
         let first = view.agent.is_empty();
         view.agent = clean(&info.agent_version);
-        view.protocols = info.protocols.iter().take(TOLD_MAX).map(|protocol| clean(protocol.as_ref())).collect();
+        view.protocols = info.protocols.iter().take(ADVERTISED_MAX).map(|protocol| clean(protocol.as_ref())).collect();
         view.listens = info
             .listen_addrs
             .into_iter()
-            .take(TOLD_MAX)
-            .filter(|address| addresses::check(address).is_ok() && addresses::believable(address, &view.address))
+            .take(ADVERTISED_MAX)
+            .filter(|address| addresses::check(address).is_ok() && addresses::is_plausible(address, &view.address))
             .collect();
         let (listens, address) = (view.listens.clone(), view.address.clone());
         drop(seen);
-        for told in &listens {
-            self.dialer.learn(peer, told);
+        for advertised in &listens {
+            self.dialer.learn(peer, advertised);
         }
         if first {
             self.notice(NoticeKind::Identified, peer, Some(address), String::new());
@@ -111,7 +110,7 @@ impl Service {
             }
         }
         for silent in self.pings.overdue(now) {
-            self.part(silent, Parting::Silent);
+            self.close_connection(silent, CloseReason::PingTimeout);
         }
         self.view.statistics.messages_pending.store(self.pending.len() as u64, Ordering::Relaxed);
         let over: Vec<PeerId> = {
@@ -135,12 +134,12 @@ impl Service {
         }
     }
 
-    /// Write the scores to the view; let go of those who never said who they are.
+    /// Copy the scores to the view, and disconnect peers that did not identify themselves in time.
     fn refresh_scores(&mut self, now: Instant) {
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
-        let patience = Duration::from_secs_f64(self.config.limits.handshake_seconds);
+        let identify_timeout = Duration::from_secs_f64(self.config.limits.handshake_seconds);
         for peer in peers {
-            let own = self.standings.of(peer).score(now);
+            let own = self.reputations.of(peer).score(now);
             let gossip = &mut self.swarm.behaviour_mut().gossip;
             gossip.set_application_score(&peer, own);
             let score = gossip.peer_score(&peer).unwrap_or(own);
@@ -148,31 +147,31 @@ impl Service {
                 let mut seen = self.view.lock();
                 seen.peers.get_mut(&peer).is_some_and(|view| {
                     view.score = score;
-                    view.agent.is_empty() && view.since.elapsed() > patience
+                    view.agent.is_empty() && view.since.elapsed() > identify_timeout
                 })
             };
             if silent {
                 let _ = self.swarm.disconnect_peer_id(peer);
             }
-            self.ban_if_deserved(peer, "its score fell too low");
+            self.ban_if_score_too_low(peer, "its score fell too low");
         }
     }
 
     pub(crate) fn score(&mut self, peer: PeerId, delta: f64, reason: &str) {
-        let score = self.standings.of(peer).change(delta, Instant::now());
+        let score = self.reputations.of(peer).change(delta, Instant::now());
         self.swarm.behaviour_mut().gossip.set_application_score(&peer, score);
-        self.ban_if_deserved(peer, reason);
+        self.ban_if_score_too_low(peer, reason);
     }
 
-    /// A peer asks for more than its budget allows. Load alone can do that, so it costs a little and never a ban.
-    pub(crate) fn strain(&mut self, peer: PeerId) {
-        let (standing, least) = (self.standings.of(peer), self.config.ban_score * STRAIN_MAX);
-        let score = standing.strain(least, Instant::now());
+    /// Penalise a request over the peer's budget. Load alone can cause this, so the penalty is small and never bans.
+    pub(crate) fn penalise_excess(&mut self, peer: PeerId) {
+        let (reputation, least) = (self.reputations.of(peer), self.config.ban_score * EXCESS_PENALTY_MAX);
+        let score = reputation.penalise_excess(least, Instant::now());
         self.swarm.behaviour_mut().gossip.set_application_score(&peer, score);
     }
 
-    pub(crate) fn ban_if_deserved(&mut self, peer: PeerId, reason: &str) {
-        let own = self.standings.of(peer).score(Instant::now());
+    pub(crate) fn ban_if_score_too_low(&mut self, peer: PeerId, reason: &str) {
+        let own = self.reputations.of(peer).score(Instant::now());
         let score = self.swarm.behaviour().gossip.peer_score(&peer).unwrap_or(own);
         if score <= self.config.ban_score {
             let time = Duration::from_secs_f64(self.config.ban_seconds);
@@ -194,8 +193,8 @@ impl Service {
             seen.bans.insert(peer, Ban { peer, until, reason: reason.clone() }).is_some()
         };
         self.swarm.behaviour_mut().bans.block_peer(peer);
-        // When it comes back, it is not banned again for what it was banned for.
-        self.standings.pardon(&peer);
+        // Clear the penalties, so the same offence does not ban the peer again when it returns.
+        self.reputations.clear_penalties(&peer);
         self.dialer.forget(&peer);
         if !known {
             count(&self.view.statistics.bans);
@@ -218,8 +217,8 @@ impl Service {
     // ------------------------------------------------------------ dials
 
     pub(crate) fn dial(&mut self, dial: Dial) {
-        // From a port of its own: where both dialled from the ports they listen on, two who dial each other at once would
-        // share one TCP connection, of which each believes to be the caller.
+        // Dial from a new port. If two peers dialled each other at once from their listen ports, they would share one
+        // TCP connection and both act as its initiator.
         let options = match dial.peer {
             Some(peer) => DialOpts::peer_id(peer)
                 .condition(PeerCondition::DisconnectedAndNotDialing)
@@ -241,22 +240,22 @@ impl Service {
 
     pub(crate) fn on_dial_failed(&mut self, target: Target, error: &DialError) {
         count(&self.view.statistics.dials_failed);
-        // The swarm takes the addresses that it listens on itself out of those to be dialled.
+        // The swarm removes its own listen addresses from a dial, which can leave none.
         let own = matches!(error, DialError::LocalPeerId { .. } | DialError::NoAddresses);
         self.dialer.failed(target, own, Instant::now());
         if let Target::Ticket(ticket) = target {
-            let failure = Failure::new(FailureKind::Dial, said(error));
+            let failure = Failure::new(FailureKind::Dial, describe_dial_error(error));
             self.events.push(Event::Outcome { ticket, result: Err(failure) });
         }
     }
 }
 
 /// Why a dial failed, in one sentence.
-fn said(error: &DialError) -> String {
+fn describe_dial_error(error: &DialError) -> String {
     match error {
-        DialError::LocalPeerId { .. } | DialError::NoAddresses => "this node itself answers there".to_owned(),
-        DialError::WrongPeerId { obtained, .. } => format!("another peer answers there: {obtained}"),
-        DialError::DialPeerConditionFalse(_) => "it is connected, or being dialled already".to_owned(),
+        DialError::LocalPeerId { .. } | DialError::NoAddresses => "the address belongs to this node itself".to_owned(),
+        DialError::WrongPeerId { obtained, .. } => format!("the address belongs to another peer: {obtained}"),
+        DialError::DialPeerConditionFalse(_) => "the peer is already connected or being dialled".to_owned(),
         DialError::Denied { cause } => cause.to_string(),
         DialError::Transport(errors) => errors.first().map_or_else(
             || "no address was tried".to_owned(),
@@ -272,7 +271,7 @@ fn said(error: &DialError) -> String {
     }
 }
 
-/// What a peer says of itself, fit for a log.
+/// Make text from a peer safe to log.
 fn clean(text: &str) -> String {
     text.chars().filter(|c| c.is_ascii_graphic() || *c == ' ').take(128).collect()
 }

@@ -1,4 +1,4 @@
-//! Which connections answer.
+//! Detects unresponsive connections.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use libp2p_swarm::ConnectionId;
 use tokio::time::Instant;
 
-/// Pings within the time after which a connection without an answer is closed.
+/// Number of pings per timeout period.
 const PINGS: u32 = 4;
 
-/// How libp2p pings. It reports no failure before the second one, so only its answers are counted: the time for a ping
-/// is longer than any that matters.
+/// The libp2p ping configuration. libp2p does not report the first failure, so `Pings` tracks the replies instead and
+/// libp2p's own timeout is too long to matter.
 pub fn config(limit: Duration) -> libp2p_ping::Config {
     libp2p_ping::Config::new().with_interval(limit / PINGS).with_timeout(limit)
 }
 
-/// When each connection has answered last.
+/// The time of each connection's last reply.
 pub struct Pings {
     limit: Duration,
     answered: HashMap<ConnectionId, Instant>,
@@ -26,17 +26,17 @@ impl Pings {
         Self { limit, answered: HashMap::new() }
     }
 
-    /// A connection is made, or has answered.
+    /// Record a new connection or a reply.
     pub fn answered(&mut self, connection: ConnectionId, now: Instant) {
         self.answered.insert(connection, now);
     }
 
-    /// A connection is closed, or its peer knows no pings.
+    /// Stop tracking a connection that has closed or does not support ping.
     pub fn forget(&mut self, connection: ConnectionId) {
         self.answered.remove(&connection);
     }
 
-    /// Take out the connections that have not answered for too long.
+    /// Remove and return the connections that have timed out.
     pub fn overdue(&mut self, now: Instant) -> Vec<ConnectionId> {
         let limit = self.limit;
         self.answered

@@ -1,8 +1,8 @@
-//! Requests and answers over streams of their own.
+//! The request-response wire format. Each request uses its own stream.
 //!
-//! A request is its length in four bytes, big-endian, and its bytes. An answer is one byte, 0, its length and its
-//! bytes; a refusal is 1, or 2 where asking again later helps, the length of a sentence and the sentence. Nothing may
-//! follow, and nobody reads on.
+//! A request is a four-byte big-endian length and the data. A response is the byte 0, a length and the data. A refusal
+//! is the byte 1 (or 2 if a later retry may succeed), a length and the reason. The receiver reads nothing after the
+//! frame.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,26 +19,26 @@ use tokio::time::timeout;
 
 use crate::config::Protocol;
 use crate::events::{Event, EventQueue, Failure, FailureKind};
-use crate::slots::{Share, Slot};
+use crate::permits::{Permit, Share};
 use crate::streams::Substream;
 use crate::view::{View, count};
 
 const ANSWER: u8 = 0;
 const REFUSAL: u8 = 1;
 const LATER: u8 = 2;
-/// The longest sentence of a refusal.
+/// Maximum size of a refusal's reason.
 const REFUSAL_BYTES_MAX: usize = 256;
-const NO_ROOM: &str = "more bytes than your budget allows: wait until answers have come";
+const OVER_QUOTA: &str = "more bytes than your budget allows: wait until answers have come";
 pub const TOO_MANY: &str = "more requests than your budget allows";
-/// How long telling a refusal may take.
+/// Time limit for sending a refusal.
 const REFUSAL_TIME: Duration = Duration::from_secs(2);
-/// Memory is taken as bytes arrive, this much at a time, not as a length promises.
+/// Minimum allocation step. The buffer grows as bytes arrive, regardless of the announced length.
 const STEP_BYTES: usize = 64 << 10;
 
-/// An answer, or the sentence with which a request was refused.
+/// A response, or the reason for a refusal.
 pub type Answer = Result<Vec<u8>, String>;
 
-/// The requests of peers that await their answer.
+/// Inbound requests that await their response.
 #[derive(Default)]
 pub struct OpenRequests {
     next: AtomicU64,
@@ -53,7 +53,7 @@ impl OpenRequests {
         (handle, receiver)
     }
 
-    /// Answer a request; false where nobody waits any more.
+    /// Respond to a request. Returns false if the request is no longer open.
     pub fn answer(&self, handle: u64, answer: Answer) -> bool {
         self.lock().remove(&handle).is_some_and(|sender| sender.send(answer).is_ok())
     }
@@ -67,54 +67,54 @@ impl OpenRequests {
     }
 }
 
-/// Who asks, and what it may take.
-pub struct Asker {
+/// The sender of an inbound request, with its resource allowance.
+pub struct Caller {
     pub peer: PeerId,
-    /// In bytes.
-    pub room: Share,
-    pub slot: Slot,
+    /// The peer's quota of buffered bytes.
+    pub quota: Share,
+    pub permit: Permit,
 }
 
-/// Read a peer's request, have it answered, and send the answer, all within the protocol's time.
+/// Read a request, pass it to the application and send the response, all within the protocol's timeout.
 pub async fn serve(
-    asker: Asker,
+    caller: Caller,
     protocol: Protocol,
     mut stream: Substream,
     open: Arc<OpenRequests>,
     events: Arc<EventQueue>,
     view: Arc<View>,
 ) {
-    let Asker { peer, room, slot: _slot } = asker;
+    let Caller { peer, quota, permit: _permit } = caller;
     let work = async {
         let length = read_length(&mut stream, protocol.request_bytes_max).await?;
-        // Nothing is done for an answer that might find no room.
-        let asked = if room.has(protocol.response_bytes_max) { room.take(length) } else { None };
+        // Start no work unless the largest possible response fits the quota.
+        let asked = if quota.has(protocol.response_bytes_max) { quota.take(length) } else { None };
         let Some(asked) = asked else {
             count(&view.statistics.requests_refused);
-            return say(&mut stream, LATER, NO_ROOM).await;
+            return write_refusal(&mut stream, LATER, OVER_QUOTA).await;
         };
         let data = read_body(&mut stream, length).await?;
         let (handle, answered) = open.add();
         let _forget = Forget { open: &open, handle };
-        let told = events.push(Event::Request { handle, protocol: protocol.name.clone(), peer, data });
-        let answer = match (told, answered) {
+        let queued = events.push(Event::Request { handle, protocol: protocol.name.clone(), peer, data });
+        let answer = match (queued, answered) {
             (true, answered) => answered.await.unwrap_or_else(|_| Err("not answered".to_owned())),
-            (false, _) => return say(&mut stream, LATER, "busy").await,
+            (false, _) => return write_refusal(&mut stream, LATER, "busy").await,
         };
         drop(asked);
         match answer {
-            Ok(data) if data.len() <= protocol.response_bytes_max => match room.take(data.len()) {
+            Ok(data) if data.len() <= protocol.response_bytes_max => match quota.take(data.len()) {
                 Some(_sent) => write_frame(&mut stream, Some(ANSWER), &data).await,
                 None => {
                     count(&view.statistics.requests_refused);
-                    say(&mut stream, LATER, NO_ROOM).await
+                    write_refusal(&mut stream, LATER, OVER_QUOTA).await
                 }
             },
-            Ok(_) => say(&mut stream, REFUSAL, "the answer is too long").await,
-            Err(sentence) => say(&mut stream, REFUSAL, &sentence).await,
+            Ok(_) => write_refusal(&mut stream, REFUSAL, "the answer is too long").await,
+            Err(reason) => write_refusal(&mut stream, REFUSAL, &reason).await,
         }
     };
-    // A peer that sends nonsense, or is too slow, has its stream reset: it is dropped here.
+    // After a malformed request or a timeout, dropping the stream resets it.
     let _ = timeout(Duration::from_secs_f64(protocol.timeout_seconds), work).await;
 }
 
@@ -129,16 +129,16 @@ impl Drop for Forget<'_> {
     }
 }
 
-/// Tell a peer that its request is not even read, for now.
-pub async fn postpone(mut stream: Substream, sentence: &'static str, _slot: Slot) {
-    let _ = say(&mut stream, LATER, sentence).await;
+/// Refuse a request without reading it. The peer may retry later.
+pub async fn postpone(mut stream: Substream, reason: &'static str, _permit: Permit) {
+    let _ = write_refusal(&mut stream, LATER, reason).await;
 }
 
-async fn say<S: AsyncWrite + Unpin>(stream: &mut S, kind: u8, sentence: &str) -> io::Result<()> {
-    timeout(REFUSAL_TIME, write_frame(stream, Some(kind), cut(sentence).as_bytes())).await?
+async fn write_refusal<S: AsyncWrite + Unpin>(stream: &mut S, kind: u8, reason: &str) -> io::Result<()> {
+    timeout(REFUSAL_TIME, write_frame(stream, Some(kind), truncate(reason).as_bytes())).await?
 }
 
-/// Ask over a stream and wait for the answer; the caller limits the time.
+/// Send a request and wait for the response. The caller applies the timeout.
 pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     data: &[u8],
@@ -148,7 +148,7 @@ pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     let mut kind = [0];
     let read = answers.read_exact(&mut kind);
     let write = write_frame(&mut asks, None, data);
-    // A peer that refuses unread takes no more of a long request, and may reset the stream: what it said is read.
+    // A peer that refuses early stops reading and may reset the stream, so read its refusal while writing.
     let (written, read) = match select(pin!(write), pin!(read)).await {
         Either::Left((written, read)) => (written, read.await),
         Either::Right((read, _)) => (Err(io::Error::from(io::ErrorKind::ConnectionReset)), read),
@@ -159,13 +159,15 @@ pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     match kind[0] {
         ANSWER => read_frame(&mut answers, bytes_max).await.map_err(broken),
         REFUSAL | LATER => {
-            let sentence = read_frame(&mut answers, REFUSAL_BYTES_MAX).await.map_err(broken)?;
-            let sentence: String =
-                String::from_utf8_lossy(&sentence).chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+            let reason = read_frame(&mut answers, REFUSAL_BYTES_MAX).await.map_err(broken)?;
+            let reason: String =
+                String::from_utf8_lossy(&reason).chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
             let kind = if kind[0] == LATER { FailureKind::OverBudget } else { FailureKind::Refused };
-            Err(Failure::new(kind, sentence))
+            Err(Failure::new(kind, reason))
         }
-        other => Err(Failure::new(FailureKind::Malformed, format!("an answer begins with 0, 1 or 2, not {other}"))),
+        other => {
+            Err(Failure::new(FailureKind::Malformed, format!("a response must begin with 0, 1 or 2, not {other}")))
+        }
     }
 }
 
@@ -187,7 +189,7 @@ async fn read_length<S: AsyncRead + Unpin>(stream: &mut S, bytes_max: usize) -> 
     stream.read_exact(&mut length).await?;
     let length = u32::from_be_bytes(length) as usize;
     if length > bytes_max {
-        let message = format!("{length} bytes are announced, and at most {bytes_max} are allowed");
+        let message = format!("the peer announced {length} bytes, but at most {bytes_max} are allowed");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(length)
@@ -212,8 +214,8 @@ async fn write_frame<S: AsyncWrite + Unpin>(stream: &mut S, kind: Option<u8>, da
     stream.close().await
 }
 
-fn cut(sentence: &str) -> &str {
-    &sentence[..sentence.floor_char_boundary(REFUSAL_BYTES_MAX)]
+fn truncate(reason: &str) -> &str {
+    &reason[..reason.floor_char_boundary(REFUSAL_BYTES_MAX)]
 }
 
 #[cfg(test)]
@@ -226,7 +228,7 @@ mod tests {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
     }
 
-    /// What asking makes of these bytes, sent by a peer.
+    /// The result of a request to which the peer responds with these bytes.
     fn answered(bytes: &[u8]) -> Result<Vec<u8>, Failure> {
         struct Peer(Cursor<Vec<u8>>, Vec<u8>);
         impl AsyncRead for Peer {
@@ -282,9 +284,9 @@ mod tests {
     }
 
     #[test]
-    fn whatever_a_peer_answers_has_its_name() {
+    fn each_bad_response_has_a_failure_kind() {
         assert_eq!(answered(b"\0\0\0\0\x03yes").unwrap(), b"yes");
-        for (bytes, kind, said) in [
+        for (bytes, kind, expected) in [
             (&b"\x01\0\0\0\x06bu\nsy!"[..], FailureKind::Refused, "bu sy!"),
             (b"", FailureKind::Malformed, ""),
             (b"\x02\0\0\0\x05later", FailureKind::OverBudget, "later"),
@@ -296,14 +298,14 @@ mod tests {
         ] {
             let failure = answered(bytes).unwrap_err();
             assert_eq!(failure.kind, kind, "{bytes:?}");
-            assert!(failure.message.contains(said), "{failure:?}");
+            assert!(failure.message.contains(expected), "{failure:?}");
         }
     }
 
     #[test]
-    fn a_long_sentence_is_cut_between_letters() {
-        assert_eq!(cut("short"), "short");
-        assert_eq!(cut(&"ä".repeat(200)).len(), REFUSAL_BYTES_MAX);
-        assert_eq!(cut(&format!("a{}", "ä".repeat(200))).len(), REFUSAL_BYTES_MAX - 1);
+    fn a_long_reason_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("short"), "short");
+        assert_eq!(truncate(&"ä".repeat(200)).len(), REFUSAL_BYTES_MAX);
+        assert_eq!(truncate(&format!("a{}", "ä".repeat(200))).len(), REFUSAL_BYTES_MAX - 1);
     }
 }

@@ -1,8 +1,7 @@
-//! The swarm's own task: it carries out commands, and tells what happens.
+//! The swarm task, which executes commands and emits events.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,26 +14,24 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::addresses;
 use crate::behaviour::{Behaviour, BehaviourEvent};
-use crate::byte_streams::{self, Place};
-use crate::config::{Config, Protocol, StreamSpec};
+use crate::config::{Config, Protocol};
 use crate::dialer::{Dial, Dialer, Target};
 use crate::events::{Event, EventQueue, Failure, FailureKind};
 use crate::gossip::{self, KnownTopics, PendingMessages, Verdict};
-use crate::hearing::GossipEnded;
+use crate::gossip_watch::GossipEnded;
+use crate::permits::Permits;
 use crate::pings::Pings;
-use crate::requests::{self, Asker, OpenRequests};
-use crate::slots::Slots;
-use crate::standing::{Pace, Standings};
+use crate::reputation::{MessageRate, Reputations};
+use crate::requests::{self, Caller, OpenRequests};
 use crate::streams::Opened;
 use crate::view::{View, count};
 
-/// What the swarm is told to do.
+/// A command for the swarm task.
 pub enum Command {
     Publish { ticket: u64, topic: String, data: Vec<u8> },
     Subscribe { topic: String, wanted: bool },
     Verdict { handle: u64, verdict: Verdict },
     Request { ticket: u64, peer: PeerId, protocol: Protocol, data: Vec<u8>, time: Duration },
-    OpenStream { ticket: u64, peer: PeerId, protocol: String, time: Duration },
     Dial { ticket: u64, address: Multiaddr },
     Disconnect(PeerId),
     Score { peer: PeerId, delta: f64, reason: String },
@@ -42,24 +39,16 @@ pub enum Command {
     Unban(PeerId),
 }
 
-/// Between two looks at what is due.
+/// Interval between checks for timeouts and due dials.
 const TICK: Duration = Duration::from_millis(200);
-/// Looks between two refreshments of the scores.
+/// Ticks between score updates.
 const TICKS_PER_SCORES: u32 = 5;
-/// How long leaving may take.
-const FAREWELL: Duration = Duration::from_secs(1);
-/// What a message of a flood costs. It may end in a ban: so many are more than an honest node can check and pass on.
-const FLOOD_MESSAGE: f64 = -1.0;
-/// Addresses that one peer, or one discovery, may tell.
-pub(crate) const TOLD_MAX: usize = 32;
-
-/// A protocol of streams, and the places on it.
-pub struct StreamPlaces {
-    pub spec: StreamSpec,
-    /// Of streams that peers have opened, and that this node has.
-    pub theirs: Slots,
-    pub own: Slots,
-}
+/// Time limit for disconnecting all peers at shutdown.
+const DISCONNECT_TIME: Duration = Duration::from_secs(1);
+/// Penalty per flood message. It can lead to a ban, because an honest node cannot validate and forward at that rate.
+const FLOOD_PENALTY: f64 = -1.0;
+/// Maximum number of addresses or protocols accepted from one Identify message or mDNS discovery.
+pub(crate) const ADVERTISED_MAX: usize = 32;
 
 pub struct Service {
     pub config: Config,
@@ -70,42 +59,40 @@ pub struct Service {
     pub view: Arc<View>,
     pub open: Arc<OpenRequests>,
     pub pending: PendingMessages,
-    /// Own requests under way: more streams than a connection may have would close it.
-    pub asking: Slots,
-    /// Requests of peers that are being answered, and their bytes.
-    pub slots: Slots,
-    pub rooms: Slots,
-    pub streams: HashMap<String, StreamPlaces>,
-    pub tickets: Arc<AtomicU64>,
-    pub standings: Standings,
+    /// Limits outbound requests. Exceeding a connection's stream limit would close the connection.
+    pub outbound_requests: Permits,
+    /// Limits on the number and the buffered bytes of inbound requests.
+    pub inbound_requests: Permits,
+    pub inbound_bytes: Permits,
+    pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
     pub pings: Pings,
-    /// Why this node closes connections that are not gone yet.
-    pub closing: HashMap<ConnectionId, Parting>,
+    /// The connections that this node is closing, with the reason.
+    pub closing: HashMap<ConnectionId, CloseReason>,
 }
 
-/// Why this node closes a connection of its own accord.
+/// The reason why this node closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parting {
-    /// It does not answer.
-    Silent,
-    /// Gossip has ended on it. The peer is wanted back.
-    Deaf,
+pub enum CloseReason {
+    /// The peer does not answer pings.
+    PingTimeout,
+    /// Gossip has stopped on the connection. The node redials the peer.
+    GossipStopped,
 }
 
-impl Parting {
-    fn reason(self) -> &'static str {
+impl CloseReason {
+    fn message(self) -> &'static str {
         match self {
-            Self::Silent => "it answers no pings",
-            Self::Deaf => "gossip had ended on the connection: it is made again",
+            Self::PingTimeout => "ping timed out",
+            Self::GossipStopped => "gossip stopped on the connection: reconnecting",
         }
     }
 }
 
 impl Service {
-    /// Run until told to leave.
-    pub async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut leave: oneshot::Receiver<()>) {
+    /// Run until the shutdown signal.
+    pub async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut shutdown: oneshot::Receiver<()>) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ticks: u32 = 0;
@@ -117,7 +104,7 @@ impl Service {
                     ticks = ticks.wrapping_add(1);
                     self.on_tick(ticks.is_multiple_of(TICKS_PER_SCORES));
                 }
-                _ = &mut leave => break,
+                _ = &mut shutdown => break,
             }
         }
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
@@ -129,7 +116,7 @@ impl Service {
                 self.swarm.select_next_some().await;
             }
         };
-        let _ = timeout(FAREWELL, gone).await;
+        let _ = timeout(DISCONNECT_TIME, gone).await;
         self.events.close();
     }
 
@@ -141,7 +128,7 @@ impl Service {
             }
             Command::Subscribe { topic, wanted } => {
                 let scores = self.config.topics.iter().find(|known| known.name == topic).map(|known| {
-                    // What is still on its way when this node leaves is refused, and nobody is to blame.
+                    // Messages still in flight after unsubscribing are rejected. Weight 0 spares their senders.
                     gossip::topic_scores(if wanted { known.weight } else { 0.0 })
                 });
                 let topic = IdentTopic::new(topic);
@@ -151,17 +138,16 @@ impl Service {
                     let _ = gossip.set_topic_params(topic.clone(), scores);
                 }
                 if wanted {
-                    // The configured topics are all allowed; being subscribed already is no error either.
+                    // The filter allows every configured topic, and subscribing twice is harmless.
                     let _ = gossip.subscribe(&topic);
                 } else {
                     gossip.unsubscribe(&topic);
                 }
             }
-            Command::Verdict { handle, verdict } => self.judge(handle, verdict),
+            Command::Verdict { handle, verdict } => self.on_verdict(handle, verdict),
             Command::Request { ticket, peer, protocol, data, time } => {
                 self.request(ticket, peer, protocol, data, time);
             }
-            Command::OpenStream { ticket, peer, protocol, time } => self.open_stream(ticket, peer, &protocol, time),
             Command::Dial { ticket, address } => {
                 let (peer, addresses) = (addresses::peer(&address), vec![addresses::bare(&address)]);
                 if let Some(peer) = peer.filter(|peer| self.swarm.is_connected(peer)) {
@@ -184,14 +170,14 @@ impl Service {
 
     fn publish(&mut self, topic: &str, data: Vec<u8>) -> Result<Vec<u8>, Failure> {
         match self.swarm.behaviour_mut().gossip.publish(IdentTopic::new(topic), data) {
-            // It was published before, or came from others.
+            // A duplicate is already on the network, so it counts as published.
             Ok(_) | Err(PublishError::Duplicate) => {
                 count(&self.view.statistics.messages_published);
                 Ok(vec![1])
             }
             Err(PublishError::NoPeersSubscribedToTopic) => Ok(vec![0]),
             Err(PublishError::AllQueuesFull(peers)) => {
-                Err(Failure::new(FailureKind::Busy, format!("{peers} peers take messages, all too slowly")))
+                Err(Failure::new(FailureKind::Busy, format!("the send queues of all {peers} peers are full")))
             }
             Err(error) => Err(Failure::new(FailureKind::Malformed, error.to_string())),
         }
@@ -200,8 +186,8 @@ impl Service {
     fn on_message(&mut self, source: PeerId, id: gossipsub::MessageId, message: gossipsub::Message) {
         let statistics = &self.view.statistics;
         count(&statistics.messages_received);
-        let pace = self.standings.of(source).send(Instant::now());
-        let within = pace == Pace::Within;
+        let rate = self.reputations.of(source).charge_message(Instant::now());
+        let within = rate == MessageRate::Within;
         let handle = if within { self.pending.add(id.clone(), source, message.data.len()) } else { None };
         let taken = handle.is_some_and(|handle| {
             let topic = message.topic.into_string();
@@ -215,13 +201,13 @@ impl Service {
         }
         count(if within { &statistics.messages_dropped } else { &statistics.messages_over_budget });
         self.report(&id, &source, Verdict::Ignore);
-        if pace == Pace::Flood {
-            self.score(source, FLOOD_MESSAGE, "a flood of messages");
+        if rate == MessageRate::Flood {
+            self.score(source, FLOOD_PENALTY, "a flood of messages");
         }
     }
 
-    fn judge(&mut self, handle: u64, verdict: Verdict) {
-        // A verdict that comes too late has no message any more.
+    fn on_verdict(&mut self, handle: u64, verdict: Verdict) {
+        // After a validation timeout the message is gone.
         let Some((id, source)) = self.pending.take(handle) else { return };
         let statistics = &self.view.statistics;
         count(match verdict {
@@ -231,7 +217,7 @@ impl Service {
         });
         self.report(&id, &source, verdict);
         if verdict == Verdict::Reject {
-            self.ban_if_deserved(source, "its messages were rejected");
+            self.ban_if_score_too_low(source, "its messages were rejected");
         }
     }
 
@@ -243,14 +229,14 @@ impl Service {
     // ------------------------------------------------------------ requests
 
     fn request(&mut self, ticket: u64, peer: PeerId, protocol: Protocol, data: Vec<u8>, time: Duration) {
-        let Some(slot) = self.asking.take(peer) else {
-            let message = "too many requests are under way: wait for some to be answered";
+        let Some(permit) = self.outbound_requests.take(peer) else {
+            let message = "too many requests are in flight: wait for some to complete";
             self.events.push(Event::Outcome { ticket, result: Err(Failure::new(FailureKind::Busy, message)) });
             return;
         };
         count(&self.view.statistics.requests_sent);
         let (reply, opened) = oneshot::channel();
-        // Its syntax was checked with the configuration.
+        // The configuration check has validated the name.
         if let Ok(name) = StreamProtocol::try_from_owned(protocol.name.clone()) {
             self.swarm.behaviour_mut().streams.open(peer, name, reply);
         }
@@ -264,7 +250,7 @@ impl Service {
             let result = timeout(time, work).await.unwrap_or_else(|_| {
                 Err(Failure::new(FailureKind::Timeout, format!("no answer within {} seconds", time.as_secs_f64())))
             });
-            drop(slot);
+            drop(permit);
             events.push(Event::Outcome { ticket, result });
         });
     }
@@ -274,83 +260,19 @@ impl Service {
         let statistics = &self.view.statistics;
         count(&statistics.requests_received);
         let spec = self.config.protocols.iter().find(|spec| spec.name == protocol.as_ref());
-        let (Some(protocol), Some(slot)) = (spec, self.slots.take(peer)) else {
-            // No room even to say so: the stream is reset.
+        let (Some(protocol), Some(permit)) = (spec, self.inbound_requests.take(peer)) else {
+            // Even a refusal needs a permit. Dropping the stream resets it.
             count(&statistics.requests_refused);
             return;
         };
-        if self.standings.of(peer).may_ask(Instant::now()) {
-            let asker = Asker { peer, room: self.rooms.of(peer), slot };
+        if self.reputations.of(peer).charge_request(Instant::now()) {
+            let caller = Caller { peer, quota: self.inbound_bytes.of(peer), permit };
             let (open, events, view) = (self.open.clone(), self.events.clone(), self.view.clone());
-            tokio::spawn(requests::serve(asker, protocol.clone(), stream, open, events, view));
+            tokio::spawn(requests::serve(caller, protocol.clone(), stream, open, events, view));
         } else {
             count(&statistics.requests_refused);
-            tokio::spawn(requests::postpone(stream, requests::TOO_MANY, slot));
-            self.strain(peer);
-        }
-    }
-
-    // ------------------------------------------------------------ streams
-
-    fn open_stream(&mut self, ticket: u64, peer: PeerId, protocol: &str, time: Duration) {
-        let Some(StreamPlaces { spec, own, .. }) = self.streams.get_mut(protocol) else { return };
-        let Some(slot) = own.take(peer) else {
-            let failure = Failure::new(FailureKind::Busy, "too many streams are open: wait for some to end");
-            self.events.push(Event::Outcome { ticket, result: Err(failure) });
-            return;
-        };
-        let (spec, place) = (spec.clone(), Place::new(slot, self.view.clone()));
-        let (reply, opened) = oneshot::channel();
-        // Its syntax was checked with the configuration.
-        if let Ok(name) = StreamProtocol::try_from_owned(spec.name.clone()) {
-            self.swarm.behaviour_mut().streams.open(peer, name, reply);
-        }
-        let (events, view, tickets) = (self.events.clone(), self.view.clone(), self.tickets.clone());
-        tokio::spawn(async move {
-            let gone = |_| Err(Failure::new(FailureKind::NotConnected, format!("{peer} was disconnected")));
-            let stream = timeout(time, async { opened.await.unwrap_or_else(gone) }).await.unwrap_or_else(|_| {
-                let message = format!("no stream within {} seconds", time.as_secs_f64());
-                Err(Failure::new(FailureKind::Timeout, message))
-            });
-            match stream {
-                Ok(stream) => {
-                    count(&view.statistics.streams_opened);
-                    let (stream, driver) = byte_streams::new(stream, peer, &spec, events.clone(), tickets);
-                    events.push(Event::Stream { ticket: Some(ticket), stream });
-                    driver.run(place).await;
-                }
-                Err(Failure { kind, message }) => {
-                    drop(place);
-                    let kind = if kind == FailureKind::Timeout { FailureKind::Stalled } else { kind };
-                    events.push(Event::Outcome { ticket, result: Err(Failure { kind, message }) });
-                }
-            }
-        });
-    }
-
-    fn on_stream(&mut self, opened: Opened) {
-        let Some(StreamPlaces { spec, theirs, .. }) = self.streams.get_mut(opened.protocol.as_ref()) else {
-            self.on_request(opened);
-            return;
-        };
-        let Opened { peer, stream, .. } = opened;
-        let statistics = &self.view.statistics;
-        // A stream that is refused is reset.
-        let Some(slot) = theirs.take(peer) else {
-            count(&statistics.streams_refused);
-            return;
-        };
-        if !self.standings.of(peer).may_ask(Instant::now()) {
-            count(&statistics.streams_refused);
-            self.strain(peer);
-            return;
-        }
-        let (stream, driver) = byte_streams::new(stream, peer, spec, self.events.clone(), self.tickets.clone());
-        if self.events.push(Event::Stream { ticket: None, stream }) {
-            count(&statistics.streams_accepted);
-            tokio::spawn(driver.run(Place::new(slot, self.view.clone())));
-        } else {
-            count(&statistics.streams_refused);
+            tokio::spawn(requests::postpone(stream, requests::TOO_MANY, permit));
+            self.penalise_excess(peer);
         }
     }
 
@@ -364,11 +286,11 @@ impl Service {
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
                 self.pings.forget(connection_id);
-                let parting = self.closing.remove(&connection_id);
+                let close_reason = self.closing.remove(&connection_id);
                 if num_established == 0 {
                     let cause = cause.map(|cause| cause.to_string()).unwrap_or_default();
-                    let reason = parting.map_or(cause, |parting| parting.reason().to_owned());
-                    self.on_disconnected(peer_id, reason, parting == Some(Parting::Deaf));
+                    let reason = close_reason.map_or(cause, |reason| reason.message().to_owned());
+                    self.on_disconnected(peer_id, reason, close_reason == Some(CloseReason::GossipStopped));
                 }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
@@ -393,7 +315,7 @@ impl Service {
             BehaviourEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
                 self.on_message(propagation_source, message_id, message);
             }
-            BehaviourEvent::Streams(opened) => self.on_stream(opened),
+            BehaviourEvent::Streams(opened) => self.on_request(opened),
             BehaviourEvent::Ping(libp2p_ping::Event { peer, connection, result }) => match result {
                 Ok(time) => {
                     self.pings.answered(connection, Instant::now());
@@ -402,17 +324,17 @@ impl Service {
                     }
                 }
                 Err(libp2p_ping::Failure::Unsupported) => self.pings.forget(connection),
-                Err(_) => self.part(connection, Parting::Silent),
+                Err(_) => self.close_connection(connection, CloseReason::PingTimeout),
             },
-            BehaviourEvent::Hearing(GossipEnded { connection }) => {
+            BehaviourEvent::GossipWatch(GossipEnded { connection }) => {
                 count(&self.view.statistics.gossip_ended);
-                self.part(connection, Parting::Deaf);
+                self.close_connection(connection, CloseReason::GossipStopped);
             }
             BehaviourEvent::Identify(libp2p_identify::Event::Received { peer_id, info, .. }) => {
                 self.on_identified(peer_id, info);
             }
             BehaviourEvent::Mdns(libp2p_mdns::Event::Discovered(found)) => {
-                for (peer, address) in found.into_iter().take(TOLD_MAX) {
+                for (peer, address) in found.into_iter().take(ADVERTISED_MAX) {
                     if peer != self.own && addresses::check(&address).is_ok() {
                         self.dialer.learn(peer, &address);
                     }
@@ -422,10 +344,10 @@ impl Service {
         }
     }
 
-    /// Close a connection, and say why when it is gone.
-    pub(crate) fn part(&mut self, connection: ConnectionId, parting: Parting) {
+    /// Close a connection and keep the reason for the disconnection notice.
+    pub(crate) fn close_connection(&mut self, connection: ConnectionId, close_reason: CloseReason) {
         if self.swarm.close_connection(connection) {
-            self.closing.insert(connection, parting);
+            self.closing.insert(connection, close_reason);
         }
     }
 }

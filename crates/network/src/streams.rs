@@ -1,8 +1,8 @@
-//! Streams by protocol name: those that peers open, and those that this node opens to a peer it is connected to.
+//! Opens and accepts the streams that carry requests.
 //!
-//! libp2p's own request-response takes one list of protocols, one time limit and one size for all, and reads a
-//! request before anybody can say whether the peer may ask. Here a stream is handed over as soon as its protocol is
-//! agreed, with the peer's name, and everything else is decided above: it carries a request, or bytes as they come.
+//! libp2p's request-response behaviour has one protocol list, one timeout and one size limit for all protocols, and it
+//! reads a request before the application can apply a rate limit. This behaviour hands over each stream with its peer
+//! ID as soon as the protocol is negotiated, and leaves all other decisions to the caller.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -29,7 +29,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::events::{Failure, FailureKind};
 
-/// Where a stream that was asked for, or the reason why there is none, is sent.
+/// The channel that receives an outbound stream, or the failure to open it.
 pub type Reply = oneshot::Sender<Result<Substream, Failure>>;
 
 /// A stream that a peer has opened.
@@ -40,10 +40,10 @@ pub struct Opened {
     pub stream: Substream,
 }
 
-/// A stream that fails when its connection is closed. Yamux wakes no reader where this node itself closes it.
+/// A stream that fails when its connection closes. Yamux does not wake readers if this node closes the connection.
 pub struct Substream {
     stream: Stream,
-    /// None when it is.
+    /// Resolves when the connection closes, and is `None` afterwards.
     closed: Option<BoxFuture<'static, ()>>,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Debug for Substream {
 
 impl AsyncRead for Substream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        // What came before the end of the connection is still there to be read.
+        // Data that arrived before the connection closed is still readable.
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if read.is_ready() {
             return read;
@@ -98,7 +98,7 @@ impl Served {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Take streams of these protocols from now on, and no others.
+    /// Replace the set of accepted protocols.
     pub fn set(&self, protocols: Vec<StreamProtocol>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = protocols.into();
     }
@@ -193,7 +193,7 @@ impl NetworkBehaviour for Behaviour {
     }
 }
 
-/// A stream that is wanted.
+/// A command to open an outbound stream.
 #[derive(Debug)]
 pub struct Open {
     protocol: StreamProtocol,
@@ -220,7 +220,7 @@ impl ConnectionHandler for Handler {
     }
 
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Negotiation, Reply, Self::ToBehaviour>> {
-        // Whatever adds to them is followed by a poll.
+        // The swarm polls after each call that adds an event, so no waker is needed.
         self.events.pop_front().map_or(Poll::Pending, Poll::Ready)
     }
 
@@ -248,9 +248,9 @@ impl ConnectionHandler for Handler {
             }
             ConnectionEvent::DialUpgradeError(DialUpgradeError { error, info: reply }) => {
                 let failure = match error {
-                    StreamUpgradeError::Timeout => Failure::new(FailureKind::Timeout, "the peer opens no stream"),
+                    StreamUpgradeError::Timeout => Failure::new(FailureKind::Timeout, "opening a stream timed out"),
                     StreamUpgradeError::NegotiationFailed => {
-                        Failure::new(FailureKind::Unsupported, "the peer does not speak this protocol")
+                        Failure::new(FailureKind::Unsupported, "the peer does not support this protocol")
                     }
                     StreamUpgradeError::Io(error) => Failure::new(FailureKind::NotConnected, error.to_string()),
                     StreamUpgradeError::Apply(never) => match never {},
@@ -262,7 +262,7 @@ impl ConnectionHandler for Handler {
     }
 }
 
-/// Agreeing on one of these protocols; the stream is then ready.
+/// An upgrade that negotiates one of these protocols and returns the raw stream.
 pub struct Negotiation(Arc<[StreamProtocol]>);
 
 impl UpgradeInfo for Negotiation {

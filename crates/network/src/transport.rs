@@ -1,4 +1,4 @@
-//! TCP, Noise and Yamux, each connection read within its budget.
+//! The transport stack: rate-limited TCP, Noise and Yamux.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::batching::BatchingYamux;
 use crate::budget::Metered;
 use crate::config::Limits;
 
-/// Streams between two peers that know each other's keys.
+/// Build an authenticated, multiplexed transport.
 pub fn build(keypair: &Keypair, limits: &Limits) -> io::Result<Boxed<(PeerId, StreamMuxerBox)>> {
     let noise = libp2p_noise::Config::new(keypair).map_err(io::Error::other)?;
     let mut yamux = libp2p_yamux::Config::default();

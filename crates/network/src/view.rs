@@ -1,4 +1,4 @@
-//! What can be seen of a network at any time, without asking the swarm.
+//! Network state that any thread can read without waiting for the swarm.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,16 +12,16 @@ use libp2p_identity::PeerId;
 #[derive(Clone, Debug)]
 pub struct PeerView {
     pub peer: PeerId,
-    /// The other end of the connection.
+    /// The remote address of the connection.
     pub address: Multiaddr,
-    /// Where it says that it can be reached.
+    /// The listen addresses that the peer advertises.
     pub listens: Vec<Multiaddr>,
-    /// Whether this node has dialled it.
+    /// Whether this node dialled the peer.
     pub outbound: bool,
-    /// What it calls itself; empty until it has been identified.
+    /// The peer's agent string. Empty until the peer has identified itself.
     pub agent: String,
     pub protocols: Vec<String>,
-    /// What gossip and the application think of it together.
+    /// The sum of the gossipsub score and the application score.
     pub score: f64,
     pub round_trip: Option<Duration>,
     pub since: Instant,
@@ -40,11 +40,11 @@ pub struct Ban {
 pub struct Statistics {
     pub messages_received: AtomicU64,
     pub messages_published: AtomicU64,
-    /// Nobody found room for them.
+    /// Messages dropped because a queue was full.
     pub messages_dropped: AtomicU64,
-    /// Their senders had used up their budgets.
+    /// Messages ignored because the sender exceeded its budget.
     pub messages_over_budget: AtomicU64,
-    /// Nobody judged them in time.
+    /// Messages whose validation timed out.
     pub messages_expired: AtomicU64,
     pub messages_accepted: AtomicU64,
     pub messages_ignored: AtomicU64,
@@ -52,27 +52,22 @@ pub struct Statistics {
     pub requests_received: AtomicU64,
     pub requests_refused: AtomicU64,
     pub requests_sent: AtomicU64,
-    /// By this node, by peers, and those of peers for which there was no room.
-    pub streams_opened: AtomicU64,
-    pub streams_accepted: AtomicU64,
-    pub streams_refused: AtomicU64,
     pub connections_refused: AtomicU64,
     pub dials_failed: AtomicU64,
-    /// Connections that were made again because gossip had ended on them.
+    /// Connections closed for a redial because gossip had stopped on them.
     pub gossip_ended: AtomicU64,
     pub bans: AtomicU64,
-    /// Levels, not counters.
+    /// A gauge, not a counter.
     pub messages_pending: AtomicU64,
-    pub streams_open: AtomicU64,
 }
 
-/// One more.
+/// Increment a counter.
 pub fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
 impl Statistics {
-    /// Every counter by its name.
+    /// All counters with their names.
     pub fn all(&self) -> Vec<(&'static str, u64)> {
         [
             ("messages_received", &self.messages_received),
@@ -86,37 +81,33 @@ impl Statistics {
             ("requests_received", &self.requests_received),
             ("requests_refused", &self.requests_refused),
             ("requests_sent", &self.requests_sent),
-            ("streams_opened", &self.streams_opened),
-            ("streams_accepted", &self.streams_accepted),
-            ("streams_refused", &self.streams_refused),
             ("connections_refused", &self.connections_refused),
             ("dials_failed", &self.dials_failed),
             ("gossip_ended", &self.gossip_ended),
             ("bans", &self.bans),
             ("messages_pending", &self.messages_pending),
-            ("streams_open", &self.streams_open),
         ]
         .map(|(name, counter)| (name, counter.load(Ordering::Relaxed)))
         .to_vec()
     }
 }
 
-/// What the swarm's thread writes and everybody reads.
+/// State that the swarm task writes and other threads read.
 #[derive(Default)]
 pub struct View {
     pub statistics: Statistics,
-    seen: Mutex<Seen>,
+    seen: Mutex<ViewState>,
 }
 
 #[derive(Default)]
-pub struct Seen {
+pub struct ViewState {
     pub peers: HashMap<PeerId, PeerView>,
     pub bans: HashMap<PeerId, Ban>,
     pub listening: Vec<Multiaddr>,
 }
 
 impl View {
-    pub fn lock(&self) -> MutexGuard<'_, Seen> {
+    pub fn lock(&self) -> MutexGuard<'_, ViewState> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

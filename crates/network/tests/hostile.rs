@@ -1,5 +1,5 @@
-//! Peers that shake hands properly and then speak every protocol wrongly: the node stays up, within its memory, and
-//! goes on serving others.
+//! Peers complete the handshake and then violate every protocol. The node must stay up, respect its memory limits and
+//! keep serving other peers.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,48 +11,43 @@ use libp2p_core::muxing::{StreamMuxerBox, StreamMuxerExt, SubstreamBox};
 use libp2p_core::transport::{DialOpts, PortUse, upgrade::Version};
 use libp2p_core::{Endpoint, Multiaddr, Transport};
 use libp2p_identity::Keypair;
-use noria_network::{ByteStream, Config, Event, EventQueue, Network};
+use noria_network::{Config, Event, EventQueue, Network};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Memory is measured of the whole process: one test at a time.
+/// The tests measure the memory of the whole process, so they run one at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
 fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT: Duration = Duration::from_secs(20);
 const ECHO: &str = "/test/echo/1";
-const RAW: &str = "/test/raw/1";
-/// Its buffer, as it is configured.
-const BUFFER: usize = 65536;
-const GRANT: u32 = 1 << 31;
 const MEBIBYTE: usize = 1 << 20;
 
 fn start(seed: u8) -> Network {
     let document = r#"{"network": "test", "agent": "noria/0", "listen": ["/ip4/127.0.0.1/tcp/0"], "external": [],
         "bootstrap": [], "topics": [{"name": "blocks", "bytes_max": 1048576, "weight": 1.0}],
         "protocols": [{"name": "/test/echo/1", "request_bytes_max": 65536, "response_bytes_max": 1048576,
-        "timeout_seconds": 20.0}], "streams": [{"name": "/test/raw/1", "idle_seconds": 30.0, "streams_per_peer": 4,
-        "buffer_bytes": 65536}], "mdns": false, "peers_wanted": 8, "redial_seconds": [0.5, 60.0],
+        "timeout_seconds": 20.0}], "mdns": false, "peers_wanted": 8, "redial_seconds": [0.5, 60.0],
         "heartbeat_seconds": 0.2, "ban_score": -200.0, "ban_seconds": 3600.0, "threads": 1, "limits": {"connections": 64,
         "connections_per_ip": 32, "pending_connections": 32, "streams_per_connection": 64,
         "connection_bytes": {"per_second": 1e9, "burst": 1e9}, "peer_messages": {"per_second": 1e6, "burst": 1e6},
         "peer_requests": {"per_second": 1e2, "burst": 1e2}, "peer_requests_open": 8, "peer_request_bytes": 3145828, "own_requests_open": 64,
-        "streams_open": 6, "own_streams_open": 64, "pending_messages": 64, "pending_message_bytes": 4194304,
+        "pending_messages": 64, "pending_message_bytes": 4194304,
         "queued_events": 64, "validation_seconds": 3.0, "handshake_seconds": 60.0, "ping_seconds": 20.0}}"#;
     let config = Config::from_json(document.as_bytes()).unwrap();
-    // Starting waits, which a task must not.
+    // `start` blocks, which is not allowed inside a task.
     let network = std::thread::spawn(move || Network::start(&[seed; 32], config).unwrap()).join().unwrap();
     network.subscribe("blocks", true).unwrap();
-    network.serve(&[ECHO.to_owned()], &[RAW.to_owned()]).unwrap();
+    network.serve(&[ECHO.to_owned()]).unwrap();
     network
 }
 
-/// A connection of a peer that does as it likes.
+/// A raw connection that can send arbitrary bytes.
 struct Attacker {
     streams: mpsc::Receiver<SubstreamBox>,
     driver: JoinHandle<()>,
@@ -73,13 +68,13 @@ impl Attacker {
         Ok(Self { streams, driver: tokio::spawn(drive(muxer, sender)) })
     }
 
-    /// A stream on which the protocol has been agreed, or, without one, nothing yet.
+    /// Open a stream and negotiate the protocol, if one is given.
     async fn stream(&mut self, protocol: Option<&'static str>) -> io::Result<Box<dyn AsyncStream>> {
         let gone = || io::Error::from(io::ErrorKind::ConnectionReset);
-        let stream = timeout(PATIENCE, self.streams.recv()).await.map_err(io::Error::other)?.ok_or_else(gone)?;
+        let stream = timeout(WAIT, self.streams.recv()).await.map_err(io::Error::other)?.ok_or_else(gone)?;
         let Some(protocol) = protocol else { return Ok(Box::new(stream)) };
         let agreed = multistream_select::dialer_select_proto(stream, [protocol], multistream_select::Version::V1);
-        let (_, stream) = timeout(PATIENCE, agreed).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        let (_, stream) = timeout(WAIT, agreed).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         Ok(Box::new(stream))
     }
 }
@@ -93,8 +88,8 @@ impl Drop for Attacker {
 trait AsyncStream: futures::AsyncRead + futures::AsyncWrite + Unpin + Send {}
 impl<T: futures::AsyncRead + futures::AsyncWrite + Unpin + Send> AsyncStream for T {}
 
-/// Open streams as they are taken, and hold those that the victim opens without a word: it would give up gossip with a
-/// peer that does not speak it.
+/// Open streams on demand, and hold the victim's streams open without replying. The victim would disable gossip if the
+/// negotiation failed.
 async fn drive(mut muxer: StreamMuxerBox, sender: mpsc::Sender<SubstreamBox>) {
     let (mut opened, mut held) = (None, Vec::new());
     future::poll_fn(|cx| {
@@ -116,10 +111,10 @@ async fn drive(mut muxer: StreamMuxerBox, sender: mpsc::Sender<SubstreamBox>) {
                 }
             }
             match sender.try_reserve() {
-                Ok(place) => place.send(opened.take().unwrap()),
+                Ok(permit) => permit.send(opened.take().unwrap()),
                 Err(mpsc::error::TrySendError::Closed(())) => return Poll::Ready(()),
                 Err(mpsc::error::TrySendError::Full(())) => {
-                    // Looked at again when the connection stirs, or after a moment.
+                    // Poll again on connection activity or after 2 ms.
                     let waker = cx.waker().clone();
                     tokio::spawn(async move {
                         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -133,7 +128,7 @@ async fn drive(mut muxer: StreamMuxerBox, sender: mpsc::Sender<SubstreamBox>) {
     .await;
 }
 
-/// Numbers that look random and are the same on every run.
+/// A deterministic pseudo-random generator.
 struct Random(u64);
 
 impl Random {
@@ -164,7 +159,7 @@ fn field(number: u64, contents: &[u8]) -> Vec<u8> {
     [varint(number << 3 | 2), varint(contents.len() as u64), contents.to_vec()].concat()
 }
 
-/// A packet of gossip with one message.
+/// A gossip packet with one message.
 fn packet(topic: &str, data: &[u8]) -> Vec<u8> {
     let message = field(2, &[field(2, data), field(4, topic.as_bytes())].concat());
     [varint(message.len() as u64), message].concat()
@@ -176,7 +171,7 @@ fn memory() -> usize {
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() * 1024
 }
 
-/// The next event that this finds something in.
+/// Wait for the first event for which `find` returns a value.
 async fn event<T>(events: &EventQueue, mut find: impl FnMut(Event) -> Option<T>) -> T {
     let found = async {
         loop {
@@ -186,17 +181,17 @@ async fn event<T>(events: &EventQueue, mut find: impl FnMut(Event) -> Option<T>)
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, found).await.expect("an event")
+    timeout(WAIT, found).await.expect("an event")
 }
 
 fn outcome(ticket: u64) -> impl FnMut(Event) -> Option<Vec<u8>> {
     move |event| match event {
-        Event::Outcome { ticket: told, result } if told == ticket => Some(result.unwrap()),
+        Event::Outcome { ticket: found, result } if found == ticket => Some(result.unwrap()),
         _ => None,
     }
 }
 
-/// An honest peer connects, asks, and is answered.
+/// Check that an honest peer can connect and get a response.
 async fn still_serves(victim: &Network, seed: u8) {
     let honest = start(seed);
     let ticket = honest.dial(victim.listening()[0].clone()).unwrap();
@@ -223,7 +218,7 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-/// What one protocol is sent; every attempt may end with the stream, or the connection, being closed.
+/// Send garbage on one protocol. The victim may close the stream or the connection at any time.
 async fn abuse(attacker: &mut Attacker, protocol: Option<&'static str>, random: &mut Random) -> io::Result<()> {
     let mut stream = attacker.stream(protocol).await?;
     let size = (random.next() % 5000) as usize;
@@ -248,7 +243,7 @@ async fn abuse(attacker: &mut Attacker, protocol: Option<&'static str>, random: 
 }
 
 #[test]
-fn nonsense_in_every_protocol_hurts_nobody_else() {
+fn garbage_in_every_protocol_does_not_affect_other_peers() {
     let _alone = alone();
     let victim = start(1);
     runtime().block_on(async {
@@ -261,7 +256,6 @@ fn nonsense_in_every_protocol_hurts_nobody_else() {
             Some("/ipfs/id/push/1.0.0"),
             Some("/ipfs/ping/1.0.0"),
             Some(ECHO),
-            Some(RAW),
         ];
         let before = memory();
         let mut reached = 0;
@@ -283,7 +277,7 @@ fn nonsense_in_every_protocol_hurts_nobody_else() {
 }
 
 #[test]
-fn answers_that_nobody_reads_are_held_up_to_a_peers_room() {
+fn unread_responses_are_limited_to_the_peers_quota() {
     let _alone = alone();
     let victim = start(6);
     runtime().block_on(async {
@@ -295,7 +289,7 @@ fn answers_that_nobody_reads_are_held_up_to_a_peers_room() {
             stream.flush().await.unwrap();
             streams.push(stream);
         }
-        // None is read to its end, so that none is done; there is room for three.
+        // The attacker reads no response to its end, so all stay buffered. The quota holds three.
         let mut handles = Vec::new();
         while handles.len() < 8 {
             handles.push(event(victim.events(), asked).await);
@@ -304,21 +298,21 @@ fn answers_that_nobody_reads_are_held_up_to_a_peers_room() {
         let mut answered = Vec::new();
         for mut stream in streams {
             let mut kind = [0];
-            timeout(PATIENCE, stream.read_exact(&mut kind)).await.unwrap().unwrap();
+            timeout(WAIT, stream.read_exact(&mut kind)).await.unwrap().unwrap();
             if kind == [0] {
                 answered.push(stream);
                 continue;
             }
-            let mut said = Vec::new();
-            timeout(PATIENCE, stream.read_to_end(&mut said)).await.unwrap().unwrap();
+            let mut refusal = Vec::new();
+            timeout(WAIT, stream.read_to_end(&mut refusal)).await.unwrap().unwrap();
             assert_eq!(kind, [2]);
-            assert!(said[4..].starts_with(b"more bytes than your budget allows"), "{said:?}");
+            assert!(refusal[4..].starts_with(b"more bytes than your budget allows"), "{refusal:?}");
         }
         assert_eq!(answered.len(), 3);
         still_serves(&victim, 7).await;
-        // What has been read makes room.
+        // Reading a response frees its quota.
         let mut data = Vec::new();
-        timeout(PATIENCE, answered[0].read_to_end(&mut data)).await.unwrap().unwrap();
+        timeout(WAIT, answered[0].read_to_end(&mut data)).await.unwrap().unwrap();
         assert_eq!(data.len(), 4 + MEBIBYTE);
         let mut stream = attacker.stream(Some(ECHO)).await.unwrap();
         stream.write_all(&[0, 0, 0, 1, 9]).await.unwrap();
@@ -326,37 +320,37 @@ fn answers_that_nobody_reads_are_held_up_to_a_peers_room() {
         let handle = event(victim.events(), asked).await;
         assert!(victim.respond(handle, Ok(vec![7; MEBIBYTE])));
         let mut kind = [1];
-        timeout(PATIENCE, stream.read_exact(&mut kind)).await.unwrap().unwrap();
+        timeout(WAIT, stream.read_exact(&mut kind)).await.unwrap().unwrap();
         assert_eq!(kind, [0]);
     });
     victim.close();
 }
 
-/// Send packets until so many bytes are through, or the victim has had enough.
+/// Send packets until `bytes` bytes are sent or the victim stops reading.
 async fn flood(attacker: &mut Attacker, bytes: usize, mut next: impl FnMut(usize) -> Vec<u8>) -> usize {
     let mut stream = attacker.stream(Some("/meshsub/1.1.0")).await.unwrap();
     let (mut sent, mut number) = (0, 0);
     while sent < bytes {
         let packet = next(number);
         number += 1;
-        match timeout(PATIENCE, stream.write_all(&packet)).await {
+        match timeout(WAIT, stream.write_all(&packet)).await {
             Ok(Ok(())) => sent += packet.len(),
             _ => break,
         }
     }
-    let _ = timeout(PATIENCE, stream.flush()).await;
+    let _ = timeout(WAIT, stream.flush()).await;
     sent
 }
 
 #[test]
-fn messages_that_nobody_judges_take_no_more_memory_than_declared() {
+fn unvalidated_messages_take_no_more_memory_than_declared() {
     let _alone = alone();
     let victim = start(3);
     runtime().block_on(async {
         let before = memory();
         let mut attacker = Attacker::connect(&victim).await.unwrap();
         let mut data = Random(9).bytes(500_000);
-        // Nobody fetches the victim's events: its queue and the messages awaiting a verdict are all there is room for.
+        // The test does not drain events, so only the queue and the validation table can hold messages.
         let sent = flood(&mut attacker, 300 * MEBIBYTE, |number| {
             data[..8].copy_from_slice(&(number as u64).to_be_bytes());
             packet("blocks", &data)
@@ -374,7 +368,7 @@ fn messages_that_nobody_judges_take_no_more_memory_than_declared() {
 }
 
 #[test]
-fn messages_on_topics_that_nobody_has_take_no_memory_at_all() {
+fn messages_on_unknown_topics_take_no_memory() {
     let _alone = alone();
     let victim = start(5);
     runtime().block_on(async {
@@ -392,152 +386,14 @@ fn messages_on_topics_that_nobody_has_take_no_memory_at_all() {
 }
 
 #[test]
-fn connections_that_say_nothing_do_not_shut_others_out() {
+fn silent_connections_do_not_shut_others_out() {
     let _alone = alone();
     let victim = start(7);
     let address = victim.listening()[0].to_string();
     let port: u16 = address.rsplit('/').next().unwrap().parse().unwrap();
-    // Silent before the handshake: they end with its time.
+    // These connections never start the handshake and last until its timeout.
     let silent: Vec<_> = (0..24).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
     runtime().block_on(async { still_serves(&victim, 8).await });
     drop(silent);
-    victim.close();
-}
-
-/// The streams that a peer has opened, as soon as there are so many.
-async fn accepted(victim: &Network, count: usize) -> Vec<ByteStream> {
-    let mut streams = Vec::new();
-    while streams.len() < count {
-        let stream = event(victim.events(), |event| match event {
-            Event::Stream { ticket: None, stream } => Some(stream),
-            _ => None,
-        });
-        streams.push(stream.await);
-    }
-    streams
-}
-
-fn statistic(network: &Network, name: &str) -> u64 {
-    network.statistics().into_iter().find(|(known, _)| *known == name).unwrap().1
-}
-
-async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let reached = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    timeout(PATIENCE, reached).await.expect(what);
-}
-
-/// An honest peer opens a stream, and what it says comes back.
-async fn still_streams(victim: &Network, seed: u8) {
-    let honest = start(seed);
-    let ticket = honest.dial(victim.listening()[0].clone()).unwrap();
-    event(honest.events(), outcome(ticket)).await;
-    let ticket = honest.open_stream(victim.peer(), RAW, None).unwrap();
-    let own = event(honest.events(), |event| match event {
-        Event::Stream { ticket: Some(told), stream } if told == ticket => Some(stream),
-        _ => None,
-    })
-    .await;
-    let theirs = accepted(victim, 1).await.remove(0);
-    assert_eq!(theirs.peer, honest.peer());
-    for (from, at, network, other) in [(&own, &theirs, &honest, victim), (&theirs, &own, victim, &honest)] {
-        event(network.events(), outcome(from.write(b"hello".to_vec()).unwrap())).await;
-        event(network.events(), outcome(from.close_write().unwrap())).await;
-        assert_eq!(event(other.events(), outcome(at.read().unwrap())).await, b"hello");
-        assert_eq!(event(other.events(), outcome(at.read().unwrap())).await, b"");
-    }
-    std::thread::spawn(move || honest.close()).join().unwrap();
-}
-
-fn chunk(bytes: &[u8]) -> Vec<u8> {
-    [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
-}
-
-#[test]
-fn streams_that_nobody_reads_take_no_more_memory_than_declared() {
-    let _alone = alone();
-    let victim = start(9);
-    runtime().block_on(async {
-        let before = memory();
-        let mut attackers = Vec::new();
-        for _ in 0..3 {
-            attackers.push(Attacker::connect(&victim).await.unwrap());
-        }
-        // Four of one peer, six of all.
-        let mut streams = Vec::new();
-        for attacker in &mut attackers {
-            for _ in 0..6 {
-                streams.push(attacker.stream(Some(RAW)).await.unwrap());
-            }
-        }
-        eventually("refusals", || statistic(&victim, "streams_refused") == 12).await;
-        let held = accepted(&victim, 6).await;
-        assert_eq!((statistic(&victim, "streams_accepted"), statistic(&victim, "streams_open")), (6, 6));
-        let mut granted = Vec::new();
-        for stream in &mut streams {
-            let mut word = [0; 4];
-            // A stream that was refused ends at once.
-            if let Ok(Ok(())) = timeout(PATIENCE, stream.read_exact(&mut word)).await {
-                assert_eq!(u32::from_be_bytes(word), GRANT + BUFFER as u32);
-                granted.push(stream);
-            }
-        }
-        assert_eq!(granted.len(), 6);
-        // All that it may send, byte by byte; and then more, again and again, for which there is no room.
-        let crumbs = chunk(b"x").repeat(BUFFER);
-        for stream in &mut granted {
-            for part in crumbs.chunks(500) {
-                timeout(PATIENCE, stream.write_all(part)).await.unwrap().unwrap();
-            }
-            timeout(PATIENCE, stream.flush()).await.unwrap().unwrap();
-        }
-        for stream in granted.iter_mut().take(3) {
-            let more = chunk(&[7; 100_000]);
-            for _ in 0..200 {
-                if !matches!(timeout(Duration::from_secs(1), stream.write_all(&more)).await, Ok(Ok(()))) {
-                    break;
-                }
-            }
-        }
-        let grown = memory().saturating_sub(before);
-        assert!(grown < 32 * MEBIBYTE, "{grown} bytes");
-        // What came within the bounds is there, also of those that were cut off then.
-        for stream in &held {
-            assert_eq!(event(victim.events(), outcome(stream.read().unwrap())).await, vec![b'x'; BUFFER]);
-        }
-        eventually("the end of those cut off", || statistic(&victim, "streams_open") == 3).await;
-        drop(attackers);
-        eventually("the end of all", || statistic(&victim, "streams_open") == 0).await;
-        still_streams(&victim, 10).await;
-    });
-    victim.close();
-}
-
-#[test]
-fn a_stream_is_reset_with_its_connection_whoever_closes_it() {
-    let _alone = alone();
-    let victim = start(11);
-    runtime().block_on(async {
-        for closes in [true, false] {
-            let mut attacker = Attacker::connect(&victim).await.unwrap();
-            let _stream = attacker.stream(Some(RAW)).await.unwrap();
-            let stream = accepted(&victim, 1).await.remove(0);
-            let ticket = stream.read().unwrap();
-            if closes {
-                victim.disconnect(stream.peer).unwrap();
-            } else {
-                drop(attacker);
-            }
-            let failure = event(victim.events(), |event| match event {
-                Event::Outcome { ticket: told, result: Err(failure) } if told == ticket => Some(failure),
-                _ => None,
-            });
-            assert_eq!(failure.await.kind.name(), "reset");
-            eventually("the place", || statistic(&victim, "streams_open") == 0).await;
-        }
-    });
     victim.close();
 }

@@ -13,10 +13,10 @@ use pyo3::types::{PyBytes, PyInt, PyList};
 
 use crate::convert;
 
-/// (contract, calldata) pairs as Python gives them.
+/// The (contract, calldata) pairs that Python passes.
 pub type Calls = Vec<(PyBackedBytes, PyBackedBytes)>;
 
-/// System calls from Python.
+/// Convert system calls from Python.
 pub fn system_calls(calls: &Calls) -> PyResult<Vec<SystemCall>> {
     calls.iter().map(|(to, data)| Ok((convert::address(to)?, Bytes::copy_from_slice(data)))).collect()
 }
@@ -157,7 +157,7 @@ impl Account {
     }
 }
 
-/// What the proposer decides about a payload.
+/// The payload fields that the proposer chooses.
 #[pyclass(frozen, module = "noria._core")]
 pub struct BlockAttributes(pub Attributes);
 

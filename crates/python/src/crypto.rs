@@ -24,8 +24,8 @@ fn blake3<'py>(py: Python<'py>, data: &[u8]) -> Bound<'py, PyBytes> {
 }
 
 #[pyfunction]
-fn blake3_leaf<'py>(py: Python<'py>, place: u64, data: PyBackedBytes, alone: bool) -> PyResult<Bound<'py, PyBytes>> {
-    let value = py.detach(|| tree::leaf(place, &data, alone));
+fn blake3_leaf<'py>(py: Python<'py>, index: u64, data: PyBackedBytes, alone: bool) -> PyResult<Bound<'py, PyBytes>> {
+    let value = py.detach(|| tree::leaf(index, &data, alone));
     Ok(convert::bytes(py, value.map_err(|error| PyValueError::new_err(error.to_string()))?))
 }
 
@@ -41,7 +41,8 @@ fn rlp_encode<'py>(py: Python<'py>, item: &Bound<'py, PyAny>) -> PyResult<Bound<
         if let Ok(bytes) = item.cast::<PyBytes>() {
             return Ok(rlp::Item::Bytes(bytes.as_bytes().to_vec().into()));
         }
-        let list = item.cast::<PyList>().map_err(|_| PyTypeError::new_err("RLP items are bytes and lists of items"))?;
+        let list =
+            item.cast::<PyList>().map_err(|_| PyTypeError::new_err("an RLP item must be bytes or a list of items"))?;
         if depth == rlp::MAX_DEPTH {
             return Err(InvalidEncoding::new_err(rlp::RlpError::TooDeep.to_string()));
         }

@@ -32,13 +32,13 @@ impl Engine {
         guard.clone().ok_or_else(|| errors::StoreError::new_err("the engine is closed"))
     }
 
-    /// Run a read off the GIL.
+    /// Run a read with the GIL released.
     fn read<T: Send>(&self, py: Python<'_>, f: impl FnOnce(&Chain) -> Result<T, RequestError> + Send) -> PyResult<T> {
         let chain = self.chain()?;
         py.detach(|| f(&chain)).map_err(errors::request)
     }
 
-    /// A read whose unknown block is no error.
+    /// Like `read`, but return `None` for an unknown block.
     fn find<T: Send>(
         &self,
         py: Python<'_>,
@@ -61,7 +61,7 @@ fn parse_call(request: &[u8]) -> Result<TransactionRequest, RequestError> {
     call::parse(request, "call object")
 }
 
-type Json<'py> = Bound<'py, PyBytes>;
+type Bytes<'py> = Bound<'py, PyBytes>;
 
 #[pymethods]
 impl Engine {
@@ -73,7 +73,7 @@ impl Engine {
     }
 
     #[getter]
-    fn genesis_hash<'py>(&self, py: Python<'py>) -> PyResult<Json<'py>> {
+    fn genesis_hash<'py>(&self, py: Python<'py>) -> PyResult<Bytes<'py>> {
         Ok(convert::bytes(py, self.chain()?.genesis_hash()))
     }
 
@@ -87,7 +87,7 @@ impl Engine {
         Ok(self.chain()?.head().map_err(errors::request)?.into())
     }
 
-    /// Calls that are under way finish; later ones fail.
+    /// Close the engine. Running calls finish, and later calls fail.
     fn close(&self, py: Python<'_>) {
         let chain = self.0.write().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         py.detach(|| drop(chain));
@@ -100,7 +100,7 @@ impl Engine {
         Ok(self.chain()?.header(hash).map_err(errors::request)?.map(Into::into))
     }
 
-    fn canonical_hash<'py>(&self, py: Python<'py>, number: u64) -> PyResult<Option<Json<'py>>> {
+    fn canonical_hash<'py>(&self, py: Python<'py>, number: u64) -> PyResult<Option<Bytes<'py>>> {
         let reader = self.chain()?.store().reader().map_err(errors::store)?;
         Ok(reader.canonical(number).map_err(errors::store)?.map(|hash| convert::bytes(py, hash)))
     }
@@ -110,7 +110,7 @@ impl Engine {
         self.chain()?.store().reader().and_then(|reader| reader.is_canonical(hash)).map_err(errors::store)
     }
 
-    fn transaction_hashes<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Vec<Json<'py>>>> {
+    fn transaction_hashes<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Vec<Bytes<'py>>>> {
         let hash = convert::hash(block_hash)?;
         let reader = self.chain()?.store().reader().map_err(errors::store)?;
         let hashes = reader.transaction_hashes(hash).map_err(errors::store)?;
@@ -123,41 +123,41 @@ impl Engine {
         Ok(found.map(|txs| txs.into_iter().map(|tx| Transaction(Arc::new(tx))).collect()))
     }
 
-    fn transaction_location<'py>(&self, py: Python<'py>, tx_hash: &[u8]) -> PyResult<Option<(Json<'py>, u64, u32)>> {
+    fn transaction_location<'py>(&self, py: Python<'py>, tx_hash: &[u8]) -> PyResult<Option<(Bytes<'py>, u64, u32)>> {
         let hash = convert::hash(tx_hash)?;
         let found = self.chain()?.transaction_location(hash).map_err(errors::request)?;
         Ok(found.map(|at| (convert::bytes(py, at.block_hash), at.block_number, at.index)))
     }
 
-    fn block_rlp<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Json<'py>>> {
+    fn block_rlp<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         Ok(self.find(py, |chain| chain.block_rlp(hash))?.map(|rlp| convert::bytes(py, rlp)))
     }
 
-    fn block_json<'py>(&self, py: Python<'py>, block_hash: &[u8], full: bool) -> PyResult<Option<Json<'py>>> {
+    fn block_json<'py>(&self, py: Python<'py>, block_hash: &[u8], full: bool) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         Ok(self.find(py, |chain| chain.block_json(hash, full))?.map(|json| convert::bytes(py, json)))
     }
 
-    fn transaction_json<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Json<'py>>> {
+    fn transaction_json<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         let found = self.find(py, |chain| chain.transaction_json(hash, index))?.flatten();
         Ok(found.map(|json| convert::bytes(py, json)))
     }
 
-    fn receipt_json<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Json<'py>>> {
+    fn receipt_json<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         let found = self.find(py, |chain| chain.receipts_json(hash, Some(index)))?.flatten();
         Ok(found.map(|json| convert::bytes(py, json)))
     }
 
-    fn block_receipts_json<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Json<'py>>> {
+    fn block_receipts_json<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         let found = self.find(py, |chain| chain.receipts_json(hash, None))?.flatten();
         Ok(found.map(|json| convert::bytes(py, json)))
     }
 
-    fn raw_transaction<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Json<'py>>> {
+    fn raw_transaction<'py>(&self, py: Python<'py>, block_hash: &[u8], index: usize) -> PyResult<Option<Bytes<'py>>> {
         let hash = convert::hash(block_hash)?;
         let found = self.find(py, |chain| chain.raw_transaction(hash, index))?.flatten();
         Ok(found.map(|raw| convert::bytes(py, raw)))
@@ -170,7 +170,7 @@ impl Engine {
         addresses: Vec<PyBackedBytes>,
         topics: Topics,
         limit: usize,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let (blocks, filter) = (convert::hashes(&block_hashes)?, filter(&addresses, &topics)?);
         Ok(convert::bytes(py, self.read(py, |chain| chain.logs(blocks, &filter, limit))?))
     }
@@ -183,7 +183,7 @@ impl Engine {
         addresses: Vec<PyBackedBytes>,
         topics: Topics,
         limit: usize,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let filter = filter(&addresses, &topics)?;
         Ok(convert::bytes(py, self.read(py, |chain| chain.logs_range(first, last, &filter, limit))?))
     }
@@ -231,12 +231,12 @@ impl Engine {
             .collect()
     }
 
-    fn code<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8]) -> PyResult<Json<'py>> {
+    fn code<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8]) -> PyResult<Bytes<'py>> {
         let (hash, address) = (convert::hash(block_hash)?, convert::address(address)?);
         Ok(convert::bytes(py, self.chain()?.code(hash, address).map_err(errors::request)?))
     }
 
-    fn storage<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8], slot: &[u8]) -> PyResult<Json<'py>> {
+    fn storage<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8], slot: &[u8]) -> PyResult<Bytes<'py>> {
         let (hash, address) = (convert::hash(block_hash)?, convert::address(address)?);
         let slot = U256::from_be_bytes(convert::hash(slot)?.0);
         let value = self.chain()?.storage(hash, address, slot).map_err(errors::request)?;
@@ -249,7 +249,7 @@ impl Engine {
         block_hash: &[u8],
         address: &[u8],
         slots: Vec<PyBackedBytes>,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let (hash, address, slots) = (convert::hash(block_hash)?, convert::address(address)?, convert::hashes(&slots)?);
         Ok(convert::bytes(py, self.read(py, |chain| chain.proof_json(hash, address, &slots))?))
     }
@@ -300,7 +300,7 @@ impl Engine {
         block_hash: &[u8],
         request: PyBackedBytes,
         gas_cap: u64,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let hash = convert::hash(block_hash)?;
         let list = self.read(py, |chain| {
             let request = parse_call(&request)?;
@@ -315,7 +315,7 @@ impl Engine {
         block_hash: &[u8],
         index: usize,
         tracer_config: PyBackedBytes,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let hash = convert::hash(block_hash)?;
         let frame = self.read(py, |chain| chain.trace_transaction(hash, index, &tracer_config))?;
         Ok(convert::bytes(py, frame))
@@ -332,7 +332,7 @@ impl Engine {
         gas_cap: u64,
         state_overrides: Option<PyBackedBytes>,
         block_overrides: Option<PyBackedBytes>,
-    ) -> PyResult<Json<'py>> {
+    ) -> PyResult<Bytes<'py>> {
         let hash = convert::hash(block_hash)?;
         let frame = self.read(py, |chain| {
             let request = parse_call(&request)?;
@@ -386,7 +386,7 @@ impl Engine {
         py.detach(|| chain.store().settle()).map_err(errors::store)
     }
 
-    fn set_head<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<(Vec<Json<'py>>, Vec<Json<'py>>)> {
+    fn set_head<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<(Vec<Bytes<'py>>, Vec<Bytes<'py>>)> {
         let chain = self.chain()?;
         let hash = convert::hash(block_hash)?;
         let change = py.detach(|| chain.set_head(hash)).map_err(errors::store)?;

@@ -15,18 +15,18 @@ create_exception!(_core, InvalidKey, NoriaError, "A key or signature that is not
 create_exception!(_core, InvalidTransaction, NoriaError, "A transaction that cannot be accepted: (kind, message).");
 create_exception!(_core, InvalidBlock, NoriaError, "A block that breaks a rule: (kind, message).");
 create_exception!(_core, UnknownBlock, NoriaError, "A block that the store does not hold.");
-create_exception!(_core, InvalidRequest, NoriaError, "A request or specification that cannot be understood.");
+create_exception!(_core, InvalidRequest, NoriaError, "A malformed request or specification.");
 create_exception!(_core, StoreError, NoriaError, "The store cannot be opened, read or written.");
 create_exception!(_core, StoreLocked, StoreError, "Another process holds this data directory.");
-create_exception!(_core, StoreForeign, StoreError, "The directory holds something else.");
+create_exception!(_core, StoreForeign, StoreError, "The directory does not hold this chain's store.");
 create_exception!(_core, StoreSchema, StoreError, "The store was written by an incompatible version.");
 create_exception!(_core, StoreTruncated, StoreError, "The data file is shorter than its page table says.");
-create_exception!(_core, StoreUnsettled, StoreError, "The machine stopped while commits did not wait for the disk.");
+create_exception!(_core, StoreUnsettled, StoreError, "The machine stopped while disk syncs were deferred.");
 create_exception!(_core, StoreFull, StoreError, "The disk or the maximum size is exhausted.");
 create_exception!(_core, InvalidProgram, NoriaError, "A program that cannot be run: (kind, message).");
 create_exception!(_core, CacheFailure, NoriaError, "The cache of compiled code cannot be used.");
 create_exception!(_core, MachineFailure, NoriaError, "This machine failed; never the result of a unit.");
-create_exception!(_core, NetworkError, NoriaError, "Something that the network did not do: (kind, message).");
+create_exception!(_core, NetworkError, NoriaError, "A network operation failed: (kind, message).");
 
 /// Add every exception to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
@@ -51,7 +51,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("NetworkError", py.get_type::<NetworkError>())
 }
 
-/// A store's error as its exception.
+/// Convert a store error.
 pub fn store(error: Store) -> PyErr {
     let message = error.to_string();
     match error {
@@ -66,12 +66,12 @@ pub fn store(error: Store) -> PyErr {
     }
 }
 
-/// A refused transaction as its exception.
+/// Convert a transaction error.
 pub fn transaction(error: TransactionError) -> PyErr {
     InvalidTransaction::new_err((error.kind, error.message))
 }
 
-/// A refused block as its exception.
+/// Convert a block error.
 pub fn block(error: BlockError) -> PyErr {
     match error {
         BlockError::Invalid { kind, message } => InvalidBlock::new_err((kind, message)),
@@ -80,7 +80,7 @@ pub fn block(error: BlockError) -> PyErr {
     }
 }
 
-/// A refused request as its exception.
+/// Convert a request error.
 pub fn request(error: RequestError) -> PyErr {
     match error {
         RequestError::Invalid(message) => InvalidRequest::new_err(message),
@@ -90,7 +90,7 @@ pub fn request(error: RequestError) -> PyErr {
     }
 }
 
-/// A module outside the determinism profile as its exception.
+/// Convert a violation of the determinism profile.
 pub fn profile(error: ProfileError) -> PyErr {
     let kind = match error {
         ProfileError::NotWebAssembly { .. } => "not-webassembly",
@@ -103,7 +103,7 @@ pub fn profile(error: ProfileError) -> PyErr {
     InvalidProgram::new_err((kind, error.to_string()))
 }
 
-/// A program that cannot be loaded as its exception.
+/// Convert a failure to load a program.
 pub fn load(error: LoadError) -> PyErr {
     let kind = match error {
         LoadError::Profile(error) => return profile(error),
@@ -115,7 +115,7 @@ pub fn load(error: LoadError) -> PyErr {
     InvalidProgram::new_err((kind, error.to_string()))
 }
 
-/// A snapshot that cannot be taken as its exception.
+/// Convert a failure to take a snapshot.
 pub fn snapshot(error: SnapshotError) -> PyErr {
     let kind = match error {
         SnapshotError::Machine(error) => return machine(error),
@@ -126,12 +126,12 @@ pub fn snapshot(error: SnapshotError) -> PyErr {
     InvalidProgram::new_err((kind, error.to_string()))
 }
 
-/// A failure of this machine as its exception.
+/// Convert a failure of the host machine.
 pub fn machine(error: MachineError) -> PyErr {
     MachineFailure::new_err(error.to_string())
 }
 
-/// A sandbox that cannot be started as its exception.
+/// Convert a failure to start the sandbox.
 pub fn sandbox(error: SandboxError) -> PyErr {
     match error {
         SandboxError::Cache(error) => CacheFailure::new_err(error.to_string()),
@@ -139,12 +139,12 @@ pub fn sandbox(error: SandboxError) -> PyErr {
     }
 }
 
-/// An argument of the wrong length: a mistake of the calling program.
+/// The error for an argument of the wrong length, which is a bug in the caller.
 pub fn length(what: &str, expected: usize, found: usize) -> PyErr {
     PyValueError::new_err(format!("{what} must be {expected} bytes long, got {found}"))
 }
 
-/// Why a network did not start, as its exception.
+/// Convert a failure to start the network.
 pub fn start(error: StartError) -> PyErr {
     let kind = match error {
         StartError::Config(_) | StartError::Seed(_) => "configuration",
@@ -154,7 +154,7 @@ pub fn start(error: StartError) -> PyErr {
     NetworkError::new_err((kind, error.to_string()))
 }
 
-/// Something that the network did not do, as its exception.
+/// Convert a failed network command.
 pub fn network(failure: Failure) -> PyErr {
     NetworkError::new_err((failure.kind.name(), failure.message))
 }

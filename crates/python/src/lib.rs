@@ -11,7 +11,7 @@ mod transaction;
 
 use pyo3::prelude::*;
 
-/// The extension module `noria._core`; its typed surface is `src/noria/_core.pyi`.
+/// The extension module `noria._core`. Its type stubs are in `src/noria/_core.pyi`.
 #[pymodule]
 fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;

@@ -1,4 +1,4 @@
-//! The sandbox: programs, what checks them, and what runs them.
+//! The sandbox, which validates and runs programs.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -141,7 +141,7 @@ type Ranges = Vec<(u32, u32)>;
 
 #[pyfunction]
 #[pyo3(signature = (module, files, turns, entry, cut = Vec::new(), constructors = None, words = Vec::new(), padded = Vec::new()))]
-#[expect(clippy::too_many_arguments, reason = "a recipe, by keyword")]
+#[expect(clippy::too_many_arguments, reason = "keyword arguments of a Python function")]
 fn take_snapshot<'py>(
     py: Python<'py>,
     module: PyBackedBytes,

@@ -1,8 +1,8 @@
-//! The `futures-timer` crate's interface on tokio's timers; `Cargo.toml` puts it in that crate's place.
+//! A replacement for the `futures-timer` crate, built on tokio's timers and patched in by `Cargo.toml`.
 //!
-//! libp2p makes a timer for each message that it sends to each peer, and drops it unused a moment later. The original
-//! wakes a thread of its own both times, which took more processor time than encrypting the message. Here a timer is a
-//! point in time until somebody waits for it, and then one of the runtime's own.
+//! libp2p creates a timer for each message to each peer and drops it unused a moment later. The original crate wakes a
+//! helper thread both times, which costs more CPU time than encrypting the message. Here a timer is only a deadline
+//! until its first poll, which registers it with the runtime.
 
 use std::fmt;
 use std::future::Future;
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Longer waits than this are cut: the clock could not count them.
+/// Cap on delays, so that the deadline cannot overflow the clock.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// A future that is ready after a time. It must be polled within a tokio runtime.
+/// A future that completes after a delay. It must be polled within a tokio runtime.
 pub struct Delay {
     until: Instant,
-    /// Made when somebody begins to wait.
+    /// Created on the first poll.
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
@@ -29,7 +29,7 @@ impl Delay {
         Self { until: Instant::now() + duration.min(LONGEST), sleep: None }
     }
 
-    /// Begin again with another time.
+    /// Restart the delay with a new duration.
     pub fn reset(&mut self, duration: Duration) {
         *self = Self::new(duration);
     }

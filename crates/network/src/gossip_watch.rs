@@ -1,7 +1,7 @@
-//! Notices where gossip with a peer has ended while the connection goes on.
+//! Detects open connections on which gossip has stopped.
 //!
-//! After five broken streams gossipsub gives up on a connection, for good, and tells nobody. But it then takes its
-//! protocol off the connection: each handler is told of that, and Identify tells the other end.
+//! After five broken streams, gossipsub permanently disables itself on a connection and emits no event. It does
+//! withdraw its protocol, however. The swarm notifies each local handler of that, and Identify notifies the peer.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,10 +17,10 @@ use libp2p_swarm::{
     StreamProtocol, SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 
-/// What all versions of gossipsub's protocol begin with.
+/// Common prefix of all gossipsub protocol versions.
 const GOSSIP: &str = "/meshsub/";
 
-/// A connection on which gossip worked, and never will again.
+/// Gossip has permanently stopped on a connection.
 #[derive(Debug)]
 pub struct GossipEnded {
     pub connection: ConnectionId,
@@ -75,24 +75,24 @@ impl NetworkBehaviour for Behaviour {
     }
 }
 
-/// Who speaks gossip on a connection.
+/// Tracks whether each end of a connection supports gossip.
 #[derive(Default)]
 pub struct Handler {
-    here: bool,
-    there: bool,
+    local: bool,
+    remote: bool,
     ended: bool,
 }
 
 impl Handler {
-    fn note(&mut self, change: ProtocolsChange<'_>, is_here: bool) {
+    fn note(&mut self, change: ProtocolsChange<'_>, is_local: bool) {
         let gossip = |protocol: &StreamProtocol| protocol.as_ref().starts_with(GOSSIP);
-        let both = self.here && self.there;
-        let speaks = if is_here { &mut self.here } else { &mut self.there };
+        let both = self.local && self.remote;
+        let supported = if is_local { &mut self.local } else { &mut self.remote };
         match change {
-            ProtocolsChange::Added(mut added) => *speaks |= added.any(gossip),
-            ProtocolsChange::Removed(mut removed) => *speaks &= !removed.any(gossip),
+            ProtocolsChange::Added(mut added) => *supported |= added.any(gossip),
+            ProtocolsChange::Removed(mut removed) => *supported &= !removed.any(gossip),
         }
-        self.ended |= both && !(self.here && self.there);
+        self.ended |= both && !(self.local && self.remote);
     }
 }
 
@@ -109,7 +109,7 @@ impl ConnectionHandler for Handler {
     }
 
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<DeniedUpgrade, (), ()>> {
-        // Each change of protocols is followed by a poll.
+        // The swarm polls after each protocol change, so no waker is needed.
         if std::mem::take(&mut self.ended) {
             return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(()));
         }

@@ -1,4 +1,4 @@
-//! How many connections one internet address may have, in the middle of their handshake or beyond it.
+//! Limits inbound connections per IP address, including those that are still in their handshake.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -15,9 +15,9 @@ use libp2p_swarm::{
 
 use crate::addresses;
 
-/// One address has as many connections as it may.
+/// An IP address has reached its connection limit.
 #[derive(Debug, thiserror::Error)]
-#[error("{address} has {limit} connections already")]
+#[error("{address} already has {limit} connections")]
 struct TooMany {
     address: IpAddr,
     limit: usize,
@@ -25,7 +25,7 @@ struct TooMany {
 
 pub struct Behaviour {
     limit: usize,
-    /// Inbound connections by their address: what dials us is what can flood us.
+    /// The IP address of each inbound connection. Outbound connections cannot flood the node.
     connections: HashMap<ConnectionId, IpAddr>,
     counts: HashMap<IpAddr, usize>,
 }
@@ -90,7 +90,7 @@ impl NetworkBehaviour for Behaviour {
     fn on_swarm_event(&mut self, event: FromSwarm) {
         match event {
             FromSwarm::ConnectionClosed(closed) => self.forget(closed.connection_id),
-            // Also told of connections that this or another behaviour has turned away.
+            // This event also covers connections that any behaviour has denied.
             FromSwarm::ListenFailure(failure) => self.forget(failure.connection_id),
             _ => {}
         }
