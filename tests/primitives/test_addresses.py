@@ -56,7 +56,7 @@ def test_wrong_capitals_are_refused_where_people_type() -> None:
 @pytest.mark.parametrize(
     "text", ["", "0x", EIP_55[0][2:], EIP_55[0][:-1], EIP_55[0] + "0", EIP_55[0][:-1] + "g", 5, None]
 )
-def test_text_that_is_no_address_is_refused(text: object) -> None:
+def test_a_malformed_address_is_refused(text: object) -> None:
     with pytest.raises(InvalidHex):
         parse_address(text)
 

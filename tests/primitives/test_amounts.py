@@ -30,7 +30,7 @@ def test_any_text_is_refused_or_means_what_exact_decimals_say(text: str) -> None
     number = text.lower().rstrip("gweinor ")
     unit = next(unit for unit in ("gwei", "wei", "nor") if text.lower().endswith(unit))
     places = {"gwei": 9, "wei": 0, "nor": 18}[unit]
-    # Text of an exact decimal, so that no precision of a context rounds it.
+    # Build the decimal exactly, so that the context's precision cannot round it.
     sign, digits, exponent = Decimal(number).as_tuple()
     assert sign == 0
     assert isinstance(exponent, int)

@@ -5,7 +5,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from py_ecc.bls import G2ProofOfPossession as Oracle
 
-from noria import _core
 from noria.primitives.keys import (
     BlsSecretKey,
     InvalidKey,
@@ -32,7 +31,7 @@ def test_keys_and_signatures_are_those_of_an_independent_library(seed: bytes, me
     assert bls_verify(key.public_key, message, key.sign(message))
 
 
-def test_what_we_sign_an_independent_library_verifies() -> None:
+def test_an_independent_library_verifies_our_signatures() -> None:
     signature = KEY.sign(b"Noria")
     assert Oracle.Verify(KEY.public_key, b"Noria", signature)
     assert not Oracle.Verify(KEY.public_key, b"other", signature)
@@ -75,12 +74,12 @@ def test_a_short_seed_is_refused(size: int) -> None:
 @pytest.mark.parametrize(
     "secret", [b"", bytes(32), b"\x01" * 31, b"\x01" * 33, ORDER.to_bytes(32, "big"), b"\xff" * 32]
 )
-def test_numbers_outside_the_group_are_no_keys(secret: bytes) -> None:
+def test_numbers_outside_the_group_are_invalid_keys(secret: bytes) -> None:
     with pytest.raises(InvalidKey, match="BLS secret key"):
         BlsSecretKey(secret)
 
 
-def test_the_largest_key_is_one() -> None:
+def test_the_largest_key_is_valid() -> None:
     key = BlsSecretKey((ORDER - 1).to_bytes(32, "big"))
     assert bls_verify(key.public_key, b"", key.sign(b""))
 
@@ -140,16 +139,12 @@ def test_new_keys_differ_and_work() -> None:
     assert not bls_verify(second.public_key, b"m", first.sign(b"m"))
 
 
-# ---------------------------------------------------------------- sums
+# ---------------------------------------------------------------- aggregates
 
-needs_sums = pytest.mark.skipif(
-    not hasattr(_core, "bls_aggregate"), reason="the extension is older than bls_aggregate: make build"
-)
 KEYS = [BlsSecretKey.from_seed(bytes([number]) * 32) for number in range(4)]
 PUBLIC_KEYS = [key.public_key for key in KEYS]
 
 
-@needs_sums
 def test_a_sum_of_signatures_is_that_of_an_independent_library() -> None:
     signatures = [key.sign(b"m") for key in KEYS]
     total = bls_aggregate(signatures)
@@ -159,7 +154,6 @@ def test_a_sum_of_signatures_is_that_of_an_independent_library() -> None:
     assert Oracle.FastAggregateVerify(PUBLIC_KEYS, b"m", total)
 
 
-@needs_sums
 def test_a_sum_is_of_all_its_keys_and_of_no_others() -> None:
     total = bls_aggregate([key.sign(b"m") for key in KEYS])
     assert bls_verify_aggregate(PUBLIC_KEYS[::-1], b"m", total)
@@ -170,7 +164,6 @@ def test_a_sum_is_of_all_its_keys_and_of_no_others() -> None:
     assert bls_verify_aggregate([PUBLIC_KEYS[0]] * 2, b"m", bls_aggregate([KEYS[0].sign(b"m")] * 2))
 
 
-@needs_sums
 def test_nothing_and_malformed_points_have_no_sum() -> None:
     signature = KEY.sign(b"m")
     for signatures in ([], [signature, b""], [signature, INFINITY + bytes(95)], [signature, bytes(96)]):
@@ -187,10 +180,11 @@ def test_nothing_and_malformed_points_have_no_sum() -> None:
             assert not bls_verify_aggregate(keys, b"m", sign)
 
 
-@needs_sums
 @settings(max_examples=25)
 @given(st.lists(st.binary(max_size=100), max_size=3), st.binary(max_size=50), st.binary(max_size=100))
-def test_any_bytes_are_no_sum(keys: list[bytes], message: bytes, signature: bytes) -> None:
+def test_arbitrary_bytes_are_not_a_valid_aggregate(
+    keys: list[bytes], message: bytes, signature: bytes
+) -> None:
     assert not bls_verify_aggregate(keys, message, signature)
     assert not bls_verify_aggregate(PUBLIC_KEYS, message, signature)
 
@@ -207,7 +201,7 @@ def test_many_are_right_together_only_if_each_is() -> None:
             (bytes(48), message, signature),
         ):
             assert not bls_verify_many([*signed[:n], wrong, *signed[n + 1 :]])
-    # Two signatures of one key, exchanged: their sum is right, and each of them is wrong.
+    # Swap two signatures of one key: their sum is valid, but each is invalid.
     first, other = signed[0], signed[len(KEYS)]
     assert first[0] == other[0]
     exchanged = [(*first[:2], other[2]), (*other[:2], first[2])]

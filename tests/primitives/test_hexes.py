@@ -30,7 +30,7 @@ any_text = st.text(max_size=20) | st.text("0123456789abcdefABCDEFxX_ +-\n", max_
 
 
 @given(any_text)
-def test_any_text_is_no_quantity_or_the_text_of_one(text: str) -> None:
+def test_any_text_is_refused_or_round_trips_as_a_quantity(text: str) -> None:
     try:
         value = parse_quantity(text)
     except InvalidHex:
@@ -39,7 +39,7 @@ def test_any_text_is_no_quantity_or_the_text_of_one(text: str) -> None:
 
 
 @given(any_text)
-def test_any_text_is_no_data_or_the_text_of_some(text: str) -> None:
+def test_any_text_is_refused_or_round_trips_as_data(text: str) -> None:
     try:
         data = parse_data(text)
     except InvalidHex:

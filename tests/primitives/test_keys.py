@@ -63,12 +63,12 @@ def test_the_example_of_eip_155() -> None:
     "secret",
     [b"", bytes(31), bytes(32), b"\x01" * 33, ORDER.to_bytes(32, "big"), b"\xff" * 32],
 )
-def test_numbers_outside_the_group_are_no_keys(secret: bytes) -> None:
+def test_numbers_outside_the_group_are_invalid_keys(secret: bytes) -> None:
     with pytest.raises(InvalidKey, match="private key"):
         PrivateKey(secret)
 
 
-def test_the_largest_key_is_one() -> None:
+def test_the_largest_key_is_valid() -> None:
     key = PrivateKey((ORDER - 1).to_bytes(32, "big"))
     assert recover_address(keccak256(b""), key.sign(keccak256(b""))) == key.address
 

@@ -1,4 +1,4 @@
-"""A log says what is wrong, and stays short however often somebody does it."""
+"""The log reports a problem but stays short, however often the problem recurs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from noria.primitives.line_budget import AT_ONCE, KINDS_MAX, SECONDS_EACH, LineBudget
 
 
-def test_a_few_lines_at_once_then_one_now_and_then_which_says_how_many_were_left_out() -> None:
+def test_lines_after_a_burst_are_limited_and_report_the_suppressed_count() -> None:
     budget = LineBudget()
     assert [budget.take("vote", 5.0) for _ in range(AT_ONCE + 3)] == [0] * AT_ONCE + [None] * 3
     assert budget.take("vote", 5.0 + SECONDS_EACH) == 3
@@ -29,7 +29,7 @@ def test_no_kind_has_more_lines_than_its_time_allows_and_all_are_counted(pauses:
     assert len(written) + sum(written) == last + 1
 
 
-def test_kinds_take_no_more_than_so_much_memory() -> None:
+def test_the_number_of_kinds_is_bounded() -> None:
     budget = LineBudget()
     for _ in range(AT_ONCE + 1):
         budget.take("first", 0.0)

@@ -29,7 +29,7 @@ def nested(depth: int) -> RlpItem:
 
 
 @given(items)
-def test_what_was_encoded_decodes_to_the_same(item: RlpItem) -> None:
+def test_items_round_trip(item: RlpItem) -> None:
     assert rlp.decode(rlp.encode(item)) == item
 
 

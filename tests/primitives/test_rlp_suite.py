@@ -1,4 +1,4 @@
-"""The public RLPTests: the valid encodes and decodes exactly so, the invalid is refused."""
+"""The public RLPTests: valid cases encode and decode exactly, and invalid ones are rejected."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FOLDER = "ethereum-tests/RLPTests"
 
 
 def item_of(value: Any) -> RlpItem:
-    """The item that the suite's JSON stands for: numbers and ``"#12"`` are integers, other text is itself."""
+    """Convert the suite's JSON to an item. Numbers and ``"#12"`` are integers, and other text is literal."""
     if isinstance(value, list):
         return [item_of(inner) for inner in value]
     if isinstance(value, int):

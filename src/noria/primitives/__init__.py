@@ -1,5 +1,5 @@
-"""What every other room agrees on: hashes, RLP, keys, amounts, hexadecimal text and addresses.
+"""Building blocks for all other packages: hashes, RLP, keys, amounts, hexadecimal text and addresses.
 
-Each file can be read alone. Bytes stay plain `bytes`; `noria.primitives.types` names them for the type
-checker.
+Each module can be read on its own. Byte strings stay plain `bytes`, and `noria.primitives.types` gives them
+distinct types for the type checker.
 """

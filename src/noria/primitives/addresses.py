@@ -1,4 +1,4 @@
-"""Addresses: their text with the checksum of EIP-55, and where created contracts land."""
+"""EIP-55 address checksums and the derivation of contract addresses."""
 
 from __future__ import annotations
 
@@ -9,25 +9,16 @@ from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, Addres
 
 
 class WrongChecksum(ValueError):
-    """An address in mixed case whose capitals are not those of EIP-55: a typing error is likely."""
+    """A mixed-case address fails its EIP-55 checksum, probably because of a typing error."""
 
 
 def checksum_address(address: Address) -> str:
-    """Write an address with EIP-55 capitals, the form for people.
-
-    Parameters
-    ----------
-    address
-        20 bytes.
-
-    Returns
-    -------
-    str
+    """Format an address for display, with its EIP-55 checksum.
 
     Raises
     ------
     ValueError
-        Where `address` is not 20 bytes.
+        If `address` is not 20 bytes.
 
     Examples
     --------
@@ -44,27 +35,22 @@ def checksum_address(address: Address) -> str:
 
 
 def parse_address(text: object, *, check_capitals: bool = True) -> Address:
-    """Read an address.
+    """Parse an address.
 
     Parameters
     ----------
     text
         ``0x`` and 40 hexadecimal digits.
     check_capitals
-        Whether mixed case must be right by EIP-55. Text all in lower or all in upper case carries no checksum
-        and is always taken. Ethereum's JSON-RPC does not check, so `False` is for it; what people type is
-        checked.
-
-    Returns
-    -------
-    Address
+        Whether to verify the EIP-55 checksum of mixed-case text. Text in a single case has no checksum and
+        always passes. Use `True` for user input and `False` for JSON-RPC, which does not check in Ethereum.
 
     Raises
     ------
     InvalidHex
-        Where it is not ``0x`` and 40 digits.
+        If `text` is not ``0x`` and 40 digits.
     WrongChecksum
-        Where the capitals are wrong.
+        If the checksum does not match.
 
     Examples
     --------
@@ -82,23 +68,19 @@ def parse_address(text: object, *, check_capitals: bool = True) -> Address:
 
 
 def create_address(sender: Address, nonce: int) -> Address:
-    """Address of the contract that a transaction of `sender`, or its CREATE, makes.
+    """Return the address of a contract that `sender` deploys with a transaction or CREATE.
 
     Parameters
     ----------
     sender
-        Account or contract that creates.
+        Address of the deploying account or contract.
     nonce
-        Its nonce before the creation.
-
-    Returns
-    -------
-    Address
+        The sender's nonce before the creation.
 
     Raises
     ------
     ValueError
-        Where `sender` is not 20 bytes or `nonce` not 64 bits.
+        If `sender` is not 20 bytes or `nonce` does not fit in 64 bits.
 
     Examples
     --------
@@ -107,30 +89,26 @@ def create_address(sender: Address, nonce: int) -> Address:
     '0xcd234A471b72ba2F1Ccf0A70FCABA648a5eeCD8d'
     """
     _require(len(sender) == ADDRESS_BYTES, f"an address has {ADDRESS_BYTES} bytes, not {len(sender)}")
-    _require(0 <= nonce <= UINT64_MAX, f"a nonce has 64 bits, unlike {nonce}")
+    _require(0 <= nonce <= UINT64_MAX, f"a nonce must be between 0 and 2^64 - 1, not {nonce}")
     return Address(keccak256(rlp.encode([sender, rlp.integer_to_bytes(nonce)]))[-ADDRESS_BYTES:])
 
 
 def create2_address(creator: Address, salt: Hash32, init_code: bytes) -> Address:
-    """Address of the contract that a CREATE2 of `creator` makes (EIP-1014).
+    """Return the address of a contract that `creator` deploys with CREATE2 (EIP-1014).
 
     Parameters
     ----------
     creator
-        Contract that creates.
+        Address of the deploying contract.
     salt
-        32 bytes of its choice.
+        32 bytes that the creator chooses.
     init_code
         Code that returns the contract's code.
-
-    Returns
-    -------
-    Address
 
     Raises
     ------
     ValueError
-        Where `creator` is not 20 bytes or `salt` not 32.
+        If `creator` is not 20 bytes or `salt` is not 32 bytes.
 
     Examples
     --------

@@ -1,7 +1,6 @@
-"""Amounts of money as people write them: ``"1.5 NOR"``, ``"20 gwei"``, ``"7 wei"``.
+"""Parses and formats amounts such as ``"1.5 NOR"``, ``"20 gwei"`` and ``"7 wei"``.
 
-Everything is exact: amounts are integers of wei, and text that is not a whole number of wei is refused, not
-rounded. No float ever holds an amount.
+Amounts are exact integers in wei, never floats. The parser rejects fractions of a wei and does not round.
 """
 
 from __future__ import annotations
@@ -17,51 +16,47 @@ DECIMALS: Final[dict[Unit, int]] = {"wei": 0, "gwei": 9, "NOR": 18}
 """Decimal places of each unit."""
 
 MAX_TEXT_CHARACTERS: Final = 120
-"""Longest text that is read: 78 digits of the largest amount, 18 decimal places and a unit fit well."""
+"""Maximum input length. It covers the 78 digits of the largest amount, 18 decimal places and a unit."""
 
 _AMOUNT = re.compile(r"(0|[1-9][0-9]*)(?:\.([0-9]+))? ?([A-Za-z]*)")
 _UNITS: Final[dict[str, Unit]] = {unit.lower(): unit for unit in DECIMALS}
 
 
 class InvalidAmount(ValueError):
-    """Text or a number that is not an amount; base of the errors below."""
+    """Base class of the errors for invalid amounts."""
 
 
 class MalformedAmount(InvalidAmount):
-    """Not digits, optionally a point with more digits, and a unit."""
+    """The text is not a decimal number followed by a unit."""
 
 
 class UnknownUnit(InvalidAmount):
-    """A unit that is missing, or none of wei, gwei and NOR."""
+    """The unit is missing or is not wei, gwei or NOR."""
 
 
 class FractionOfWei(InvalidAmount):
-    """More decimal places than the unit has."""
+    """The amount has more decimal places than its unit allows."""
 
 
 class AmountOutOfRange(InvalidAmount):
-    """Negative, or more than 256 bits of wei hold."""
+    """The amount is negative or exceeds 2^256 - 1 wei."""
 
 
 def parse_amount(text: str, *, default_unit: Unit | None = None) -> Wei:
-    """Read an amount.
+    """Parse an amount and return it in wei.
 
     Parameters
     ----------
     text
         Digits, optionally a point and more digits, then after at most one space a unit (``wei``, ``gwei`` or
-        ``NOR``, in any case of letters). No sign, exponent or grouping.
+        ``NOR``, case-insensitive). No sign, exponent or grouping.
     default_unit
-        Unit of a bare number. Without it the unit must be written.
-
-    Returns
-    -------
-    Wei
+        Unit of a bare number. If `None`, the text must include a unit.
 
     Raises
     ------
     InvalidAmount
-        One of its subclasses, which says what is wrong.
+        If the text is invalid. The subclass gives the reason.
 
     Examples
     --------
@@ -90,24 +85,20 @@ def parse_amount(text: str, *, default_unit: Unit | None = None) -> Wei:
 
 
 def format_amount(value: Wei | int, unit: Unit | None = None) -> str:
-    """Write an amount exactly, so that `parse_amount` gives it back.
+    """Format an amount exactly, so that `parse_amount` returns the same value.
 
     Parameters
     ----------
     value
-        Wei, zero or more.
+        A non-negative amount in wei.
     unit
-        Unit to write it in; by default the one that reads best: NOR from 0.001 NOR on, gwei from 0.001 gwei
-        on, otherwise wei.
-
-    Returns
-    -------
-    str
+        Output unit. The default is NOR for zero or at least 0.001 NOR, gwei for at least 0.001 gwei, and
+        wei otherwise.
 
     Raises
     ------
     AmountOutOfRange
-        Where `value` is negative or above 2^256 - 1.
+        If `value` is negative or above 2^256 - 1.
 
     Examples
     --------

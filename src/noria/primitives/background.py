@@ -1,4 +1,4 @@
-"""Tasks of an event loop that run beside what started them, and end with it."""
+"""Background asyncio tasks that stop with their owner."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _log = structlog.get_logger(__name__)
 
 
 class BackgroundTasks:
-    """Tasks that nobody need await: they are kept alive, and a failure is logged.
+    """Keeps background tasks alive and logs their failures.
 
     Parameters
     ----------
     owner
-        Who runs them, for the log.
+        Name of the owning component, for the log.
     expected
-        Failures that are no news, because somebody awaits the task.
+        Exception types that are not logged, because a caller awaits the task and handles them.
     """
 
     __slots__ = ("_expected", "_owner", "_tasks")
@@ -32,27 +32,27 @@ class BackgroundTasks:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def __len__(self) -> int:
-        """Return how many run."""
+        """Return the number of running tasks."""
         return len(self._tasks)
 
     def spawn(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
-        """Run something until it ends or is stopped."""
+        """Run a coroutine as a background task."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
         return task
 
     def cancel(self) -> None:
-        """Cancel all that run."""
+        """Cancel all running tasks."""
         for task in tuple(self._tasks):
             task.cancel()
 
     async def wait(self) -> None:
-        """Wait until all have ended, however they end."""
+        """Wait for all tasks to finish, ignoring their exceptions."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def stop(self) -> None:
-        """Cancel all and wait for their end."""
+        """Cancel all tasks and wait for them to finish."""
         self.cancel()
         await self.wait()
 
@@ -66,12 +66,9 @@ class BackgroundTasks:
 
 
 def cancel_all(loop: asyncio.AbstractEventLoop) -> None:
-    """Cancel every task of a loop that does not run, and what these begin in order to end well.
+    """Cancel every task of a stopped loop, including tasks that they start during clean-up.
 
-    Parameters
-    ----------
-    loop
-        It is to be closed next: what is left in it would be destroyed while it waits.
+    Call this before closing the loop, which would otherwise destroy pending tasks.
     """
     while pending := asyncio.all_tasks(loop):
         for task in pending:

@@ -1,4 +1,4 @@
-"""SQLite files that several processes use at once: one way to open them, and one way to change them."""
+"""Connections and transactions for SQLite files that several processes share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _RETRY_SECONDS: Final = 0.005
 def open_database(
     path: Path, *, synchronous: Literal["OFF", "NORMAL", "FULL"], busy_seconds: float = BUSY_SECONDS
 ) -> sqlite3.Connection:
-    """Open a file with a write-ahead log, and make it if it is missing.
+    """Open a file with a write-ahead log, and create it if it is missing.
 
     Any thread may use the connection, one at a time. A single statement is a transaction of its own; use
     `transaction` for several.
@@ -25,7 +25,7 @@ def open_database(
     Parameters
     ----------
     path
-        The file.
+        Path of the database file.
     synchronous
         SQLite's level: with ``FULL`` a commit survives a power cut, with ``NORMAL`` the last ones may be
         lost, with ``OFF`` the file may be damaged. A commit always survives a killed process.
@@ -61,7 +61,7 @@ def _use_write_ahead_log(connection: sqlite3.Connection, busy_seconds: float) ->
 
 
 def is_busy(error: sqlite3.Error) -> bool:
-    """Tell whether a statement failed because another connection held a lock for too long."""
+    """Return whether a statement failed because another connection held a lock for too long."""
     return getattr(error, "sqlite_errorname", "").startswith(("SQLITE_BUSY", "SQLITE_LOCKED"))
 
 
@@ -69,14 +69,14 @@ def is_busy(error: sqlite3.Error) -> bool:
 def transaction(connection: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
     """Hold the file's write lock for one atomic change.
 
-    Any exception undoes the change, also one of the commit itself; the connection can be used again.
+    Any exception rolls the change back, even one from the commit. The connection stays usable.
     """
     try:
         connection.execute("BEGIN IMMEDIATE")
         yield connection
         connection.execute("COMMIT")
     except BaseException:
-        # After some errors SQLite has already undone it.
+        # After some errors SQLite has already rolled back.
         if connection.in_transaction:
             with suppress(sqlite3.Error):
                 connection.execute("ROLLBACK")

@@ -1,4 +1,4 @@
-"""The two hashes of the protocol: Keccak-256 where Ethereum fixes it, BLAKE3 everywhere else."""
+"""The protocol's hash functions: Keccak-256 for Ethereum compatibility, and BLAKE3 for everything else."""
 
 from __future__ import annotations
 
@@ -11,15 +11,6 @@ from noria.primitives.types import Hash32
 def keccak256(data: bytes) -> Hash32:
     """Hash as Ethereum does (the original padding, not FIPS 202 SHA3-256).
 
-    Parameters
-    ----------
-    data
-        Any number of bytes.
-
-    Returns
-    -------
-    Hash32
-
     Examples
     --------
     >>> keccak256(b"").hex()
@@ -30,15 +21,6 @@ def keccak256(data: bytes) -> Hash32:
 
 def blake3(data: bytes) -> Hash32:
     """Hash with BLAKE3, default output length: the ``H`` of the protocol.
-
-    Parameters
-    ----------
-    data
-        Any number of bytes.
-
-    Returns
-    -------
-    Hash32
 
     Examples
     --------
@@ -51,7 +33,7 @@ def blake3(data: bytes) -> Hash32:
 EMPTY_CODE_HASH: Final = Hash32(
     bytes.fromhex("c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470")
 )
-"""`keccak256` of no bytes: the code hash of an account without code."""
+"""The code hash of an account without code: `keccak256` of the empty string."""
 EMPTY_TRIE_ROOT: Final = Hash32(
     bytes.fromhex("56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421")
 )

@@ -1,7 +1,7 @@
-"""Hexadecimal text as Ethereum's JSON writes it, read as strictly as geth reads it.
+"""The hexadecimal encoding of Ethereum's JSON-RPC, parsed as strictly as geth parses it.
 
-A *quantity* is an integer without leading zeros (``"0x0"``, ``"0x41"``); *data* are bytes with two digits
-each (``"0x"``, ``"0x0041"``). Errors begin with geth's words, so that clients which look for them find them.
+A *quantity* is an integer without leading zeros (``"0x0"``, ``"0x41"``). *Data* has two digits per byte
+(``"0x"``, ``"0x0041"``). Error messages begin with geth's wording, because clients match on it.
 """
 
 from __future__ import annotations
@@ -11,59 +11,59 @@ import re
 from typing import Final
 
 MAX_DATA_BYTES: Final = 16 << 20
-"""Most bytes that `parse_data` reads unless told otherwise."""
+"""Default size limit of `parse_data`."""
 
 _DIGITS = re.compile(r"[0-9a-fA-F]+")
 _SHOWN_CHARACTERS = 40
 
 
 class InvalidHex(ValueError):
-    """Text that is not the hexadecimal form asked for; base of the errors below."""
+    """Base class of the errors for invalid hexadecimal text."""
 
 
 class NotText(InvalidHex):
-    """Not a string at all."""
+    """The value is not a string."""
 
 
 class EmptyText(InvalidHex):
-    """An empty string."""
+    """The string is empty."""
 
 
 class MissingPrefix(InvalidHex):
-    """No ``0x`` at the beginning."""
+    """The text does not begin with ``0x``."""
 
 
 class NotHexDigits(InvalidHex):
-    """Something else than 0-9, a-f and A-F after the prefix."""
+    """The text has a character other than 0-9, a-f and A-F after the prefix."""
 
 
 class OddLength(InvalidHex):
-    """Data with half a byte."""
+    """The data has an odd number of digits."""
 
 
 class WrongLength(InvalidHex):
-    """Data of another size than expected, or longer than allowed."""
+    """The data has the wrong size or exceeds the limit."""
 
 
 class EmptyQuantity(InvalidHex):
-    """A quantity without a digit; zero is ``"0x0"``."""
+    """The quantity has no digits. Zero is ``"0x0"``."""
 
 
 class LeadingZeros(InvalidHex):
-    """A quantity with zeros before its first digit."""
+    """The quantity has leading zeros."""
 
 
 class OutOfRange(InvalidHex):
-    """A quantity wider than the field it is for."""
+    """The quantity does not fit its field."""
 
 
 def parse_quantity(text: object, *, bits: int = 256) -> int:
-    """Read a quantity.
+    """Parse a quantity.
 
     Parameters
     ----------
     text
-        Value from outside; anything but a string is refused.
+        Untrusted input, which must be a string.
     bits
         Width of the field in bits.
 
@@ -75,7 +75,7 @@ def parse_quantity(text: object, *, bits: int = 256) -> int:
     Raises
     ------
     InvalidHex
-        One of its subclasses, which says what is wrong.
+        If the text is invalid. The subclass gives the reason.
 
     Examples
     --------
@@ -90,7 +90,7 @@ def parse_quantity(text: object, *, bits: int = 256) -> int:
         raise EmptyQuantity('hex string "0x" has no digit; zero is "0x0"')
     if digits[0] == "0" and len(digits) > 1:
         raise LeadingZeros(f"hex number with leading zero digits: {_shown(text)}")
-    # Before the digits are looked at: reading them takes time and memory that grow with their count.
+    # Check the length first, because parsing a long number costs time and memory.
     if len(digits) > (bits + 3) // 4:
         raise OutOfRange(f"hex number > {bits} bits: {_shown(text)}")
     if not _DIGITS.fullmatch(digits):
@@ -102,16 +102,7 @@ def parse_quantity(text: object, *, bits: int = 256) -> int:
 
 
 def format_quantity(value: int) -> str:
-    """Write a quantity.
-
-    Parameters
-    ----------
-    value
-        Zero or more.
-
-    Returns
-    -------
-    str
+    """Format a quantity.
 
     Raises
     ------
@@ -129,25 +120,21 @@ def format_quantity(value: int) -> str:
 
 
 def parse_data(text: object, *, size: int | None = None, max_bytes: int = MAX_DATA_BYTES) -> bytes:
-    r"""Read data.
+    r"""Parse data.
 
     Parameters
     ----------
     text
-        Value from outside; anything but a string is refused.
+        Untrusted input, which must be a string.
     size
-        The one size in bytes that is taken, e.g. 32 for a hash; any if absent.
+        Required size in bytes, such as 32 for a hash, or `None` for any size.
     max_bytes
-        Most bytes taken.
-
-    Returns
-    -------
-    bytes
+        Maximum size in bytes if `size` is `None`.
 
     Raises
     ------
     InvalidHex
-        One of its subclasses, which says what is wrong.
+        If the text is invalid. The subclass gives the reason.
 
     Examples
     --------
@@ -164,7 +151,7 @@ def parse_data(text: object, *, size: int | None = None, max_bytes: int = MAX_DA
         raise OddLength(f"hex string of odd length: {_shown(text)}")
     if size is None and len(digits) > 2 * max_bytes:
         raise WrongLength(
-            f"hex string has length {len(digits)}, at most {2 * max_bytes} is read: {_shown(text)}"
+            f"hex string has length {len(digits)}, at most {2 * max_bytes} is allowed: {_shown(text)}"
         )
     try:
         # Unlike `bytes.fromhex` this refuses white space between the digits.
@@ -174,16 +161,7 @@ def parse_data(text: object, *, size: int | None = None, max_bytes: int = MAX_DA
 
 
 def format_data(data: bytes) -> str:
-    r"""Write data, digits in lower case.
-
-    Parameters
-    ----------
-    data
-        Any number of bytes.
-
-    Returns
-    -------
-    str
+    r"""Format data with lower-case digits.
 
     Examples
     --------
@@ -204,6 +182,6 @@ def _after_prefix(text: object) -> str:
 
 
 def _shown(text: object) -> str:
-    """Quote the beginning with all but plain ASCII escaped: error texts reach logs and terminals."""
+    """Quote the start of the text and escape all but printable ASCII, for safe use in logs and terminals."""
     quoted = ascii(str(text)[:_SHOWN_CHARACTERS])
     return quoted if len(str(text)) <= _SHOWN_CHARACTERS else f"{quoted}..."

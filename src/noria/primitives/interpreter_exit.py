@@ -1,4 +1,4 @@
-"""The end of the interpreter while calls still wait: they are finished, and Ctrl-C stops them."""
+"""Finishes pending calls at interpreter exit, unless Ctrl-C stops them."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ class Finish(Protocol):
 
 
 def started_executor(threads: int = 4) -> ThreadPoolExecutor:
-    """Return an executor for an event loop whose calls go on when the script has ended.
+    """Return an executor for an event loop that keeps running after the script ends.
 
-    All its threads run from the start: CPython 3.12.0 and 3.12.1 start none after the end of the script.
+    It starts all its threads now, because CPython 3.12.0 and 3.12.1 cannot start threads during shutdown.
     """
     executor = ThreadPoolExecutor(threads)
     all_run = threading.Barrier(threads)
@@ -30,10 +30,10 @@ def started_executor(threads: int = 4) -> ThreadPoolExecutor:
 
 
 def interruptible(finish: Finish) -> Callable[[], None]:
-    """Return a function to register for the end of the interpreter.
+    """Return an exit handler that waits for pending calls.
 
-    It finishes the calls, stops them if Ctrl-C ended the script, and stops them at the first Ctrl-C while it
-    waits. The process then ends by the signal, as after Ctrl-C in the script.
+    The handler stops the calls if Ctrl-C ended the script or arrives during the wait. In both cases the
+    process then exits with SIGINT.
     """
 
     def run() -> None:
@@ -46,7 +46,7 @@ def interruptible(finish: Finish) -> Callable[[], None]:
             with suppress(KeyboardInterrupt):
                 print("interrupted: the calls that are left are stopped", file=sys.stderr)
                 finish(stop=True)
-            # CPython ends by the signal if an interrupt has ended the code of an `exec`.
+            # CPython exits with SIGINT if a KeyboardInterrupt has escaped from code run by `exec`.
             with suppress(KeyboardInterrupt):
                 exec("raise KeyboardInterrupt")
 

@@ -1,6 +1,6 @@
-"""Keys and signatures: secp256k1 for accounts, BLS12-381 for the consensus.
+"""Keys and signatures: secp256k1 for accounts, BLS12-381 for consensus.
 
-A key's `repr` never shows the secret. Whoever writes `secret` anywhere takes over the duty to protect it.
+A key's `repr` never shows the secret. Code that stores or sends `secret` must protect it.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class PrivateKey:
-    """A secp256k1 private key: what controls an account.
+    """A secp256k1 private key, which controls an account.
 
     Parameters
     ----------
     secret
-        32 bytes of a number from 1 to the group's order minus 1.
+        A 32-byte integer from 1 to the group order minus 1.
 
     Attributes
     ----------
@@ -42,7 +42,7 @@ class PrivateKey:
     Raises
     ------
     InvalidKey
-        Where `secret` is no such number.
+        If `secret` has the wrong length or is out of range.
 
     Examples
     --------
@@ -62,12 +62,7 @@ class PrivateKey:
 
     @classmethod
     def generate(cls) -> PrivateKey:
-        """Make a new key from the operating system's randomness.
-
-        Returns
-        -------
-        PrivateKey
-        """
+        """Generate a key from the operating system's random source."""
         while True:
             try:
                 return cls(secrets.token_bytes(32))
@@ -80,7 +75,7 @@ class PrivateKey:
         Parameters
         ----------
         digest
-            32 bytes, a hash of what is signed.
+            The 32-byte hash of the message.
 
         Returns
         -------
@@ -90,31 +85,27 @@ class PrivateKey:
         Raises
         ------
         ValueError
-            Where `digest` is not 32 bytes.
+            If `digest` is not 32 bytes.
         """
         return Signature(_core.sign_digest(self.secret, _digest(digest)))
 
 
 def recover_address(digest: Hash32, signature: bytes) -> Address:
-    """Find the account whose key signed a digest.
+    """Return the address whose key signed a digest.
 
     Parameters
     ----------
     digest
         32 bytes that were signed.
     signature
-        65 bytes ``r ‖ s ‖ y_parity`` from anywhere.
-
-    Returns
-    -------
-    Address
+        65 bytes ``r ‖ s ‖ y_parity``, which may be untrusted.
 
     Raises
     ------
     InvalidKey
-        Where the signature is malformed, has a high ``s`` or belongs to no key.
+        If the signature is malformed, has a high ``s`` or belongs to no key.
     ValueError
-        Where `digest` is not 32 bytes.
+        If `digest` is not 32 bytes.
     """
     return Address(_core.recover_address(_digest(digest), signature))
 
@@ -126,7 +117,7 @@ class BlsSecretKey:
     Parameters
     ----------
     secret
-        32 bytes of a number from 1 to the group's order minus 1.
+        A 32-byte integer from 1 to the group order minus 1.
 
     Attributes
     ----------
@@ -136,7 +127,7 @@ class BlsSecretKey:
     Raises
     ------
     InvalidKey
-        Where `secret` is no such number.
+        If `secret` has the wrong length or is out of range.
 
     Examples
     --------
@@ -155,41 +146,27 @@ class BlsSecretKey:
 
     @classmethod
     def from_seed(cls, seed: bytes) -> BlsSecretKey:
-        """Derive the key of a secret seed (``KeyGen`` of the IETF draft, the master key of EIP-2333).
+        """Derive a key from a secret seed (``KeyGen`` of the IETF draft, the master key of EIP-2333).
 
         Parameters
         ----------
         seed
             At least 32 secret bytes.
 
-        Returns
-        -------
-        BlsSecretKey
-
         Raises
         ------
         InvalidKey
-            Where the seed is shorter.
+            If the seed is too short.
         """
         return cls(_core.bls_secret_key(seed))
 
     @classmethod
     def generate(cls) -> BlsSecretKey:
-        """Make a new key from the operating system's randomness.
-
-        Returns
-        -------
-        BlsSecretKey
-        """
+        """Generate a key from the operating system's random source."""
         return cls.from_seed(secrets.token_bytes(32))
 
     def sign(self, message: bytes) -> BlsSignature:
         """Sign a message deterministically (``BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_``).
-
-        Parameters
-        ----------
-        message
-            Any number of bytes.
 
         Returns
         -------
@@ -200,78 +177,49 @@ class BlsSecretKey:
 
 
 def bls_verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Check that the owner of a public key signed a message.
+    """Return whether a 96-byte signature of a message is valid for a 48-byte public key.
 
-    Parameters
-    ----------
-    public_key, signature
-        48 and 96 bytes from anywhere. Malformed ones, infinity and points outside the subgroups verify
-        nothing.
-    message
-        Any number of bytes.
-
-    Returns
-    -------
-    bool
+    All inputs may be untrusted. Malformed points, infinity and points outside the subgroups fail.
     """
     return _core.bls_verify(public_key, message, signature)
 
 
 def bls_aggregate(signatures: Sequence[bytes]) -> BlsSignature:
-    """Add signatures up: of one message by several keys, what `bls_verify_aggregate` checks.
-
-    Parameters
-    ----------
-    signatures
-        At least one, 96 bytes each, from anywhere.
-
-    Returns
-    -------
-    BlsSignature
+    """Aggregate untrusted 96-byte signatures of one message, for `bls_verify_aggregate`.
 
     Raises
     ------
     InvalidKey
-        Where there are none, or one is malformed, infinity or outside the subgroup.
+        If the list is empty, or a signature is malformed, infinity or outside the subgroup.
     """
     return BlsSignature(_core.bls_aggregate(signatures))
 
 
 def bls_verify_aggregate(public_keys: Sequence[bytes], message: bytes, signature: bytes) -> bool:
-    """Check that the owners of all keys signed one message, from the sum of their signatures.
+    """Return whether an aggregate signature shows that all the keys signed the message.
 
-    Sound only for keys whose owners have proven possession: otherwise a key can be made that cancels others.
+    Each key needs a proof of possession. Otherwise an attacker can craft a key that cancels the others.
 
-    Parameters
-    ----------
-    public_keys, signature
-        48 bytes each and 96, from anywhere. None at all, malformed ones, infinity and points outside the
-        subgroups verify nothing. A key that stands twice has signed twice.
-    message
-        Any number of bytes.
-
-    Returns
-    -------
-    bool
+    All inputs may be untrusted, as for `bls_verify`. An empty key list fails. A key that appears twice must
+    have signed twice.
     """
     return _core.bls_verify_aggregate(public_keys, message, signature)
 
 
 def bls_verify_many(signed: Sequence[tuple[bytes, bytes, bytes]]) -> bool:
-    """Check many signatures at once, in about half the time of one after the other.
+    """Verify a batch of signatures in about half the time of verifying each one.
 
-    Each counts a random number of times in one sum, so that wrong ones make up for each other with a chance
-    of 2^-64.
+    The check uses a random linear combination, so invalid signatures cancel out with probability 2^-64.
 
     Parameters
     ----------
     signed
-        Public keys, messages and signatures from anywhere, as for `bls_verify`.
+        Untrusted (public key, message, signature) triples, as for `bls_verify`.
 
     Returns
     -------
     bool
-        Whether there is at least one, and each is its key's signature of its message.
+        Whether the batch is non-empty and every signature is valid.
     """
     return _core.bls_verify_many(signed, secrets.token_bytes(32))
 

@@ -1,4 +1,4 @@
-"""How many lines of one kind a log takes, so that nobody can flood it with what is wrong."""
+"""Rate limiting for log lines, so that repeated bad input cannot flood the log."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import Final
 
 AT_ONCE: Final = 8
-"""Lines of one kind that are written one after the other."""
+"""Burst size for each kind of line."""
 SECONDS_EACH: Final = 10.0
-"""After these, one more line per such time."""
+"""Interval between lines of one kind after the burst."""
 KINDS_MAX: Final = 256
 
 
@@ -21,25 +21,26 @@ class _Kind:
 
 
 class LineBudget:
-    """Decides which lines are written: a few of each kind at once, then one now and then."""
+    """A token bucket for each kind of log line."""
 
     def __init__(self) -> None:
         self._kinds: OrderedDict[str, _Kind] = OrderedDict()
 
     def take(self, kind: str, now: float) -> int | None:
-        """Ask whether a line is to be written.
+        """Decide whether to log a line.
 
         Parameters
         ----------
         kind
-            What it is about. Of more than `KINDS_MAX` the one that was not heard of for longest is forgotten.
+            Category of the line. Above `KINDS_MAX` categories, the least recently used one is evicted.
         now
-            Seconds on any clock.
+            Current time in seconds, on any clock.
 
         Returns
         -------
         int or None
-            How many lines of this kind were left out since the last one; `None` if this one is, too.
+            `None` to suppress the line, or the number of lines of this kind suppressed since the last logged
+            one.
         """
         known = self._kinds.setdefault(kind, _Kind(AT_ONCE, now))
         self._kinds.move_to_end(kind)

@@ -24,8 +24,9 @@ RlpItem = bytes | list["RlpItem"]
 """A byte string, or a list of items."""
 
 MAX_DECODE_BYTES: Final = 1 << 20
-"""Longest input that `decode` takes unless told otherwise. An empty list costs its sender one byte and the
-reader about 64, so this bounds the memory of one decoding to about 64 MiB."""
+"""Default size limit of `decode`. An empty list takes one byte encoded and about 64 decoded, so one call uses
+at most about 64 MiB.
+"""
 
 
 def encode(item: RlpItem) -> bytes:
@@ -36,14 +37,10 @@ def encode(item: RlpItem) -> bytes:
     item
         A byte string, or a list of items at most 1024 lists deep.
 
-    Returns
-    -------
-    bytes
-
     Raises
     ------
     InvalidEncoding
-        Where lists lie deeper than that.
+        If the lists are nested too deeply.
 
     Examples
     --------
@@ -59,19 +56,19 @@ def decode(data: bytes, *, max_bytes: int = MAX_DECODE_BYTES) -> RlpItem:
     Parameters
     ----------
     data
-        Bytes from anywhere.
+        The encoding, which may be untrusted.
     max_bytes
-        Longest input taken.
+        Maximum input size in bytes.
 
     Returns
     -------
     bytes or list
-        The item whose `encode` is `data` again.
+        The decoded item. Encoding it returns `data`.
 
     Raises
     ------
     InvalidEncoding
-        Where `data` is not canonical, has something trailing, nests more than 1024 lists, or is too long.
+        If `data` is not canonical, has trailing bytes, nests more than 1024 lists, or is too long.
 
     Examples
     --------
@@ -79,26 +76,17 @@ def decode(data: bytes, *, max_bytes: int = MAX_DECODE_BYTES) -> RlpItem:
     [b'cat', [b'', b'dog']]
     """
     if len(data) > max_bytes:
-        raise InvalidEncoding(f"{len(data)} bytes of RLP; at most {max_bytes} are read here")
+        raise InvalidEncoding(f"{len(data)} bytes of RLP; at most {max_bytes} are allowed")
     return cast(RlpItem, _core.rlp_decode(data))
 
 
 def integer_to_bytes(value: int) -> bytes:
-    r"""Write an integer as RLP's users do: big-endian without leading zeros, zero as no byte.
-
-    Parameters
-    ----------
-    value
-        Zero or more.
-
-    Returns
-    -------
-    bytes
+    r"""Encode an integer for RLP: big-endian without leading zeros, so zero is the empty string.
 
     Raises
     ------
     ValueError
-        For a negative integer, which has no such form.
+        If `value` is negative.
 
     Examples
     --------
@@ -111,23 +99,19 @@ def integer_to_bytes(value: int) -> bytes:
 
 
 def bytes_to_integer(data: bytes, *, max_bytes: int = 32) -> int:
-    r"""Read what `integer_to_bytes` has written.
+    r"""Decode an integer that `integer_to_bytes` has encoded.
 
     Parameters
     ----------
     data
-        Big-endian bytes.
+        The integer's big-endian bytes.
     max_bytes
-        Widest integer taken.
-
-    Returns
-    -------
-    int
+        Maximum width of the integer in bytes.
 
     Raises
     ------
     InvalidEncoding
-        Where `data` has leading zeros or is too wide.
+        If `data` has leading zeros or is too wide.
 
     Examples
     --------
@@ -135,7 +119,7 @@ def bytes_to_integer(data: bytes, *, max_bytes: int = 32) -> int:
     1024
     """
     if len(data) > max_bytes:
-        raise InvalidEncoding(f"an integer of {len(data)} bytes; at most {max_bytes} are read here")
+        raise InvalidEncoding(f"an integer of {len(data)} bytes; at most {max_bytes} are allowed")
     if data[:1] == b"\x00":
         raise InvalidEncoding(f"the integer 0x{data.hex()} has leading zeros; zero is the empty string")
     return int.from_bytes(data, "big")

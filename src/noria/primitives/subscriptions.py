@@ -1,7 +1,6 @@
-"""Subscriptions to what happens, for any kind of event.
+"""In-process publish and subscribe.
 
-Whoever publishes never waits for a subscriber: each one has a bounded queue, and one that does not empty it
-in time is dropped with a named reason.
+A publisher never waits. Each subscriber has a bounded queue, and a full queue ends its subscription.
 """
 
 from __future__ import annotations
@@ -15,13 +14,13 @@ Event = TypeVar("Event")
 
 
 class SubscriptionClosed(Exception):
-    """No further events will come.
+    """The subscription has ended.
 
     Attributes
     ----------
     reason
-        ``"slow-subscriber"`` where the queue was full, ``"unsubscribed"`` where the subscriber left;
-        otherwise what whoever publishes gave as its own, such as ``"chain-stopped"``.
+        ``"slow-subscriber"`` if the queue was full, ``"unsubscribed"`` if the subscriber left, or the
+        publisher's own reason, such as ``"chain-stopped"``.
     """
 
     def __init__(self, reason: str) -> None:
@@ -51,11 +50,11 @@ class Subscription(Generic[Event]):
 
     @property
     def closed(self) -> str | None:
-        """Why the subscription has ended, or ``None`` while it lives."""
+        """The reason why the subscription ended, or ``None`` while it is active."""
         return self._closed
 
     async def get(self) -> Event:
-        """Return the next event, waiting for it.
+        """Wait for the next event and return it.
 
         Raises
         ------
@@ -85,7 +84,7 @@ class Subscription(Generic[Event]):
     def offer(self, event: Event) -> None:
         """Queue an event without waiting; a full queue ends the subscription (`SubscriptionClosed`)."""
         if len(self._queue) >= self._capacity:
-            # What is queued is of no use to somebody who has to start again anyway.
+            # The subscriber must resynchronise anyway, so the queued events are useless.
             self._queue.clear()
             self.close("slow-subscriber")
             return
@@ -106,7 +105,7 @@ class Subscription(Generic[Event]):
             raise StopAsyncIteration from None
 
     async def __aenter__(self) -> Self:
-        """Return the subscription, which has been live since it was made."""
+        """Return the subscription, which is already active."""
         return self
 
     async def __aexit__(
@@ -117,7 +116,7 @@ class Subscription(Generic[Event]):
 
 
 class Topic(Generic[Event]):
-    """One kind of event and those who listen to it."""
+    """One kind of event and its subscribers."""
 
     __slots__ = ("_subscribers",)
 
@@ -135,7 +134,7 @@ class Topic(Generic[Event]):
         return subscription
 
     def forget(self, subscription: Subscription[Event]) -> None:
-        """Stop telling this subscriber."""
+        """Remove a subscriber."""
         self._subscribers.pop(id(subscription), None)
 
     def publish(self, event: Event) -> None:

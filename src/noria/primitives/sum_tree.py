@@ -1,10 +1,10 @@
-"""The Merkle-sum tree of protocol 3: a Merkle tree whose nodes also carry sums of fuel and of weight.
+"""The Merkle-sum tree, whose nodes also carry sums of fuel and weight (protocol 3).
 
-``node = K("noria/sum/1" ‖ left ‖ left.fuel ‖ left.weight ‖ right ‖ right.fuel ‖ right.weight)``, sums as
-64-bit big-endian integers. Nodes are paired from the left, level by level; an odd one at the end of a level
-is promoted unchanged. So position and count alone fix the shape of a path, and a number below the root's
-weight names exactly one leaf. `fold` is all that a verifier needs; it trusts nothing but the root that it
-then compares.
+``node = K("noria/sum/1" ‖ left ‖ left.fuel ‖ left.weight ‖ right ‖ right.fuel ‖ right.weight)``, with the
+sums as 64-bit big-endian integers. Each level pairs its nodes from the left and promotes an odd last node
+unchanged. A leaf's position and the leaf count therefore determine the shape of its path, and each offset
+below the root's weight selects exactly one leaf. A verifier only needs to call `fold` and compare the result
+with a trusted root.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ NODE_TAG: Final = b"noria/sum/1"
 NODE_BYTES: Final = 48
 """A node as it is hashed, stored and sent: hash (32) ‖ fuel (8) ‖ weight (8)."""
 LEAVES_MAX: Final = 4096
-"""Most leaves of a tree."""
+"""Maximum number of leaves in a tree."""
 PATH_NODES_MAX: Final = (LEAVES_MAX - 1).bit_length()
-"""Most siblings on a path."""
+"""Maximum number of siblings on a path."""
 
 _NODE: Final = struct.Struct(">32sQQ")
 _SUMS: Final = struct.Struct(">32xQQ")
@@ -31,7 +31,7 @@ _PAIR_BYTES: Final = 2 * NODE_BYTES
 
 
 class SumTreeError(ValueError):
-    """Something that is no tree, or no path of one; base of the errors below."""
+    """Base class of the errors for invalid trees and paths."""
 
 
 class InvalidNode(SumTreeError):
@@ -39,7 +39,7 @@ class InvalidNode(SumTreeError):
 
 
 class WrongLeafCount(SumTreeError):
-    """No leaf at all, or more than `LEAVES_MAX`."""
+    """The tree has no leaves, or more than `LEAVES_MAX`."""
 
 
 class SumOverflow(SumTreeError):
@@ -55,7 +55,7 @@ class OffsetOutOfRange(SumTreeError):
 
 
 class WrongPathLength(SumTreeError):
-    """More or fewer siblings than position and count call for."""
+    """The number of siblings does not match the position and the leaf count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +65,14 @@ class SumNode:
     Parameters
     ----------
     hash
-        32 bytes.
+        The node's 32-byte hash.
     fuel, weight
-        From 0 to 2^64 - 1.
+        The sums, each from 0 to 2^64 - 1.
 
     Raises
     ------
     InvalidNode
-        Where one does not fit its field.
+        If a value does not fit its field.
     """
 
     hash: Hash32
@@ -83,7 +83,7 @@ class SumNode:
         if len(self.hash) != HASH_BYTES:
             raise InvalidNode(f"a node's hash has {HASH_BYTES} bytes, not {len(self.hash)}")
         if not (0 <= self.fuel <= UINT64_MAX and 0 <= self.weight <= UINT64_MAX):
-            raise InvalidNode(f"a node's sums have 64 bits, unlike fuel {self.fuel}, weight {self.weight}")
+            raise InvalidNode(f"a node's sums must fit 64 bits: fuel {self.fuel}, weight {self.weight}")
 
     def encode(self) -> bytes:
         """Return the node's `NODE_BYTES` bytes."""
@@ -92,14 +92,14 @@ class SumNode:
 
 @dataclass(frozen=True, slots=True)
 class Folded:
-    """What a leaf and its path amount to.
+    """The result of folding a leaf with its path.
 
     Attributes
     ----------
     root
-        The root to which they belong; who verifies compares it with the one that he trusts.
+        The computed root. The verifier must compare it with a trusted one.
     fuel_before, weight_before
-        Sums over the leaves left of this one: its fuel and weight begin here.
+        Sums over all leaves to the left, which are the offsets of this leaf's fuel and weight.
     """
 
     root: SumNode
@@ -116,13 +116,13 @@ class SumTree:
     count
         Number of leaves.
     root
-        Its hash, and the sums over all leaves.
+        The root hash and the sums over all leaves.
     """
 
     count: int
     root: SumNode
     _levels: tuple[bytes, ...] = field(repr=False)
-    """From the leaves to the root, each the concatenation of its nodes."""
+    """The concatenated nodes of each level, from the leaves to the root."""
 
     @classmethod
     def build(cls, leaves: bytes) -> SumTree:
@@ -131,20 +131,16 @@ class SumTree:
         Parameters
         ----------
         leaves
-            The leaves' encodings, `NODE_BYTES` each, one after the other.
-
-        Returns
-        -------
-        SumTree
+            The concatenated leaves, `NODE_BYTES` bytes each.
 
         Raises
         ------
         InvalidNode
-            Where that is not a whole number of nodes.
+            If the input is not a whole number of nodes.
         WrongLeafCount
-            Where there is none, or more than `LEAVES_MAX`.
+            If there are no leaves, or more than `LEAVES_MAX`.
         SumOverflow
-            Where fuel or weight add up to 2^64 or more.
+            If fuel or weight add up to 2^64 or more.
         """
         count, rest = divmod(len(leaves), NODE_BYTES)
         if rest:
@@ -166,17 +162,17 @@ class SumTree:
         Parameters
         ----------
         position
-            The leaf's place from the left, from 0.
+            Zero-based index of the leaf.
 
         Returns
         -------
         tuple of SumNode
-            Levels at which the leaf's ancestor is promoted have none.
+            One sibling per level, except for levels that promote the leaf's ancestor.
 
         Raises
         ------
         PositionOutOfRange
-            Where there is no such leaf.
+            If `position` is out of range.
         """
         _require_position(position, self.count)
         siblings = []
@@ -188,7 +184,7 @@ class SumTree:
         return tuple(siblings)
 
     def position_at(self, weight_offset: int) -> int:
-        """Return the position of the one leaf that a weight offset names.
+        """Return the position of the one leaf that a weight offset selects.
 
         At each node: left if ``x < left.weight``, else right with ``x - left.weight``.
 
@@ -197,14 +193,10 @@ class SumTree:
         weight_offset
             From 0 to the root's weight, exclusive.
 
-        Returns
-        -------
-        int
-
         Raises
         ------
         OffsetOutOfRange
-            Where it is not; in a tree without weight every offset is.
+            If the offset is out of range. A tree with zero weight has no valid offset.
         """
         if not 0 <= weight_offset < self.root.weight:
             raise OffsetOutOfRange(
@@ -224,17 +216,17 @@ class SumTree:
 
 
 def node_hash(left: SumNode, right: SumNode) -> Hash32:
-    """Hash of the node above two nodes (protocol 3)."""
+    """Return the hash of the parent of two nodes (protocol 3)."""
     return keccak256(NODE_TAG + left.encode() + right.encode())
 
 
 def join(left: SumNode, right: SumNode) -> SumNode:
-    """Return the node above two nodes.
+    """Return the parent of two nodes.
 
     Raises
     ------
     SumOverflow
-        Where a sum does not fit 64 bits.
+        If a sum does not fit 64 bits.
     """
     fuel, weight = left.fuel + right.fuel, left.weight + right.weight
     if fuel > UINT64_MAX or weight > UINT64_MAX:
@@ -248,18 +240,14 @@ def path_length(position: int, count: int) -> int:
     Parameters
     ----------
     position
-        The leaf's place from the left, from 0.
+        Zero-based index of the leaf.
     count
         Number of leaves of the tree.
-
-    Returns
-    -------
-    int
 
     Raises
     ------
     WrongLeafCount, PositionOutOfRange
-        Where there is no such tree or no such leaf.
+        If `count` or `position` is out of range.
 
     Examples
     --------
@@ -276,31 +264,27 @@ def path_length(position: int, count: int) -> int:
 
 
 def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) -> Folded:
-    """Walk from a leaf to the root.
+    """Compute the root from a leaf and its path.
 
     Parameters
     ----------
     leaf
-        The leaf, its hash recomputed by who verifies.
+        The leaf, with a hash that the verifier has computed itself.
     siblings
         Its path, from the leaves upwards.
     position
-        The leaf's place from the left, from 0.
+        Zero-based index of the leaf.
     count
         Number of leaves of the tree.
-
-    Returns
-    -------
-    Folded
 
     Raises
     ------
     WrongLeafCount, PositionOutOfRange
-        Where there is no such tree or no such leaf.
+        If `count` or `position` is out of range.
     WrongPathLength
-        Where the path's length is not the one that position and count fix.
+        If the path's length does not match `position` and `count`.
     SumOverflow
-        Where a sum on the way does not fit 64 bits.
+        If a sum on the way does not fit 64 bits.
     """
     expected = path_length(position, count)
     if len(siblings) != expected:
@@ -322,19 +306,19 @@ def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) 
 
 
 def encode_path(siblings: Sequence[SumNode]) -> bytes:
-    """Return a path's nodes one after the other."""
+    """Encode a path by concatenating its nodes."""
     return b"".join(node.encode() for node in siblings)
 
 
 def decode_path(data: bytes) -> tuple[SumNode, ...]:
-    """Read a path from its nodes one after the other.
+    """Decode a path from its concatenated nodes.
 
     Raises
     ------
     InvalidNode
-        Where that is not a whole number of nodes.
+        If the input is not a whole number of nodes.
     WrongPathLength
-        Where there are more than any path has.
+        If the path has more than `PATH_NODES_MAX` nodes.
     """
     count, rest = divmod(len(data), NODE_BYTES)
     if rest:
@@ -348,7 +332,7 @@ def _parents(level: bytes) -> bytes:
     """Return the level above: pairs are joined, an odd node at the end is promoted."""
     paired = len(level) // _PAIR_BYTES * _PAIR_BYTES
     sums = _SUMS.iter_unpack(level[:paired])
-    # The same iterator twice takes the nodes in pairs; their own bytes are what is hashed.
+    # Passing the same iterator twice yields pairs. The encoded pair is hashed as it is.
     parents = [
         _NODE.pack(keccak256(NODE_TAG + level[start : start + _PAIR_BYTES]), f0 + f1, w0 + w1)
         for start, (f0, w0), (f1, w1) in zip(range(0, paired, _PAIR_BYTES), sums, sums, strict=True)

@@ -1,7 +1,7 @@
-"""Names for the bytes and integers that cross every boundary.
+"""Distinct types for the byte strings and integers that all packages share.
 
-They cost nothing at run time: an `Address` is `bytes`. What comes from outside gets its name from a function
-that has checked it, such as `noria.primitives.addresses.parse_address`.
+They cost nothing at run time: an `Address` is `bytes`. External input gets its type from a validating
+function, such as `noria.primitives.addresses.parse_address`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NewType
 
 Address = NewType("Address", bytes)
-"""20 bytes: the account or contract that a key or a creation gives."""
+"""The 20-byte address of an account or contract."""
 
 Hash32 = NewType("Hash32", bytes)
 """32 bytes: a hash, a root or another fixed word."""
@@ -38,9 +38,9 @@ ZERO_HASH: Final = Hash32(bytes(HASH_BYTES))
 UINT64_MAX: Final = 2**64 - 1
 UINT256_MAX: Final = 2**256 - 1
 FUEL_MAX: Final = 2**45
-"""Fuel that a unit can use at most, whatever its limit."""
+"""Maximum fuel that a unit can use, regardless of its limit."""
 
 GWEI: Final = Wei(10**9)
 """Wei in one gwei, the usual unit of gas prices."""
 NOR: Final = Wei(10**18)
-"""Wei in one NOR, the unit of money."""
+"""Wei in one NOR, the chain's native currency."""
