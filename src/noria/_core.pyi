@@ -1,8 +1,8 @@
-"""Typed surface of the Rust engines (``crates/python``): no logic lives in the bindings.
+"""Type stubs for the Rust engines (``crates/python``). The bindings contain no logic.
 
-Conventions: hashes and roots are 32 bytes, addresses 20 bytes, amounts are ``int`` in wei, gas prices in
-wei per gas, times in Unix seconds. Methods whose name ends in ``_json`` return UTF-8 JSON in geth's shape,
-ready to be embedded in an RPC answer. Every call that may take more than a few microseconds releases the GIL.
+Hashes and roots have 32 bytes and addresses 20. Amounts are ``int`` in wei, gas prices are in wei per gas,
+and times are in Unix seconds. Methods that end in ``_json`` return UTF-8 JSON in geth's format, ready to
+embed in an RPC response. Every call that may take more than a few microseconds releases the GIL.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,7 +24,7 @@ class InvalidKey(NoriaError):
 class InvalidTransaction(NoriaError):
     """A transaction that cannot be accepted. ``args == (kind, message)``.
 
-    ``kind`` is a stable word: ``"encoding"``, ``"signature"``, ``"chain-id"``, ``"blob-unsupported"``,
+    ``kind`` is a stable name: ``"encoding"``, ``"signature"``, ``"chain-id"``, ``"blob-unsupported"``,
     ``"type-unsupported"``, ``"nonce-too-low"``, ``"nonce-too-high"``, ``"insufficient-funds"``,
     ``"intrinsic-gas"``, ``"gas-limit"``, ``"fee-too-low"``, ``"tip-above-fee"``, ``"init-code-size"``,
     ``"sender-not-eoa"``, ``"authorization"``, ``"other"``.
@@ -37,16 +37,16 @@ class UnknownBlock(NoriaError):
     """A block hash or number that the store does not hold."""
 
 class InvalidRequest(NoriaError):
-    """A call request, override or specification that cannot be understood."""
+    """A malformed call request, override or specification."""
 
 class StoreError(NoriaError):
-    """The store cannot be opened, read or written; the message says what to do."""
+    """The store cannot be opened, read or written. The message gives the remedy."""
 
 class StoreLocked(StoreError):
     """Another process holds this data directory."""
 
 class StoreForeign(StoreError):
-    """The directory holds something else: another chain's store, or not a Noria store."""
+    """The directory holds another chain's store, or data that is not a Noria store."""
 
 class StoreSchema(StoreError):
     """The store was written by an incompatible version."""
@@ -55,10 +55,10 @@ class StoreTruncated(StoreError):
     """The data file is shorter than its own page table says."""
 
 class StoreUnsettled(StoreError):
-    """The machine stopped while commits did not wait for the disk (`Engine.relax`): what it holds may be damaged."""
+    """The machine stopped while disk syncs were deferred (`Engine.relax`), so the store may be damaged."""
 
 class StoreFull(StoreError):
-    """The disk or the configured maximum size is exhausted; nothing of the commit was kept."""
+    """The disk is full or the store has reached its maximum size. The commit was rolled back."""
 
 # ---------------------------------------------------------------- hashes, codecs, keys (crates/crypto)
 RlpItem = bytes | list["RlpItem"]
@@ -67,13 +67,13 @@ def keccak256(data: bytes) -> bytes: ...
 def blake3(data: bytes) -> bytes: ...
 
 BLAKE3_LEAF_BYTES: int
-"""The length of the pieces in which a long input can be checked against its BLAKE3 hash."""
+"""Size of the pieces in which a long input can be verified against its BLAKE3 hash."""
 
-def blake3_leaf(place: int, data: bytes, alone: bool) -> bytes:
-    """The value of the piece at this place; ``alone`` where the input has no other. Raise `ValueError`."""
+def blake3_leaf(index: int, data: bytes, alone: bool) -> bytes:
+    """Return the leaf hash of a piece, or raise `ValueError`. Set ``alone`` if it is the only piece."""
 
 def blake3_root(leaves: bytes) -> bytes:
-    """The hash of the input whose pieces have these values, 32 bytes each. Raise `ValueError`."""
+    """Return the root hash of concatenated 32-byte leaf hashes, or raise `ValueError`."""
 
 def rlp_encode(item: Any) -> bytes:
     """Encode nested lists of bytes."""
@@ -82,33 +82,39 @@ def rlp_decode(data: bytes) -> Any:
     """Decode strictly (canonical lengths, nothing trailing, depth at most 1024); raise `InvalidEncoding`."""
 
 def trie_root(items: Sequence[tuple[bytes, bytes]], secure: bool = False) -> bytes:
-    """Root of a Merkle-Patricia trie after these writes in order; an empty value deletes; ``secure`` hashes keys."""
+    """Return the root of a Merkle-Patricia trie after applying these writes in order.
+
+    An empty value deletes its key. With ``secure``, the trie hashes the keys.
+    """
 
 def private_key_address(private_key: bytes) -> bytes: ...
 def sign_digest(private_key: bytes, digest: bytes) -> bytes:
-    """65 bytes ``r ‖ s ‖ y_parity`` (low s, RFC 6979)."""
+    """Return the 65-byte signature ``r ‖ s ‖ y_parity`` (low s, RFC 6979)."""
 
 def recover_address(digest: bytes, signature: bytes) -> bytes:
-    """Address that signed ``digest``; raise `InvalidKey`."""
+    """Return the address that signed ``digest``, or raise `InvalidKey`."""
 
 def bls_secret_key(seed: bytes) -> bytes:
-    """32-byte secret key from at least 32 bytes of seed (EIP-2333 ``KeyGen``)."""
+    """Derive a 32-byte secret key from a seed of at least 32 bytes (EIP-2333 ``KeyGen``)."""
 
 def bls_public_key(secret_key: bytes) -> bytes:
-    """48 bytes, minimal-pubkey-size."""
+    """Return the 48-byte public key (minimal-pubkey-size variant)."""
 
 def bls_sign(secret_key: bytes, message: bytes) -> bytes:
-    """96 bytes, ciphersuite ``BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_``."""
+    """Return a 96-byte signature with the ciphersuite ``BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_``."""
 
 def bls_verify(public_key: bytes, message: bytes, signature: bytes) -> bool: ...
 def bls_aggregate(signatures: Sequence[bytes]) -> bytes:
-    """Sum of at least one signature; raise `InvalidKey`."""
+    """Aggregate one or more signatures, or raise `InvalidKey`."""
 
 def bls_verify_aggregate(public_keys: Sequence[bytes], message: bytes, signature: bytes) -> bool:
-    """Whether a sum of signatures is that of these keys for one message; never of no keys."""
+    """Verify an aggregate signature of one message. An empty key list fails."""
 
 def bls_verify_many(signed: Sequence[tuple[bytes, bytes, bytes]], seed: bytes) -> bool:
-    """Whether all of (public key, message, signature) are right; never of none. `seed`: 32 secret bytes, used once."""
+    """Verify a batch of (public key, message, signature). An empty batch fails.
+
+    ``seed`` must be 32 secret bytes that are used only once.
+    """
 
 # ---------------------------------------------------------------- transactions (crates/evm)
 @final
@@ -134,7 +140,7 @@ class Transaction:
     max_cost: int
     """``value + gas_limit * max_fee_per_gas`` in wei."""
     def effective_tip(self, base_fee: int) -> int | None:
-        """Tip per gas at this base fee, ``None`` where the fee cap is below it."""
+        """Return the tip per gas at this base fee, or ``None`` if the fee cap is below the base fee."""
     def to_json(self) -> bytes:
         """The geth RPC object of a pending transaction."""
 
@@ -142,7 +148,7 @@ def decode_transaction(raw: bytes) -> Transaction:
     """Decode one network-encoded transaction and recover its sender; raise `InvalidTransaction`."""
 
 def decode_transactions(raws: Sequence[bytes]) -> list[Transaction | InvalidTransaction]:
-    """Decode many on all cores; a bad one stands in the list as its error."""
+    """Decode transactions on all cores. The result holds an error in place of each invalid one."""
 
 # ---------------------------------------------------------------- chain engine (crates/state, crates/evm)
 @final
@@ -178,7 +184,7 @@ class Account:
 
 @final
 class BlockAttributes:
-    """What the proposer decides about the next payload."""
+    """The fields of the next payload that the proposer chooses."""
 
     def __init__(
         self,
@@ -191,7 +197,7 @@ class BlockAttributes:
         extra_data: bytes = b"",
         system_calls: Sequence[tuple[bytes, bytes]] = (),
     ) -> None:
-        """``system_calls``: (contract, calldata) run at block start after EIP-4788 and EIP-2935, in order."""
+        """The (contract, calldata) ``system_calls`` run in order at block start, after EIP-4788 and EIP-2935."""
 
 @final
 class ExecutedBlock:
@@ -200,8 +206,10 @@ class ExecutedBlock:
     header: Header
     transaction_hashes: list[bytes]
     rejected: list[tuple[bytes, str, str]]
-    """(transaction hash, kind, message) of candidates that a build left out as invalid now. Candidates left out
-    because the block was full or the deadline passed are not in it."""
+    """(transaction hash, kind, message) of each candidate that the build skipped as invalid.
+
+    Candidates skipped because the block was full or the deadline had passed are not listed.
+    """
     def rlp(self) -> bytes:
         """``rlp([header, transactions, [], []])``, the block as Ethereum encodes it."""
 
@@ -214,7 +222,7 @@ class CallResult:
     output: bytes
     gas_used: int
     error: str
-    """geth's words for a halt (``"out of gas"``, ``"invalid opcode: ..."``), empty otherwise."""
+    """geth's message for a halt (``"out of gas"``, ``"invalid opcode: ..."``), otherwise empty."""
 
 @final
 class Engine:
@@ -251,7 +259,7 @@ class Engine:
         topics: Sequence[Sequence[bytes] | None],
         limit: int,
     ) -> bytes:
-        """Matching logs of these blocks in order as a JSON array; more than ``limit`` raise `InvalidRequest`."""
+        """Return these blocks' matching logs in order. Raise `InvalidRequest` if they exceed ``limit``."""
     def logs_range_json(
         self,
         first: int,
@@ -260,21 +268,21 @@ class Engine:
         topics: Sequence[Sequence[bytes] | None],
         limit: int,
     ) -> bytes:
-        """The same over the canonical blocks ``first..=last``."""
+        """Like `logs_json`, for the canonical blocks from ``first`` to ``last`` inclusive."""
     def fee_history(
         self, newest: bytes, count: int, percentiles: Sequence[float]
     ) -> list[tuple[Header, list[int]]]:
-        """Oldest first: header and the effective tips at these percentiles of gas used."""
+        """Return each block's header and effective tips at these percentiles of gas used, oldest first."""
     # -- state at a block
     def account(self, block_hash: bytes, address: bytes) -> Account:
-        """Zero account where none exists. Raise `UnknownBlock`."""
+        """Return the account, or an empty one if it does not exist. May raise `UnknownBlock`."""
     def nonces(self, block_hash: bytes, addresses: Sequence[bytes]) -> list[tuple[int, int]]:
-        """(nonce, balance) of each, in one read."""
+        """Return the (nonce, balance) of each address in one read."""
     def code(self, block_hash: bytes, address: bytes) -> bytes: ...
     def storage(self, block_hash: bytes, address: bytes, slot: bytes) -> bytes: ...
     def proof_json(self, block_hash: bytes, address: bytes, slots: Sequence[bytes]) -> bytes:
         """The ``eth_getProof`` object."""
-    # -- read-only execution; `request` is the JSON call object of the RPC, overrides the JSON of geth's objects
+    # -- read-only execution: `request` is the RPC call object, and overrides are geth's objects, all as JSON
     def call(
         self,
         block_hash: bytes,
@@ -287,7 +295,7 @@ class Engine:
     def estimate_gas(
         self, block_hash: bytes, request: bytes, *, gas_cap: int, state_overrides: bytes | None = None
     ) -> tuple[int, CallResult]:
-        """Least gas limit that succeeds; if none does, gas 0 and the failing result."""
+        """Return the lowest gas limit that succeeds with its result, or 0 and the failing result."""
     def access_list_json(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> bytes:
         """The ``eth_createAccessList`` object."""
     def trace_transaction_json(self, block_hash: bytes, index: int, tracer_config: bytes) -> bytes:
@@ -313,17 +321,20 @@ class Engine:
     ) -> ExecutedBlock:
         """Execute candidates in order until the gas limit or the deadline; invalid ones are skipped."""
     def execute(self, block_rlp: bytes, system_calls: Sequence[tuple[bytes, bytes]]) -> ExecutedBlock:
-        """Check a block against every rule of its parent and execute it; raise `InvalidBlock` or `UnknownBlock`."""
+        """Validate a block against its parent and execute it, or raise `InvalidBlock` or `UnknownBlock`."""
     def commit(self, block: ExecutedBlock, *, make_head: bool) -> None:
         """Store block, receipts and state in one atomic, durable transaction; with ``make_head`` the same
         transaction makes it the canonical head (reorganising if its parent was not the head)."""
     def relax(self) -> None:
-        """Let commits return before they are on the disk, until `settle`. A killed process loses nothing by it;
-        after a power loss in between opening raises `StoreUnsettled`. No effect with ``sync=False``."""
+        """Let commits return before they reach the disk, until the next `Engine.settle`.
+
+        A killed process loses nothing. After a power loss in this period, opening the store raises
+        `StoreUnsettled`. This has no effect with ``sync=False``.
+        """
     def settle(self) -> None:
-        """Bring all commits to the disk, and let each wait for it again."""
+        """Flush all commits to disk and make later commits durable again."""
     def set_head(self, block_hash: bytes) -> tuple[list[bytes], list[bytes]]:
-        """Make a stored block canonical head; returns (removed, added) block hashes, newest first and oldest first."""
+        """Make a stored block the head. Return the removed (newest first) and added (oldest first) hashes."""
 
 # ---------------------------------------------------------------- conformance
 def run_state_test(document: bytes, forks: Sequence[str] | None = None) -> list[dict[str, Any]]:
@@ -332,22 +343,23 @@ def run_state_test(document: bytes, forks: Sequence[str] | None = None) -> list[
 
 # ---------------------------------------------------------------- sandbox (crates/sandbox)
 INSTRUMENTER_VERSION: int
+"""Version of the fuel table and the injected code. It is part of the chain's rules."""
 FUEL_MAX: int
-"""Version of the fuel table and of what is injected into programs; part of the chain's rules."""
+"""Maximum fuel that a unit can use, regardless of its limit."""
 
 class InvalidProgram(NoriaError):
     """A program that cannot be run. ``args == (kind, message)``.
 
-    ``kind`` is a stable word: ``"not-webassembly"``, ``"invalid"``, ``"feature"``, ``"limit"``, ``"import"``,
+    ``kind`` is a stable name: ``"not-webassembly"``, ``"invalid"``, ``"feature"``, ``"limit"``, ``"import"``,
     ``"reserved-export"`` (outside the determinism profile), ``"not-a-command"`` (no ``_start``, or an import that
-    nobody offers), ``"unsupported"`` (by this engine), ``"compiler"``.
+    the host lacks), ``"unsupported"`` (by this engine), ``"compiler"``.
     """
 
 class CacheFailure(NoriaError):
-    """The cache of compiled code cannot be used: others may write to it, the disk is full, or it cannot be read."""
+    """The compiled-code cache is writable by other users or unreadable, or its disk is full."""
 
 class MachineFailure(NoriaError):
-    """This machine could not run a unit (no memory, a defect of the engine). Never the result of a unit."""
+    """This machine could not run a unit (out of memory, or an engine bug). This is never a unit's result."""
 
 @final
 class Outcome:
@@ -358,10 +370,10 @@ class Outcome:
         """0 ok, 1 failed, 2 out of fuel, 3 too large at the start, 4 stack limit, 5 output limit."""
     @property
     def output(self) -> bytes:
-        """What the program wrote to stdout; of a failed unit the log."""
+        """The program's stdout, or the log if the unit failed."""
     @property
     def log(self) -> bytes:
-        """What it wrote to stderr, cut at 64 KiB."""
+        """The program's stderr, truncated to 64 KiB."""
     @property
     def fuel(self) -> int:
         """Fuel used; the whole limit with status 2."""
@@ -374,8 +386,10 @@ class Program:
     def id(self) -> bytes:
         """``H("noria/program/1" ‖ module bytes)``."""
     def run(self, input: bytes, fuel_limit: int) -> Outcome:
-        """Run one unit without the GIL. Nothing but its fuel ends it: for a limit in seconds run it in a process
-        that can be killed. Raise `MachineFailure`."""
+        """Run one unit with the GIL released. May raise `MachineFailure`.
+
+        Only fuel limits the run. For a time limit, run the unit in a process that can be killed.
+        """
 
 @final
 class Sandbox:
@@ -383,7 +397,7 @@ class Sandbox:
 
     ``engine`` is ``"wasmtime"`` (machine code), ``"baseline"`` (machine code without optional processor features),
     ``"pulley"`` or ``"wasmi"`` (interpreters; the latter without exceptions). All give a unit the same outcome.
-    ``cache_dir`` is made if it is not there. Raise `CacheFailure`, `MachineFailure`, or `ValueError` for an
+    ``cache_dir`` is created if missing. May raise `CacheFailure`, `MachineFailure`, or `ValueError` for an
     unknown engine.
     """
 
@@ -391,20 +405,26 @@ class Sandbox:
     @property
     def engine(self) -> str: ...
     def load(self, module: bytes, files: Mapping[str, bytes] | None = None) -> Program:
-        """Check, instrument and compile a module, or take it from the cache. ``files`` (path below ``/`` to
-        contents) are what the program can read. Compiling a large module takes a minute without the GIL; if another
-        process compiles the same one, wait for it. Raise `InvalidProgram`, `CacheFailure`, `ValueError` for a path."""
+        """Validate, instrument and compile a module, or load it from the cache.
+
+        ``files`` maps paths below ``/`` to the contents that the program can read. Compiling a large module
+        takes about a minute and releases the GIL. If another process is compiling the same module, this call
+        waits for it. May raise `InvalidProgram`, `CacheFailure`, or `ValueError` for an invalid path.
+        """
     def load_cached(self, program_id: bytes, files: Mapping[str, bytes] | None = None) -> Program | None:
-        """The program of this name if it is compiled already: neither reads nor needs the module."""
+        """Return the program with this ID if it is already compiled. This does not need the module."""
     def progress(self) -> tuple[str, int, int]:
-        """Stage and functions compiled of how many, of a `load` under way in another thread. Stages: ``"idle"``,
-        ``"instrumenting"``, ``"compiling"``, ``"waiting"`` (for another process), ``"loading"``."""
+        """Return (stage, compiled functions, total functions) of a `load` that runs in another thread.
+
+        The stages are ``"idle"``, ``"instrumenting"``, ``"compiling"``, ``"waiting"`` (for another process)
+        and ``"loading"``.
+        """
 
 def instrument(module: bytes) -> bytes:
-    """The module as it is compiled: with fuel and stack counters. Raise `InvalidProgram`."""
+    """Return the module with fuel and stack counters added, or raise `InvalidProgram`."""
 
 def inspect(module: bytes) -> dict[str, Any]:
-    """What validation finds out about a module: ``program_id``, ``bytes``, ``functions``, ``instructions``,
+    """Validate a module and return its properties: ``program_id``, ``bytes``, ``functions``, ``instructions``,
     ``imports`` and ``exports`` as pairs of names, ``memory_pages`` ``(initial, maximum | None) | None``, ``tables``,
     ``start``, ``exceptions``, ``simd``, ``relaxed_simd``, ``initial_beyond_limit``. Raise `InvalidProgram`."""
 
@@ -418,25 +438,49 @@ def take_snapshot(
     words: Sequence[tuple[int, int, int]] = (),
     padded: Sequence[tuple[int, int]] = (),
 ) -> bytes:
-    """A command that goes on where a reactor (exports ``memory``, ``_initialize``, ``host_alloc``, ``turn``) was after
-    running the texts of ``turns``: its ``_start`` runs ``entry``. ``files`` can be read until then. The functions of the
-    ranges ``cut`` (first, end) are left out, and the calls that ``constructors`` makes to them;
-    ``words`` (address, old, new) change its memory after them;
-    ``padded`` (function without results, bytes) take more of its stack. The bytes are the same on
-    every machine. Raise `InvalidProgram` (kinds ``invalid``, ``unfit``, ``turn``) or `MachineFailure`."""
+    """Run a reactor module and return a command module that resumes from its state.
+
+    The result is identical on every machine.
+
+    Parameters
+    ----------
+    module
+        A reactor that exports ``memory``, ``_initialize``, ``host_alloc`` and ``turn``.
+    files
+        Files that the reactor can read before the snapshot.
+    turns
+        Source texts to run before the snapshot.
+    entry
+        Source text that the command's ``_start`` runs.
+    cut
+        Ranges (first, end) of function indices to remove.
+    constructors
+        Index of a function whose calls to the removed functions are removed too.
+    words
+        Memory patches (address, old, new), applied after the turns.
+    padded
+        Pairs (index of a function without results, extra bytes of stack that it uses).
+
+    Raises
+    ------
+    InvalidProgram
+        With the kind ``invalid``, ``unfit`` or ``turn``.
+    MachineFailure
+        If this machine cannot run the module.
+    """
 
 # ---------------------------------------------------------------- network (crates/network)
 class NetworkError(NoriaError):
-    """Something that the network did not do. ``args == (kind, message)``.
+    """A network operation failed. ``args == (kind, message)``.
 
-    ``kind`` is a stable word: ``"configuration"``, ``"listen"``, ``"system"`` of a network that does not start;
-    ``"busy"`` (too much is under way), ``"closed"``, ``"unsupported"`` (no such topic or protocol), ``"malformed"``
-    (too long) of one that runs; ``"reset"``, ``"stalled"``, ``"ended"`` of a stream.
+    ``kind`` is a stable name. At startup it is ``"configuration"``, ``"listen"`` or ``"system"``. Later it is
+    ``"busy"`` (too many operations in flight), ``"closed"``, ``"unsupported"`` (unknown topic or protocol) or
+    ``"malformed"`` (too long).
     """
 
 @final
 class NetworkMessage:
-    """A message of gossip that awaits its verdict."""
+    """A gossip message that awaits validation."""
 
     @property
     def handle(self) -> int: ...
@@ -444,13 +488,13 @@ class NetworkMessage:
     def topic(self) -> str: ...
     @property
     def source(self) -> str:
-        """The peer that passed it on."""
+        """The peer that forwarded the message."""
     @property
     def data(self) -> bytes: ...
 
 @final
 class NetworkRequest:
-    """A peer's request that awaits its answer."""
+    """An inbound request that awaits its response."""
 
     @property
     def handle(self) -> int: ...
@@ -463,54 +507,31 @@ class NetworkRequest:
 
 @final
 class NetworkOutcome:
-    """What came of something that was asked for under a ticket."""
+    """The outcome of the command with this ticket."""
 
     @property
     def ticket(self) -> int: ...
     @property
     def data(self) -> bytes:
-        """A peer's answer; of a published message one byte, 1 where a peer was there; of a dial the peer's name."""
+        """A request's response, a dial's peer ID, or one byte for `publish`: 1 if it had a recipient."""
     @property
     def failure(self) -> str | None:
-        """``"not-connected"``, ``"unsupported"``, ``"timeout"``, ``"refused"``, ``"malformed"``, ``"busy"``,
-        ``"dial"``, ``"closed"``, of a stream ``"reset"``, ``"stalled"``, ``"ended"``, or ``None`` where it worked."""
+        """The kind of failure, or ``None`` on success.
+
+        The kinds are ``"not-connected"``, ``"unsupported"``, ``"timeout"``, ``"refused"``, ``"over-budget"``,
+        ``"malformed"``, ``"busy"``, ``"dial"`` and ``"closed"``.
+        """
     @property
     def message(self) -> str: ...
 
 @final
-class NetworkStream:
-    """A stream that a peer has opened, or that was asked for. It is reset when nobody holds it any more.
-
-    No method waits; what came of it is told under the ticket. One read and one write may be under way at a time.
-    """
-
-    @property
-    def ticket(self) -> int | None:
-        """The one that it was asked for under."""
-    @property
-    def peer(self) -> str: ...
-    @property
-    def protocol(self) -> str: ...
-    @property
-    def buffer_bytes(self) -> int:
-        """The most that one call of `write` takes."""
-    def read(self) -> int:
-        """The ticket of what comes; no bytes are the end."""
-    def write(self, data: bytes) -> int:
-        """The ticket of its outcome, which comes when the other end has room for them and they are on their way."""
-    def close_write(self) -> int:
-        """The ticket of its outcome."""
-    def reset(self) -> None:
-        """Whoever waits is told; twice is no error."""
-
-@final
 class NetworkNotice:
-    """Something that has happened to a peer, or to the network."""
+    """A change in the state of a peer or of the network."""
 
     @property
     def kind(self) -> str:
         """``"connected"``, ``"identified"``, ``"disconnected"``, ``"banned"``, ``"unbanned"``, ``"listening"``,
-        ``"lagged"`` (notices were lost, because nobody fetched them)."""
+        ``"lagged"`` (notices were lost because the queue was full)."""
     @property
     def peer(self) -> str: ...
     @property
@@ -543,10 +564,11 @@ class NetworkPeer:
 
 @final
 class Network:
-    """A libp2p swarm on threads of its own. No method waits, except the constructor and `close`.
+    """A libp2p swarm that runs on its own threads. Only the constructor and `close` block.
 
-    ``seed`` is the identity, 32 bytes; ``config`` is JSON (`noria.network.config.TransportConfig`). Methods raise
-    `NetworkError` where something cannot even be asked for, and `ValueError` for what is no address or no peer's name.
+    ``seed`` is the 32-byte identity, and ``config`` is a `noria.network.config.TransportConfig` as JSON.
+    Methods raise `NetworkError` if the swarm does not accept the command, and `ValueError` for a malformed
+    address or peer ID.
     """
 
     def __new__(cls, seed: bytes, config: bytes) -> Network: ...
@@ -554,40 +576,35 @@ class Network:
     def peer_id(self) -> str: ...
     @property
     def descriptor(self) -> int | None:
-        """A file descriptor that is readable while `drain` has something to give; only to be waited for, and none
-        when the network is closed."""
+        """A descriptor that is readable while events are queued, or ``None`` after `close`. Never read it."""
     @property
     def listening(self) -> list[str]: ...
-    def drain(
-        self, limit: int
-    ) -> list[NetworkMessage | NetworkRequest | NetworkOutcome | NetworkStream | NetworkNotice]:
+    def drain(self, limit: int) -> list[NetworkMessage | NetworkRequest | NetworkOutcome | NetworkNotice]:
         """Take at most ``limit`` events, oldest first."""
     def publish(self, topic: str, data: bytes) -> int:
-        """The ticket of its outcome."""
+        """Publish a message and return the ticket of the outcome."""
     def subscribe(self, topic: str, wanted: bool) -> None: ...
     def verdict(self, handle: int, verdict: str) -> None:
-        """``"accept"``, ``"ignore"`` or ``"reject"``. Too late is no error: the message was ignored by then."""
+        """Report ``"accept"``, ``"ignore"`` or ``"reject"``. A verdict after the timeout has no effect."""
     def request(self, peer: str, protocol: str, data: bytes, timeout_seconds: float | None = None) -> int:
-        """The ticket of its outcome."""
+        """Send a request and return the ticket of the outcome."""
     def serve(self, protocols: list[str], streams: list[str]) -> None:
-        """Take requests of these protocols, and streams of those, from now on, and no others."""
-    def open_stream(self, peer: str, protocol: str, timeout_seconds: float | None = None) -> int:
-        """The ticket of a `NetworkStream`, or of an outcome that says why there is none."""
+        """Replace the set of protocols for which this node accepts requests."""
     def respond(self, handle: int, data: bytes) -> bool:
-        """Answer a request; false where nobody waits any more."""
+        """Respond to a request. Return ``False`` if the request is no longer open."""
     def refuse(self, handle: int, reason: str) -> bool: ...
     def dial(self, address: str) -> int:
-        """The ticket of its outcome."""
+        """Dial an address and return the ticket of the outcome."""
     def disconnect(self, peer: str) -> None: ...
     def score(self, peer: str, delta: float, reason: str) -> None: ...
     def ban(self, peer: str, duration_seconds: float, reason: str) -> None: ...
     def unban(self, peer: str) -> None: ...
     def peers(self) -> list[NetworkPeer]: ...
     def bans(self) -> list[tuple[str, float, str]]:
-        """Peer, seconds left, reason."""
+        """Return (peer ID, seconds left, reason) for each ban."""
     def statistics(self) -> dict[str, int]: ...
     def close(self) -> None:
-        """Say goodbye and stop all threads, within a few seconds, without the GIL."""
+        """Disconnect all peers and stop all threads within a few seconds. Releases the GIL."""
 
 def peer_id(seed: bytes) -> str:
-    """The name of the peer that an identity's seed makes."""
+    """Return the peer ID that an identity seed yields."""

@@ -1,4 +1,4 @@
-"""A network in memory: what `noria.network.transport.Transport` promises, with delays, losses and cuts."""
+"""An in-memory `noria.network.transport.TransportProtocol` with delays, losses and partitions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ from noria.network.errors import (
     UnknownName,
 )
 from noria.network.peers import EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
-from noria.network.streams import Stream, StreamHandler
 from noria.network.transport import Handler, Message, Request, TransportProtocol, Validator, Verdict
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.hashes import blake3
@@ -28,16 +27,16 @@ SEEN_MAX = 10_000
 
 
 class MemoryNetwork:
-    """Transports that are all connected, except where a test cuts them off.
+    """A fully connected set of transports. A test can cut links.
 
     Parameters
     ----------
     seed
-        Of what is random.
+        Seed for the random delays and losses.
     delay
-        Seconds from peer to peer, shortest and longest.
+        Minimum and maximum latency of a link, in seconds.
     loss
-        Share of gossiped messages that get lost on a link.
+        Fraction of gossip messages that a link drops.
     """
 
     def __init__(
@@ -56,7 +55,7 @@ class MemoryNetwork:
         self.cut: set[frozenset[PeerId]] = set()
 
     def connect(self, name: str) -> MemoryTransport:
-        """Add a transport; everybody is told."""
+        """Add a transport and notify the others."""
         transport = MemoryTransport(self, PeerId(name))
         self.transports[transport.peer_id] = transport
         for other in self.transports.values():
@@ -65,7 +64,7 @@ class MemoryNetwork:
         return transport
 
     def reach(self, one: PeerId, other: PeerId) -> MemoryTransport | None:
-        """The other end, if there is a link to it."""
+        """Return the other transport if the link to it is up."""
         found = self.transports.get(other)
         if found is None or one == other or frozenset((one, other)) in self.cut:
             return None
@@ -179,16 +178,6 @@ class MemoryTransport:
     def serve(self, protocol: str, handler: Handler) -> None:
         self._handlers[protocol] = handler
 
-    # ------------------------------------------------------------ streams: it has none
-
-    async def open_stream(
-        self, peer: PeerId, protocol: str, *, timeout_seconds: float | None = None
-    ) -> Stream:
-        raise UnknownName(protocol)
-
-    def accept_streams(self, protocol: str, handler: StreamHandler) -> None:
-        raise UnknownName(protocol)
-
     # ------------------------------------------------------------ peers
 
     def events(self) -> Subscription[PeerEvent]:
@@ -228,4 +217,4 @@ class MemoryTransport:
         self._feed.close("transport-closed")
 
 
-_CHECK: Callable[[MemoryNetwork, PeerId], TransportProtocol] = MemoryTransport  # mypy: it fits the seam
+_CHECK: Callable[[MemoryNetwork, PeerId], TransportProtocol] = MemoryTransport  # mypy: checks the interface

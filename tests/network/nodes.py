@@ -1,4 +1,4 @@
-"""Nodes in processes of their own, as a test sees them."""
+"""Test handles for nodes in separate processes."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 class Node:
-    """A process of `tests.network.node_process`. What it tells is kept until somebody waits for it."""
+    """A `tests.network.node_process` process. Its events are buffered until a test consumes them."""
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.peer_id = ""
         self.address = ""
-        self.told: list[list[Any]] = []
+        self.events: list[list[Any]] = []
         self._news = asyncio.Condition()
         self._reading: asyncio.Task[None] | None = None
         self.process: asyncio.subprocess.Process | None = None
 
     async def start(self, *arguments: str) -> None:
-        self.told.clear()
+        self.events.clear()
         self.process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "tests.network.node_process", str(self.number), *arguments,
             cwd=REPOSITORY, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
@@ -42,42 +42,42 @@ class Node:
         assert process.stdout is not None
         while line := await process.stdout.readline():
             async with self._news:
-                self.told.append(json.loads(line))
+                self.events.append(json.loads(line))
                 self._news.notify_all()
 
     async def next(self, *words: Any) -> list[Any]:
-        """Return, and take, the first thing told that begins with these words; wait for it."""
+        """Wait for the first event that begins with these values, and consume it."""
 
         def take() -> list[Any] | None:
-            for index, told in enumerate(self.told):
-                if told[: len(words)] == list(words):
-                    return self.told.pop(index)
+            for index, event in enumerate(self.events):
+                if event[: len(words)] == list(words):
+                    return self.events.pop(index)
             return None
 
         async def found() -> list[Any]:
             async with self._news:
-                while (told := take()) is None:
+                while (event := take()) is None:
                     await self._news.wait()
-                return told
+                return event
 
         return await wait(found())  # type: ignore[no-any-return]
 
-    def tell(self, *command: Any) -> None:
+    def send(self, *command: Any) -> None:
         assert self.process is not None
         assert self.process.stdin is not None
         self.process.stdin.write(json.dumps(command).encode() + b"\n")
 
     async def ask(self, *command: Any, answer: str) -> Any:
-        self.tell(*command)
+        self.send(*command)
         return (await self.next(answer))[1]
 
     async def publish(self, topic: str, text: str, size: int = 0) -> None:
-        """Publish as soon as somebody listens."""
+        """Publish as soon as a peer has subscribed."""
         while not await self.ask("publish", topic, text, size, answer="published"):
             await asyncio.sleep(0.05)
 
     def heard(self, text: str) -> bool:
-        return any(told[0] == "message" and told[4].startswith(text) for told in self.told)
+        return any(event[0] == "message" and event[4].startswith(text) for event in self.events)
 
     def signal(self, number: signal.Signals) -> None:
         assert self.process is not None
@@ -95,7 +95,7 @@ class Node:
 
 @asynccontextmanager
 async def nodes(count: int) -> AsyncIterator[list[Node]]:
-    """Run so many nodes, of which each knows only the first; wait until all are connected to it."""
+    """Run `count` nodes that bootstrap from the first one, and wait until all are connected to it."""
     running = [Node(number) for number in range(1, count + 1)]
     try:
         await running[0].start()

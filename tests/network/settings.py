@@ -8,18 +8,16 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
 
-from noria.network.config import ProtocolSpec, StreamSpec, TopicSpec, TransportConfig, TransportLimits
+from noria.network.config import ProtocolSpec, TopicSpec, TransportConfig, TransportLimits
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId
 from noria.network.transport import Transport
 from noria.primitives.subscriptions import Subscription
 
 WAIT_SECONDS = 30.0
-"""Far more than anything takes here on a busy machine."""
+"""A generous timeout, even for a busy machine."""
 ECHO = "/test/echo/1"
 SLOW = "/test/slow/1"
 SMALL = "/test/small/1"
-RAW = "/test/raw/1"
-IDLE = "/test/idle/1"
 
 BASE = TransportConfig(
     network="test",
@@ -30,14 +28,10 @@ BASE = TransportConfig(
         ProtocolSpec(SLOW, 4096, 4096, 0.5),
         ProtocolSpec(SMALL, 16, 16, 20.0),
     ),
-    streams=(
-        StreamSpec(RAW, idle_seconds=WAIT_SECONDS, streams_per_peer=8, buffer_bytes=1 << 18),
-        StreamSpec(IDLE, idle_seconds=1.0, streams_per_peer=2, buffer_bytes=1 << 16),
-    ),
     listen=("/ip4/127.0.0.1/tcp/0",),
     redial_seconds=(0.1, 1.0),
     heartbeat_seconds=0.2,
-    # A verdict that comes late is none: on a busy machine that must not decide a test.
+    # A late verdict is ignored, which must not fail a test on a busy machine.
     limits=TransportLimits(validation_seconds=WAIT_SECONDS),
 )
 
@@ -48,7 +42,7 @@ def seed(number: int) -> bytes:
 
 
 def config(*bootstrap: str, **changes: Any) -> TransportConfig:
-    """Return the configuration of a node; changes of the limits go by their own names."""
+    """Return a node's configuration. `changes` may also name fields of the limits."""
     limits = {name: changes.pop(name) for name in list(changes) if hasattr(BASE.limits, name)}
     return replace(BASE, bootstrap=bootstrap, limits=replace(BASE.limits, **limits), **changes)
 
@@ -61,7 +55,7 @@ async def wait(awaited: Any) -> Any:
 async def until(
     events: Subscription[PeerEvent], kind: PeerEventKind, peer: PeerId | None = None
 ) -> PeerEvent:
-    """Return the next event of a kind, of a peer if one is named."""
+    """Return the next event of a kind, optionally for one peer only."""
     while True:
         event = await wait(events.get())
         if event.kind is kind and peer in (None, event.peer):
@@ -104,7 +98,7 @@ async def connected(*settings: TransportConfig) -> AsyncIterator[Sequence[Transp
 
 
 async def publish_until_heard(node: Transport, topic: str, data: bytes) -> None:
-    """Publish as soon as somebody listens: subscriptions travel a moment after the connection."""
+    """Publish as soon as a peer has subscribed. Subscriptions arrive shortly after the connection."""
     async with asyncio.timeout(WAIT_SECONDS):
         while not await node.publish(topic, data):
             await asyncio.sleep(0.02)

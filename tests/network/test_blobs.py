@@ -1,4 +1,4 @@
-"""Blobs from several peers, some of which lie: what arrives is right, and liars are banned."""
+"""Blob transfer from honest and dishonest peers: the blob arrives intact, and dishonest peers are banned."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def name_of(data: bytes, kind: BlobKind = BlobKind.BLOB) -> BlobName:
     return BlobName(kind, blob_id(data) if kind is BlobKind.BLOB else program_id(data))
 
 
-class Shelf:
+class BlobFolder:
     """Blobs in files."""
 
     def __init__(self, folder: Path, *blobs: bytes) -> None:
@@ -70,15 +70,15 @@ def settings(**changes: object) -> TransportConfig:
     return replace(config(**changes), protocols=(replace(PROTOCOL, timeout_seconds=2.0),))
 
 
-class Liar:
-    """Serves a blob, except what it changes."""
+class DishonestServer:
+    """Serves a blob with altered responses."""
 
     def __init__(self, server: BlobServer, change: Callable[[int, int, bytes], bytes]) -> None:
         self.server, self.change = server, change
 
     async def answer(self, request: Request) -> bytes:
-        _, what, _, place = REQUEST.unpack(request.data)
-        return self.change(what, place, await self.server.answer(request))
+        _, part, _, index = REQUEST.unpack(request.data)
+        return self.change(part, index, await self.server.answer(request))
 
 
 async def fetched(
@@ -108,14 +108,14 @@ TAG = len(BlobKind.BLOB.tag)
 )
 async def test_a_blob_of_any_size_arrives_whole(tmp_path: Path, size: int) -> None:
     data = blob(size)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     async with connected(settings(), settings()) as nodes:
         nodes[1].serve(PROTOCOL.name, server.answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data
     server.close()
 
 
-def test_the_values_of_the_pieces_give_the_name(tmp_path: Path) -> None:
+def test_the_leaves_hash_to_the_blob_id(tmp_path: Path) -> None:
     data = blob(1_500_000)
     path = tmp_path / "blob"
     path.write_bytes(data)
@@ -124,14 +124,14 @@ def test_the_values_of_the_pieces_give_the_name(tmp_path: Path) -> None:
         count = piece_count(len(data), kind)
         assert count == 6
         with path.open("rb") as file:
-            pieces = [read_piece(file, name, place) for place in range(count)]
-        leaves = b"".join(leaf(name, place, piece, count) for place, piece in enumerate(pieces))
+            pieces = [read_piece(file, name, index) for index in range(count)]
+        leaves = b"".join(leaf(name, index, piece, count) for index, piece in enumerate(pieces))
         assert blake3_root(leaves) == name.id == blake3(kind.tag + data)
 
 
 async def test_several_peers_share_the_work(tmp_path: Path) -> None:
     data = blob(6_000_000)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     served: dict[int, int] = {}
 
     def counting(number: int) -> Callable[[Request], object]:
@@ -151,63 +151,63 @@ async def test_several_peers_share_the_work(tmp_path: Path) -> None:
     server.close()
 
 
-def wrong_piece(what: int, place: int, answer: bytes) -> bytes:
-    return answer[:-1] + bytes([answer[-1] ^ 1]) if what == 1 and place == 2 else answer
+def wrong_piece(part: int, index: int, answer: bytes) -> bytes:
+    return answer[:-1] + bytes([answer[-1] ^ 1]) if part == 1 and index == 2 else answer
 
 
-def wrong_values(what: int, place: int, answer: bytes) -> bytes:
-    return answer if what else bytes(32) + answer[32:]
+def wrong_values(part: int, index: int, answer: bytes) -> bytes:
+    return answer if part else bytes(32) + answer[32:]
 
 
-def inner_nodes(what: int, place: int, answer: bytes) -> bytes:
-    """Answer with a shorter list that gives the same name."""
-    if what:
+def inner_nodes(part: int, index: int, answer: bytes) -> bytes:
+    """Answer with a shorter list that hashes to the same ID."""
+    if part:
         return answer
     return join(answer[:128]) + join(answer[128:])
 
 
 def join(leaves: bytes) -> bytes:
-    """Return the value of an inner node: what no piece has."""
+    """Return the hash of an inner node, which matches no piece."""
     return bytes(32) if not leaves else blake3_root(leaves)
 
 
-def cut_piece(what: int, place: int, answer: bytes) -> bytes:
-    return answer[: len(answer) // 2] if what else answer
+def cut_piece(part: int, index: int, answer: bytes) -> bytes:
+    return answer[: len(answer) // 2] if part else answer
 
 
-def no_values(what: int, place: int, answer: bytes) -> bytes:
-    return b"" if what == 0 else answer
+def no_values(part: int, index: int, answer: bytes) -> bytes:
+    return b"" if part == 0 else answer
 
 
-@pytest.mark.parametrize("lie", [wrong_piece, wrong_values, inner_nodes, cut_piece, no_values])
+@pytest.mark.parametrize("corrupt", [wrong_piece, wrong_values, inner_nodes, cut_piece, no_values])
 async def test_a_liar_is_banned_and_the_blob_arrives(
-    tmp_path: Path, lie: Callable[[int, int, bytes], bytes]
+    tmp_path: Path, corrupt: Callable[[int, int, bytes], bytes]
 ) -> None:
     data = blob(8 * PIECE_BYTES - 100)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     async with connected(settings(), settings(), settings()) as nodes:
-        reader, liar, honest = nodes
-        liar.serve(PROTOCOL.name, Liar(server, lie).answer)
+        reader, dishonest, honest = nodes
+        dishonest.serve(PROTOCOL.name, DishonestServer(server, corrupt).answer)
         honest.serve(PROTOCOL.name, server.answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data
-        if lie is not wrong_piece:  # Which peer is asked for that piece is chance.
-            await eventually(lambda: [ban.peer for ban in reader.bans()] == [liar.peer_id])
+        if corrupt is not wrong_piece:  # Either peer may get the request for that piece.
+            await eventually(lambda: [ban.peer for ban in reader.bans()] == [dishonest.peer_id])
         assert honest.peer_id in [peer.peer for peer in reader.peers()]
     server.close()
 
 
 async def test_a_transfer_goes_on_where_it_stopped(tmp_path: Path) -> None:
     data = blob(20 * PIECE_BYTES)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     asked: list[int] = []
     stop_after = 8
 
     async def answer(request: Request) -> bytes:
-        _, what, _, place = REQUEST.unpack(request.data)
-        if what:
+        _, part, _, index = REQUEST.unpack(request.data)
+        if part:
             if len(asked) >= stop_after:
                 raise Refusal("enough")
-            asked.append(place)
+            asked.append(index)
         return await server.answer(request)
 
     async with connected(settings(), settings()) as nodes:
@@ -216,7 +216,7 @@ async def test_a_transfer_goes_on_where_it_stopped(tmp_path: Path) -> None:
             await fetched(tmp_path, data, tuple(nodes))
         partial = tmp_path / "fetched.partial"
         assert partial.exists()
-        # One piece rots meanwhile: it is fetched again.
+        # Corrupt one stored piece, so the transfer must fetch it again.
         with partial.open("r+b") as file:
             file.seek(3 * PIECE_BYTES)
             file.write(b"rot")
@@ -230,7 +230,7 @@ async def test_a_transfer_goes_on_where_it_stopped(tmp_path: Path) -> None:
 
 async def test_a_peer_that_hangs_delays_and_does_not_hinder(tmp_path: Path) -> None:
     data = blob(6 * PIECE_BYTES)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
 
     async def hang(request: Request) -> bytes:
         if REQUEST.unpack(request.data)[1]:
@@ -247,21 +247,21 @@ async def test_a_peer_that_hangs_delays_and_does_not_hinder(tmp_path: Path) -> N
 
 async def test_a_budget_that_is_used_up_only_slows(tmp_path: Path) -> None:
     data = blob(8 * PIECE_BYTES)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     async with connected(settings(), settings(peer_requests=Budget(4, 4))) as nodes:
         nodes[1].serve(PROTOCOL.name, server.answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data
     server.close()
 
 
-async def test_what_cannot_be_had_is_named(tmp_path: Path) -> None:
+async def test_an_unavailable_blob_raises_a_named_error(tmp_path: Path) -> None:
     data = blob(3 * PIECE_BYTES)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     async with connected(settings(), settings()) as nodes:
         nodes[1].serve(PROTOCOL.name, server.answer)
         with pytest.raises(BlobUnavailable, match="not here"):
             await fetched(tmp_path, b"another", tuple(nodes))
-        with pytest.raises(BlobUnavailable, match="nobody was asked"):
+        with pytest.raises(BlobUnavailable, match="no peers to ask"):
             await fetched(tmp_path, data, tuple(nodes[:1]))
         for most in (PIECE_BYTES, 3 * PIECE_BYTES - 1):
             with pytest.raises(BlobTooLong, match=f"longer than {most} bytes"):
@@ -274,26 +274,26 @@ async def ask(server: BlobServer, data: bytes) -> bytes:
     return await server.answer(Request(PROTOCOL.name, PeerId("x"), data))
 
 
-async def test_a_server_refuses_what_is_no_request(tmp_path: Path) -> None:
+async def test_a_server_refuses_malformed_requests(tmp_path: Path) -> None:
     data = blob(1000)
-    server = BlobServer(Shelf(tmp_path, data))
+    server = BlobServer(BlobFolder(tmp_path, data))
     good = REQUEST.pack(0, 1, blob_id(data), 0)
     assert await ask(server, good) == data
     for bad in (b"", good[:-1], good + b"x", b"\xff" + good[1:], REQUEST.pack(0, 1, bytes(32), 0)):
         with pytest.raises(Refusal):
             await ask(server, bad)
-    for place in (1, 2**32 - 1):
+    for index in (1, 2**32 - 1):
         with pytest.raises(Refusal, match="no such piece"):
-            await ask(server, REQUEST.pack(0, 1, blob_id(data), place))
+            await ask(server, REQUEST.pack(0, 1, blob_id(data), index))
     server.close()
 
 
 STORED = [blob(1000), blob(2 * PIECE_BYTES + 1)]
 REQUESTS = [
-    REQUEST.pack(kind.value, what, name_of(data, kind).id, place)
+    REQUEST.pack(kind.value, part, name_of(data, kind).id, index)
     for data in STORED
     for kind in BlobKind
-    for what, place in ((0, 0), (1, 0), (1, 2))
+    for part, index in ((0, 0), (1, 0), (1, 2))
 ]
 
 
@@ -315,17 +315,17 @@ def test_any_bytes_are_a_request_or_refused(
     tmp_path_factory: pytest.TempPathFactory, requests: list[bytes]
 ) -> None:
     async def story() -> None:
-        server = BlobServer(Shelf(tmp_path_factory.mktemp("shelf"), *STORED))
+        server = BlobServer(BlobFolder(tmp_path_factory.mktemp("source"), *STORED))
         for request in requests:
             try:
                 found = await ask(server, request)
             except Refusal:
                 continue
-            kind, what, name, place = REQUEST.unpack(request)
+            kind, part, name, index = REQUEST.unpack(request)
             data = next(data for data in STORED if name_of(data, BlobKind(kind)).id == name)
-            assert what in (0, 1)
-            if what == 1:
-                assert found == read_part(data, place, BlobKind(kind))
+            assert part in (0, 1)
+            if part == 1:
+                assert found == read_part(data, index, BlobKind(kind))
             else:
                 assert len(found) == 32 * piece_count(len(data), BlobKind(kind))
         server.close()
@@ -333,16 +333,16 @@ def test_any_bytes_are_a_request_or_refused(
     asyncio.run(story())
 
 
-def read_part(data: bytes, place: int, kind: BlobKind) -> bytes:
-    """A piece of a blob, cut from all that is hashed."""
+def read_part(data: bytes, index: int, kind: BlobKind) -> bytes:
+    """Return a piece, sliced from the tag and the data."""
     whole = kind.tag + data
-    return whole[place * PIECE_BYTES : (place + 1) * PIECE_BYTES].removeprefix(b"" if place else kind.tag)
+    return whole[index * PIECE_BYTES : (index + 1) * PIECE_BYTES].removeprefix(b"" if index else kind.tag)
 
 
 async def test_a_server_keeps_few_files_open(tmp_path: Path) -> None:
     blobs = [blob(1000 + number) for number in range(3 * FILES_OPEN)]
-    shelf = Shelf(tmp_path, *blobs)
-    server = BlobServer(shelf)
+    source = BlobFolder(tmp_path, *blobs)
+    server = BlobServer(source)
     for _ in range(2):
         for data in blobs:
             leaves, piece = await asyncio.gather(
@@ -350,19 +350,19 @@ async def test_a_server_keeps_few_files_open(tmp_path: Path) -> None:
                 ask(server, REQUEST.pack(0, 1, blob_id(data), 0)),
             )
             assert (leaves, piece) == (blob_id(data), data)
-            assert sum(not file.closed for file in shelf.opened) <= FILES_OPEN
+            assert sum(not file.closed for file in source.opened) <= FILES_OPEN
     server.close()
-    assert all(file.closed for file in shelf.opened)
+    assert all(file.closed for file in source.opened)
 
 
-def test_a_piece_that_cannot_be_one_is_refused() -> None:
-    for place, data, alone in (
+def test_an_invalid_piece_has_no_leaf_hash() -> None:
+    for index, data, alone in (
         (0, b"", False),
         (0, bytes(PIECE_BYTES + 1), False),
         (1, b"x", True),
         (2**63, b"x", False),
     ):
         with pytest.raises(ValueError, match="piece"):
-            blake3_leaf(place, data, alone)
+            blake3_leaf(index, data, alone)
     with pytest.raises(ValueError, match="32 bytes each"):
         blake3_root(b"x" * 33)

@@ -1,4 +1,4 @@
-"""Whatever bytes come to the port, and however fast, the node goes on within its memory."""
+"""Arbitrary bytes and floods neither stop a node nor exceed its memory limits."""
 
 from __future__ import annotations
 
@@ -38,21 +38,21 @@ def port(node: Transport) -> int:
 
 
 async def send(node: Transport, data: bytes, *, read: bool) -> bytes:
-    """Send bytes to a node's port, and return what it says until it hangs up or says nothing for a moment."""
+    """Send bytes to a node's port and return its reply, up to a disconnection or a short silence."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port(node))
-    said = b""
+    reply = b""
     with suppress(TimeoutError, ConnectionError):
         writer.write(data)
         await wait(writer.drain())
         while read:
             more = await asyncio.wait_for(reader.read(4096), 0.1)
-            said, read = said + more, bool(more)
+            reply, read = reply + more, bool(more)
     writer.close()
-    return said
+    return reply
 
 
 def mutations(count: int) -> list[bytes]:
-    """Return bytes that are nearly a handshake, or not at all; the same on every run."""
+    """Return a deterministic list of corrupted handshakes and garbage."""
     source = random.Random(11)
     handshake = MULTISTREAM + NOISE + struct.pack(">H", 48) + source.randbytes(48)
     found = [
@@ -89,11 +89,11 @@ async def test_any_bytes_on_the_port_change_nothing_for_others() -> None:
         assert node.statistics()["connections_refused"] > 100
 
 
-async def test_a_node_says_what_it_speaks_before_a_secret_is_agreed_and_nothing_else() -> None:
+async def test_a_node_only_negotiates_protocols_before_the_handshake() -> None:
     async with transport(1) as node:
-        said = await send(node, MULTISTREAM + b"\x0b/plaintext\n", read=True)
-        assert said.startswith(MULTISTREAM)
-        assert b"noria" not in said
+        reply = await send(node, MULTISTREAM + b"\x0b/plaintext\n", read=True)
+        assert reply.startswith(MULTISTREAM)
+        assert b"noria" not in reply
 
 
 async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
@@ -102,7 +102,7 @@ async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
         transport(2) as honest,
     ):
         silent = [await asyncio.open_connection("127.0.0.1", port(node)) for _ in range(8)]
-        # They take all the room there is for this address, and not for long.
+        # They use all connections of this IP address, but only until the handshake timeout.
         ends = await wait(asyncio.gather(*(reader.read() for reader, _ in silent), return_exceptions=True))
         assert all(end == b"" or end == MULTISTREAM or isinstance(end, ConnectionError) for end in ends)
         for _, writer in silent:
@@ -111,7 +111,7 @@ async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
 
 
 def resident() -> int:
-    """Return the bytes of memory that this process has."""
+    """Return the resident memory of this process in bytes."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096
 
 
@@ -124,16 +124,16 @@ async def test_a_flood_takes_no_more_memory_than_declared() -> None:
         validation_seconds=1.0,
     )
     never = asyncio.Event()
-    judged = 0
+    validated = 0
 
-    async def judge(_: Message) -> Verdict:
-        nonlocal judged
-        judged += 1
+    async def validate(_: Message) -> Verdict:
+        nonlocal validated
+        validated += 1
         await never.wait()
         return Verdict.ACCEPT
 
     async with transport(99, settings) as node:
-        node.subscribe("blocks", judge)
+        node.subscribe("blocks", validate)
         flood = Node(1)
         try:
             await flood.start(node.addresses[0])
@@ -146,7 +146,7 @@ async def test_a_flood_takes_no_more_memory_than_declared() -> None:
         finally:
             await flood.kill()
         assert grown < 64 << 20, grown
-        assert 1 <= judged <= 64
+        assert 1 <= validated <= 64
         assert node.statistics()["messages_dropped"] > 50
 
 
@@ -157,10 +157,10 @@ async def test_a_flood_leaves_the_event_loop_its_turns() -> None:
     def pending() -> int:
         return node.statistics()["messages_pending"]
 
-    def judge(_: Message) -> Verdict:
+    def validate(_: Message) -> Verdict:
         nonlocal seen
         seen += 1
-        if seen == 2:  # The loop stands still until there is far more to judge than fits into a turn.
+        if seen == 2:  # Block the loop until far more messages are queued than one batch holds.
             deadline = time.monotonic() + WAIT_SECONDS
             while pending() < 3 * BATCH and time.monotonic() < deadline:
                 time.sleep(0.005)
@@ -174,7 +174,7 @@ async def test_a_flood_leaves_the_event_loop_its_turns() -> None:
             await asyncio.sleep(0)
 
     async with connected(settings, config()) as (node, flood):
-        node.subscribe("votes", judge)
+        node.subscribe("votes", validate)
         await publish_until_heard(flood, "votes", b"first")
         await eventually(lambda: seen == 1)
         watching = asyncio.create_task(watch())

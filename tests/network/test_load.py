@@ -1,4 +1,4 @@
-"""What load does to a network, and what it must not do: nobody is banned, and nobody stays deaf."""
+"""Load must neither ban a peer nor cut it off from gossip."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TOPICS = (TopicSpec("blocks", 1 << 20, 2.0), TopicSpec("payments", 128 << 10, 0.
 
 
 async def pay(authors: tuple[Transport, ...]) -> None:
-    """Publish payments, from the authors in turn, as fast as they come in a rush."""
+    """Publish a burst of payments, rotating through the authors."""
     begin = time.monotonic()
     for number in range(PAYMENTS):
         await asyncio.sleep(begin + number / PAYMENTS_PER_SECOND - time.monotonic())
@@ -33,14 +33,14 @@ async def pay(authors: tuple[Transport, ...]) -> None:
         await authors[number % len(authors)].publish("payments", payment)
 
 
-async def test_after_a_rush_of_payments_every_peer_hears_every_block_and_nobody_is_banned() -> None:
+async def test_a_burst_of_payments_loses_no_block_and_bans_no_peer() -> None:
     heard: Counter[bytes] = Counter()
 
     def hear(message: Message) -> Verdict:
         heard[message.data] += 1
         return Verdict.ACCEPT
 
-    # All but the first know only the first, which passes messages on to some and lists them for the others.
+    # A star: the hub forwards messages to its mesh and advertises them to the other peers.
     settings = config(topics=TOPICS, connections_per_ip=PEERS, heartbeat_seconds=0.7)
     async with connected(*[settings] * PEERS) as nodes:
         for node in nodes:
@@ -58,7 +58,7 @@ async def test_after_a_rush_of_payments_every_peer_hears_every_block_and_nobody_
         assert sum(node.statistics()["gossip_ended"] for node in nodes) == 0
 
 
-async def test_who_leaves_a_topic_blames_nobody_for_what_was_on_its_way() -> None:
+async def test_unsubscribing_does_not_penalise_messages_in_flight() -> None:
     async with connected(config(topics=TOPICS), config(topics=TOPICS)) as (leaving, author):
         leaving.subscribe("payments", lambda _: Verdict.ACCEPT)
         await publish_until_heard(author, "payments", b"first")
@@ -72,7 +72,7 @@ async def test_who_leaves_a_topic_blames_nobody_for_what_was_on_its_way() -> Non
         assert leaving.peers()[0].score >= 0
 
 
-async def test_a_stopped_peer_is_let_go_though_much_waits_for_it() -> None:
+async def test_a_stopped_peer_is_disconnected_despite_queued_messages() -> None:
     settings = config(ping_seconds=4.0)
     async with connected(settings) as (node,), asyncio.TaskGroup() as tasks:
         stopped = Node(2)

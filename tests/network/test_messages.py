@@ -1,4 +1,4 @@
-"""What nodes ask each other about blocks: one encoding each, bounded, and nothing else is read."""
+"""Sync messages have one bounded encoding each, and decoders reject all other input."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_blocks_come_back(blocks: list[bytes]) -> None:
 
 
 @given(st.binary(max_size=300), st.none() | st.binary(max_size=300))
-def test_a_block_travels_with_its_input(block: bytes, data: bytes | None) -> None:
+def test_a_block_is_sent_with_its_input(block: bytes, data: bytes | None) -> None:
     assert decode_sent_block(encode_sent_block(SentBlock(block, data)), DEVNET) == SentBlock(block, data)
 
 

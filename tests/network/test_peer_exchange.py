@@ -1,4 +1,4 @@
-"""Whoever knows one peer finds the others, and what peers tell cannot be made use of against anybody."""
+"""One peer is enough to discover the network, and hostile peer lists do no harm."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from noria.network.errors import DialFailed, InvalidAddress, Refusal, RequestTim
 from noria.network.peer_exchange import (
     DIALS_PER_MINUTE,
     DIALS_WAITING,
-    DISAPPOINTMENT,
-    FRUITLESS_MAX,
-    LIE,
-    TAKEN_MAX,
+    MALFORMED_PENALTY,
     TRIES_MAX,
-    ExchangePace,
+    UNREACHABLE_MAX,
+    UNREACHABLE_PENALTY,
+    USED_PER_LIST_MAX,
+    ExchangeIntervals,
     PeerExchange,
 )
 from noria.network.peer_lists import (
@@ -40,7 +40,7 @@ from noria.network.peer_lists import (
     encode_peers,
     encode_peers_request,
     read_address,
-    tellable,
+    shareable_peers,
 )
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.network.transport import Request, Transport, peer_id
@@ -52,7 +52,7 @@ from tests.virtual_time import run_virtually
 
 PROTOCOL = "/test/peers/1"
 SPEC = ProtocolSpec(PROTOCOL, REQUEST_BYTES_MAX, ANSWER_BYTES_MAX, 10.0)
-QUICK = ExchangePace(look=0.1, ask=0.2, retry=60.0)
+QUICK = ExchangeIntervals(check=0.1, ask=0.2, retry=60.0)
 
 
 def name(number: int) -> PeerId:
@@ -82,10 +82,10 @@ def info(number: int, address: str, *listens: str, **changes: Any) -> PeerInfo:
         max_size=PEERS_MAX,
     )
 )
-def test_a_list_comes_back_as_it_was_told(told: list[tuple[int, list[tuple[Any, int]]]]) -> None:
+def test_a_list_round_trips(listed: list[tuple[int, list[tuple[Any, int]]]]) -> None:
     records = [
         PeerRecord(name(number), tuple(SocketAddress(ip, port) for ip, port in addresses))
-        for number, addresses in told
+        for number, addresses in listed
     ]
     encoded = encode_peers(records)
     assert len(encoded) <= ANSWER_BYTES_MAX
@@ -97,7 +97,7 @@ def test_a_list_comes_back_as_it_was_told(told: list[tuple[int, list[tuple[Any, 
     assert [[(a.ip, a.port) for a in record.addresses] for record in decoded] == plain
 
 
-TOLD = [
+PEER_LISTS = [
     encode_peers(records)
     for records in (
         [],
@@ -108,7 +108,7 @@ TOLD = [
 ]
 
 
-@given(bytes_like(TOLD))
+@given(bytes_like(PEER_LISTS))
 def test_any_bytes_are_a_list_or_a_named_error(data: bytes) -> None:
     try:
         found = decode_peers(data)
@@ -116,7 +116,7 @@ def test_any_bytes_are_a_list_or_a_named_error(data: bytes) -> None:
         return
     assert len(found) <= PEERS_MAX
     assert all(len(record.addresses) <= ADDRESSES_MAX for record in found)
-    # One address has two encodings, and nothing else has.
+    # Only an IPv4 address has a second encoding, its IPv6-mapped form.
     again = encode_peers(found)
     assert decode_peers(again) == found
     assert again == data or b"\xff\xff" in data
@@ -128,7 +128,7 @@ def test_any_bytes_are_a_request_for_peers_or_a_named_error(data: bytes) -> None
 
 
 @pytest.mark.parametrize(
-    "told",
+    "listed",
     [
         [[name(1).encode(), [b"\x7f\0\0\1\1\1"] * (ADDRESSES_MAX + 1)]],
         [[name(1).encode(), []]] * (PEERS_MAX + 1),
@@ -141,13 +141,13 @@ def test_any_bytes_are_a_request_for_peers_or_a_named_error(data: bytes) -> None
         [b"x"],
     ],
 )
-def test_lists_that_are_none_are_refused(told: Any) -> None:
+def test_malformed_lists_are_refused(listed: Any) -> None:
     with pytest.raises(InvalidMessage):
-        decode_peers(encode(told))
+        decode_peers(encode(listed))
 
 
 @pytest.mark.parametrize("count", [0, PEERS_MAX + 1, 255])
-def test_so_many_peers_are_told_and_no_more(count: int) -> None:
+def test_the_peer_count_is_bounded(count: int) -> None:
     with pytest.raises(InvalidMessage):
         decode_peers_request(encode_peers_request(count))
     assert decode_peers_request(encode_peers_request(PEERS_MAX)) == PEERS_MAX
@@ -174,39 +174,39 @@ def test_so_many_peers_are_told_and_no_more(count: int) -> None:
         ("/ip6/ff02::1/tcp/1", None),
     ],
 )
-def test_addresses_reach_so_far(text: str, scope: Scope | None) -> None:
+def test_addresses_have_a_scope(text: str, scope: Scope | None) -> None:
     assert socket(text).scope is scope
 
 
 @pytest.mark.parametrize(
     "text", ["", "/dns4/a.example/tcp/1", "/ip4/1.2.3/tcp/1", "/ip4/1.2.3.4/udp/1", "/ip4/1.2.3.4/tcp/65536"]
 )
-def test_other_addresses_are_not_told(text: str) -> None:
+def test_other_address_forms_are_not_shared(text: str) -> None:
     assert read_address(text) is None
 
 
-def test_what_is_told_reaches_at_least_as_far_as_who_asks() -> None:
+def test_shared_addresses_are_no_more_local_than_the_asker() -> None:
     here, near, far = "/ip4/127.0.0.1/tcp/9", "/ip4/10.0.0.2/tcp/9", "/ip4/8.8.8.8/tcp/9"
     peers = [info(1, "/ip4/127.0.0.1/tcp/5000", here, near, far)]
-    for address, told in (
+    for address, listed in (
         ("/ip4/127.0.0.1/tcp/6000", [here, near, far]),
         ("/ip4/10.0.0.7/tcp/6000", [near, far]),
         ("/ip4/9.9.9.9/tcp/6000", [far]),
         ("/dns4/a.example/tcp/1", [far]),
     ):
-        (record,) = tellable(peers, info(2, address))
-        assert record.addresses == tuple(map(socket, told))
-    assert tellable([info(1, "/ip4/127.0.0.1/tcp/5000", here)], info(2, "/ip4/10.0.0.7/tcp/1")) == []
+        (record,) = shareable_peers(peers, info(2, address))
+        assert record.addresses == tuple(map(socket, listed))
+    assert shareable_peers([info(1, "/ip4/127.0.0.1/tcp/5000", here)], info(2, "/ip4/10.0.0.7/tcp/1")) == []
 
 
-def test_only_what_was_dialled_or_told_by_the_peer_itself_is_passed_on() -> None:
+def test_only_dialled_or_advertised_addresses_are_shared() -> None:
     asker = info(9, "/ip4/127.0.0.1/tcp/1")
     incoming, outgoing = "/ip4/127.0.0.1/tcp/50001", "/ip4/127.0.0.1/tcp/50002"
     peers = [info(1, incoming), info(2, outgoing, outbound=True), asker]
-    assert [record.peer for record in tellable(peers, asker)] == [name(2)]
-    # Who has not said what it is, or is in bad standing, is nobody to pass on.
-    assert tellable([info(3, outgoing, outbound=True, agent="")], asker) == []
-    assert tellable([info(3, outgoing, outbound=True, score=-1.0)], asker) == []
+    assert [record.peer for record in shareable_peers(peers, asker)] == [name(2)]
+    # Unidentified peers and peers with a negative score are not shared.
+    assert shareable_peers([info(3, outgoing, outbound=True, agent="")], asker) == []
+    assert shareable_peers([info(3, outgoing, outbound=True, score=-1.0)], asker) == []
 
 
 # ---------------------------------------------------------------- real peers
@@ -222,22 +222,22 @@ async def test_six_nodes_that_know_one_find_each_other() -> None:
             )
             stack.push_async_callback(node.close)
             nodes.append(node)
-            exchange = PeerExchange(node, PROTOCOL, wanted=5, pace=QUICK)
+            exchange = PeerExchange(node, PROTOCOL, wanted=5, intervals=QUICK)
             exchange.start()
             stack.push_async_callback(exchange.stop)
         await eventually(lambda: all(len(node.peers()) == 5 for node in nodes))
-        # Nobody is held in bad standing for what it told.
+        # Honest lists cause no penalty.
         assert not any(node.bans() for node in nodes)
 
 
-# ---------------------------------------------------------------- hostile tellers
+# ---------------------------------------------------------------- hostile sources
 
 
 class Stub:
-    """A transport with one peer, which tells what a test wants; nobody else is there."""
+    """A transport with a single peer, whose responses the test controls."""
 
-    def __init__(self, teller: PeerInfo, answer: bytes, present: Sequence[str] = ()) -> None:
-        self.infos, self.answer, self.present = [teller], answer, present
+    def __init__(self, source: PeerInfo, answer: bytes, present: Sequence[str] = ()) -> None:
+        self.infos, self.answer, self.present = [source], answer, present
         self.asked, self.dialled = 0, list[str]()
         self.scores: list[float] = []
         self.handler: Any = None
@@ -270,7 +270,7 @@ class Stub:
         if "/p2p/1111" in address:
             raise InvalidAddress(address)
         if not any(address.startswith(present) for present in self.present):
-            raise DialFailed("nobody is there")
+            raise DialFailed("unreachable")
         peer = PeerId(address.rpartition("/")[2])
         self.infos.append(replace(self.infos[0], peer=peer, address=address.partition("/p2p/")[0]))
         return peer
@@ -279,7 +279,7 @@ class Stub:
         self.scores.append(delta)
 
 
-def told(count: int, ip: str = "8.8.0.0", *, first: int = 200, each: int = 1) -> bytes:
+def listed(count: int, ip: str = "8.8.0.0", *, first: int = 200, each: int = 1) -> bytes:
     start = int(ip_address(ip))
     return encode_peers(
         [
@@ -292,8 +292,8 @@ def told(count: int, ip: str = "8.8.0.0", *, first: int = 200, each: int = 1) ->
     )
 
 
-def lived(stub: Stub, seconds: float, *, wanted: int = 16) -> Stub:
-    """Let peer exchange run over a stub for a time."""
+def run_exchange(stub: Stub, seconds: float, *, wanted: int = 16) -> Stub:
+    """Run peer exchange on a stub for the given time."""
 
     async def story() -> None:
         exchange = PeerExchange(stub, PROTOCOL, wanted=wanted)  # type: ignore[arg-type]
@@ -308,38 +308,38 @@ def lived(stub: Stub, seconds: float, *, wanted: int = 16) -> Stub:
 PUBLIC = info(1, "/ip4/9.9.9.9/tcp/9")
 
 
-def test_a_list_of_the_absent_is_dialled_once_and_costs_who_told_it() -> None:
-    stub = lived(Stub(PUBLIC, told(PEERS_MAX, each=ADDRESSES_MAX)), 25)
-    assert len(stub.dialled) == len(set(stub.dialled)) == TAKEN_MAX * TRIES_MAX
-    assert stub.scores == [DISAPPOINTMENT]
-    # It is not asked again for an hour.
-    assert lived(stub, 600).asked == 2  # once by each life
+def test_unreachable_peers_are_dialled_once_and_penalise_the_source() -> None:
+    stub = run_exchange(Stub(PUBLIC, listed(PEERS_MAX, each=ADDRESSES_MAX)), 25)
+    assert len(stub.dialled) == len(set(stub.dialled)) == USED_PER_LIST_MAX * TRIES_MAX
+    assert stub.scores == [UNREACHABLE_PENALTY]
+    # The source is suspended for an hour.
+    assert run_exchange(stub, 600).asked == 2  # once per run
 
 
 def test_no_more_is_dialled_than_the_minute_allows_whatever_is_told() -> None:
     class Inventive(Stub):
         async def request(self, *arguments: Any, **options: Any) -> bytes:
             self.asked += 1
-            return told(PEERS_MAX, first=1_000 * self.asked, ip=f"8.{self.asked}.0.0", each=2)
+            return listed(PEERS_MAX, first=1_000 * self.asked, ip=f"8.{self.asked}.0.0", each=2)
 
         def score(self, peer: PeerId, delta: float, reason: str) -> None:
             self.scores.append(delta)
 
     stub = Inventive(PUBLIC, b"")
     stub.infos += [info(number, f"/ip4/9.9.9.{number}/tcp/9") for number in range(2, 14)]
-    lived(stub, 59)
+    run_exchange(stub, 59)
     assert len(stub.dialled) <= DIALS_PER_MINUTE
 
 
-def test_peers_that_wait_to_be_dialled_are_bounded_however_many_tell_of_more() -> None:
+def test_the_dial_queue_is_bounded_across_sources() -> None:
     class Inventive(Stub):
         async def request(self, *arguments: Any, **options: Any) -> bytes:
             self.asked += 1
-            return told(PEERS_MAX, first=1_000 * self.asked, ip=f"8.{self.asked % 256}.0.0", each=2)
+            return listed(PEERS_MAX, first=1_000 * self.asked, ip=f"8.{self.asked % 256}.0.0", each=2)
 
         async def dial(self, address: str) -> PeerId:
             await asyncio.sleep(15.0)
-            raise DialFailed("nobody is there")
+            raise DialFailed("unreachable")
 
     async def story() -> None:
         stub = Inventive(PUBLIC, b"")
@@ -359,7 +359,7 @@ def test_peers_that_wait_to_be_dialled_are_bounded_however_many_tell_of_more() -
 
 def test_one_address_under_many_names_is_dialled_once() -> None:
     records = [PeerRecord(name(200 + n), (socket("/ip4/8.8.8.8/tcp/9"),)) for n in range(PEERS_MAX)]
-    stub = lived(Stub(PUBLIC, encode_peers(records)), 250)
+    stub = run_exchange(Stub(PUBLIC, encode_peers(records)), 250)
     assert len(stub.dialled) == 1
 
 
@@ -369,41 +369,41 @@ def test_a_stranger_cannot_make_this_node_dial_its_own_machine_or_network() -> N
         "/ip4/169.254.169.254/tcp/80",
     ]  # fmt: skip
     records = [PeerRecord(name(200 + n), (socket(text),)) for n, text in enumerate(inside)]
-    assert lived(Stub(PUBLIC, encode_peers(records)), 120).dialled == []
+    assert run_exchange(Stub(PUBLIC, encode_peers(records)), 120).dialled == []
     near = info(1, "/ip4/10.0.0.9/tcp/9")
-    assert len(lived(Stub(near, encode_peers(records)), 120).dialled) == 3
+    assert len(run_exchange(Stub(near, encode_peers(records)), 120).dialled) == 3
 
 
 def test_the_known_and_this_node_itself_are_not_dialled() -> None:
     records = [PeerRecord(name(n), (socket("/ip4/8.8.8.8/tcp/9"),)) for n in (1, 100)]
-    assert lived(Stub(PUBLIC, encode_peers(records)), 120).dialled == []
+    assert run_exchange(Stub(PUBLIC, encode_peers(records)), 120).dialled == []
 
 
-def test_with_enough_peers_nobody_is_asked() -> None:
-    stub = lived(Stub(PUBLIC, told(PEERS_MAX)), 120, wanted=1)
+def test_a_node_with_enough_peers_requests_no_lists() -> None:
+    stub = run_exchange(Stub(PUBLIC, listed(PEERS_MAX)), 120, wanted=1)
     assert (stub.asked, stub.dialled) == (0, [])
 
 
 def test_no_more_peers_are_taken_than_are_wanted() -> None:
-    stub = lived(Stub(PUBLIC, told(PEERS_MAX), present=["/ip4/8.8."]), 120, wanted=4)
-    # Those that were on their way when the last place was taken are let in.
+    stub = run_exchange(Stub(PUBLIC, listed(PEERS_MAX), present=["/ip4/8.8."]), 120, wanted=4)
+    # Dials that were in flight when the node reached its target still complete.
     assert 4 <= len(stub.infos) <= 4 + 3
     assert stub.scores == []
 
 
 @pytest.mark.parametrize("answer", [b"\xff", b"\xc1\xc0", encode([[b"x", []]])])
-def test_an_answer_that_is_none_costs_a_lie(answer: bytes) -> None:
-    stub = lived(Stub(PUBLIC, answer), 20)
-    assert (set(stub.scores), stub.dialled) == ({LIE}, [])
+def test_a_malformed_list_is_penalised(answer: bytes) -> None:
+    stub = run_exchange(Stub(PUBLIC, answer), 20)
+    assert (set(stub.scores), stub.dialled) == ({MALFORMED_PENALTY}, [])
 
 
-def test_a_name_that_cannot_be_is_a_lie() -> None:
+def test_an_invalid_peer_id_is_penalised() -> None:
     records = [PeerRecord(PeerId("1111" + "2" * 44), (socket("/ip4/8.8.8.8/tcp/9"),))]
-    assert lived(Stub(PUBLIC, encode_peers(records)), 20).scores == [LIE]
+    assert run_exchange(Stub(PUBLIC, encode_peers(records)), 20).scores == [MALFORMED_PENALTY]
 
 
 def test_silence_costs_nothing() -> None:
-    stub = lived(Stub(PUBLIC, b""), 120)
+    stub = run_exchange(Stub(PUBLIC, b""), 120)
     assert (stub.scores, stub.dialled) == ([], [])
     assert 2 <= stub.asked <= 5
 
@@ -420,7 +420,7 @@ def test_a_refused_question_has_a_reason() -> None:
             await stub.handler(Request(PROTOCOL, name(2), encode_peers_request(1)))
         stub.infos += [
             info(number, f"/ip4/8.8.8.{number}/tcp/9", outbound=True)
-            for number in range(2, 2 + FRUITLESS_MAX)
+            for number in range(2, 2 + UNREACHABLE_MAX)
         ]
         answer = await stub.handler(Request(PROTOCOL, name(1), encode_peers_request(3)))
         assert len(decode_peers(answer)) == 3
@@ -431,7 +431,7 @@ def test_a_refused_question_has_a_reason() -> None:
 
 def test_a_peer_that_is_identified_is_asked_at_once() -> None:
     async def story() -> None:
-        stub = Stub(replace(PUBLIC, agent=""), told(1))
+        stub = Stub(replace(PUBLIC, agent=""), listed(1))
         exchange = PeerExchange(stub, PROTOCOL, wanted=4)  # type: ignore[arg-type]
         exchange.start()
         await asyncio.sleep(1.0)

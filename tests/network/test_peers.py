@@ -1,4 +1,4 @@
-"""Who is connected, who is not any more, and who must not be."""
+"""Connections, disconnections and bans."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.network.config import Budget, ProtocolSpec, StreamSpec, TopicSpec, TransportConfig
+from noria.network.config import Budget, ProtocolSpec, TopicSpec, TransportConfig
 from noria.network.errors import (
     DialFailed,
     InvalidAddress,
@@ -33,7 +33,7 @@ from tests.network.settings import (
 )
 
 
-async def test_peers_say_what_they_run_and_speak() -> None:
+async def test_peers_report_their_agent_and_protocols() -> None:
     async def echo(request: Request) -> bytes:
         return request.data
 
@@ -64,7 +64,7 @@ async def test_a_name_is_made_from_its_seed() -> None:
         peer_id(bytes(31))
 
 
-async def test_a_dial_tells_who_answered_or_why_nobody_did() -> None:
+async def test_a_dial_returns_the_peer_id_or_a_named_error() -> None:
     async with transport(1) as one, transport(2) as two:
         bare = one.addresses[0].partition("/p2p/")[0]
         wrong = f"{bare}/p2p/{peer_id(seed(3))}"
@@ -91,7 +91,7 @@ async def test_a_ban_closes_the_connection_and_keeps_it_closed() -> None:
         (ban,) = node.bans()
         assert (ban.peer, ban.reason) == (banned.peer_id, "a whim")
         assert 0 < ban.seconds_left <= 1.5
-        # It goes on dialling; when the ban is over, it succeeds.
+        # The peer keeps dialling and succeeds once the ban expires.
         before = node.statistics()["connections_refused"]
         await eventually(lambda: node.statistics()["connections_refused"] > before)
         assert node.peers() == []
@@ -164,13 +164,13 @@ async def test_one_address_has_so_many_connections_and_no_more() -> None:
             await asyncio.gather(*(other.close() for other in dialling))
 
 
-async def test_there_are_so_many_connections_and_no_more() -> None:
+async def test_total_connections_are_limited() -> None:
     async with (
         connected(config(connections=4), config(), config(), config()) as (node, *_),
         transport(9) as fourth,
         node.events() as events,
     ):
-        # The fourth is kept for those whom the node chooses itself.
+        # The fourth connection is reserved for an outbound dial.
         await fourth.dial(node.addresses[0])
         await eventually(lambda: fourth.peers() == [] and len(node.peers()) == 3)
         await node.dial(fourth.addresses[0])
@@ -192,7 +192,7 @@ async def test_a_connection_is_read_no_faster_than_its_budget() -> None:
         assert 1.9 <= loop.time() - begun < 10
 
 
-async def test_two_who_dial_each_other_at_once_are_connected() -> None:
+async def test_simultaneous_dials_connect() -> None:
     for _ in range(5):
         async with transport(1) as one, transport(2) as two:
             await asyncio.gather(
@@ -218,7 +218,7 @@ async def test_nothing_is_left_after_closing() -> None:
             one.subscribe("blocks", lambda _: Verdict.ACCEPT)
             await publish_until_heard(two, "blocks", b"block")
             assert threads() > before
-    # On a busy machine the last of a closed runtime may go a moment later.
+    # On a busy machine, the last thread of a closed runtime may exit a little later.
     await eventually(lambda: threads() - threading.active_count() <= before - python_threads)
     await eventually(lambda: sockets() <= open_before)
     assert len(asyncio.all_tasks()) == tasks
@@ -245,7 +245,7 @@ async def test_a_taken_port_is_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"network": ""}, "network name"),
         ({"listen": ("localhost:1",)}, "cannot be read"),
@@ -257,20 +257,11 @@ async def test_a_taken_port_is_named() -> None:
         ({"ban_score": 5.0}, "score that bans"),
         ({"validation_seconds": float("nan")}, "verdict|cannot be read"),
         ({"peer_messages": Budget(-1, 5)}, "messages per second"),
-        ({"streams": (StreamSpec("raw"),)}, "begins with '/'"),
-        ({"streams": (StreamSpec(ECHO),)}, "two protocols"),
-        ({"streams": (StreamSpec("/raw", idle_seconds=0.0),)}, "idle time of /raw"),
-        ({"streams": (StreamSpec("/raw", idle_seconds=float("inf")),)}, "idle time of /raw|cannot be read"),
-        ({"streams": (StreamSpec("/raw", streams_per_peer=0),)}, "streams of one peer on /raw"),
-        ({"streams": (StreamSpec("/raw", streams_per_peer=-1),)}, "cannot be read"),
-        ({"streams": (StreamSpec("/raw", streams_per_peer=33),)}, "33 streams of one peer are too many"),
-        ({"streams": (StreamSpec("/raw", buffer_bytes=1 << 30),)}, "buffer of /raw"),
-        ({"streams_open": 0}, "peers' streams"),
-        ({"own_streams_open": 0}, "own streams"),
+        ({"protocols": (ProtocolSpec(ECHO, 1, 1),) * 2}, "two protocols"),
     ],
 )
-async def test_each_mistake_of_a_configuration_is_one_line(changes: dict[str, object], said: str) -> None:
-    with pytest.raises(InvalidTransportConfig, match=said) as error:
+async def test_each_mistake_of_a_configuration_is_one_line(changes: dict[str, object], expected: str) -> None:
+    with pytest.raises(InvalidTransportConfig, match=expected) as error:
         await Transport.start(seed(1), config(**changes))
     assert "\n" not in str(error.value)
 

@@ -1,4 +1,4 @@
-"""Requests and answers: every way in which there is none has its name, and nobody waits for ever."""
+"""Requests and responses: each failure has a named error, and every wait ends."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def test_both_ends_ask_many_things_at_once() -> None:
         one.serve(ECHO, echo)
         two.serve(ECHO, echo)
         asked = [(node, other, b"%d" % n) for n in range(50) for node, other in ((one, two), (two, one))]
-        # As many at a time as one peer may have open.
+        # Stay within the limit of open requests per peer.
         gate = asyncio.Semaphore(8)
 
         async def ask(index: int) -> bytes:
@@ -67,7 +67,7 @@ async def test_both_ends_ask_many_things_at_once() -> None:
         assert answers == [data for _, _, data in asked]
 
 
-async def test_the_handler_learns_who_asks_what() -> None:
+async def test_the_handler_receives_the_peer_and_the_request() -> None:
     seen: list[Request] = []
 
     async def remember(request: Request) -> bytes:
@@ -80,7 +80,7 @@ async def test_the_handler_learns_who_asks_what() -> None:
         assert seen == [Request(SMALL, client.peer_id, b"who")]
 
 
-async def test_a_handler_says_no_and_a_broken_one_says_little() -> None:
+async def test_a_refusal_carries_its_reason_and_a_crash_hides_it() -> None:
     async def refuse(_: Request) -> bytes:
         raise Refusal("not before Monday\n" + "x" * 500)
 
@@ -102,7 +102,7 @@ async def test_a_handler_that_hangs_is_given_up_at_both_ends() -> None:
         server.serve(SLOW, hang)
         server.serve(ECHO, hang)
         begun = time.monotonic()
-        # Both have the same time: the client may still see the server give up.
+        # Both ends have the same timeout, so the client may see the server give up first.
         with pytest.raises((RequestTimeout, RequestRefused, AnswerMalformed)):
             await client.request(server.peer_id, SLOW, b"")
         with pytest.raises(RequestTimeout, match=r"no answer within 0\.3 seconds"):
@@ -115,7 +115,7 @@ async def test_a_stopped_process_is_given_up() -> None:
         assert await client.ask("request", server.peer_id, ECHO, "hello", answer="answer") == "hello"
         server.signal(signal.SIGSTOP)
         try:
-            client.tell("request", server.peer_id, SLOW, "hello")
+            client.send("request", server.peer_id, SLOW, "hello")
             assert (await client.next("failed"))[1] == "RequestTimeout"
         finally:
             server.signal(signal.SIGCONT)
@@ -124,15 +124,15 @@ async def test_a_stopped_process_is_given_up() -> None:
 
 async def test_a_killed_process_is_not_connected_any_more() -> None:
     async with nodes(2) as (server, client):
-        client.tell("request", server.peer_id, ECHO, "hello")
+        client.send("request", server.peer_id, ECHO, "hello")
         await client.next("answer")
         await server.kill()
         await client.next("disconnected", server.peer_id)
-        client.tell("request", server.peer_id, ECHO, "hello")
+        client.send("request", server.peer_id, ECHO, "hello")
         assert (await client.next("failed"))[1] == "PeerNotConnected"
 
 
-async def test_what_cannot_be_asked_has_its_name() -> None:
+async def test_an_invalid_request_raises_a_named_error() -> None:
     async with connected(config(), config()) as (server, client):
         with pytest.raises(ProtocolUnsupported):
             await client.request(server.peer_id, ECHO, b"")
@@ -145,7 +145,7 @@ async def test_what_cannot_be_asked_has_its_name() -> None:
         with pytest.raises(MessageTooLong, match="at most 16 bytes, not 17"):
             await client.request(server.peer_id, SMALL, bytes(17))
         with pytest.raises(InvalidAddress, match="a peer's name is like"):
-            await client.request(PeerId("somebody"), ECHO, b"")
+            await client.request(PeerId("invalid"), ECHO, b"")
 
 
 async def test_an_answer_beyond_the_size_is_not_sent_and_not_taken() -> None:
@@ -196,7 +196,7 @@ async def test_requests_beyond_the_budget_are_refused_and_counted(size: int) -> 
         await eventually(lambda: server.peers()[0].score < -5)
 
 
-async def test_one_peer_has_so_many_requests_open_and_no_more() -> None:
+async def test_open_requests_per_peer_are_limited() -> None:
     open_now = 0
     most = 0
     release = asyncio.Event()
@@ -220,7 +220,7 @@ async def test_one_peer_has_so_many_requests_open_and_no_more() -> None:
         assert await client.request(server.peer_id, ECHO, b"") == b"done"
 
 
-async def test_requests_of_one_peer_have_so_many_bytes_and_no_more() -> None:
+async def test_request_bytes_per_peer_are_limited() -> None:
     release = asyncio.Event()
     sizes: list[int] = []
 
@@ -229,7 +229,7 @@ async def test_requests_of_one_peer_have_so_many_bytes_and_no_more() -> None:
         await release.wait()
         return request.data
 
-    # There is room for two of the longest answers in any case. Nothing is read without room for the longest.
+    # The quota is at least two maximum responses. The server reads a request only if one would still fit.
     size = (1 << 20) // 2
     async with connected(config(peer_request_bytes=1), config()) as (server, client):
         server.serve(ECHO, answer)
@@ -247,7 +247,7 @@ async def test_requests_of_one_peer_have_so_many_bytes_and_no_more() -> None:
         assert await client.request(server.peer_id, ECHO, bytes(2 * size)) == bytes(2 * size)
 
 
-async def test_patience_has_an_end() -> None:
+async def test_retries_are_limited() -> None:
     async with connected(config(peer_requests=Budget(0.001, 1)), config()) as (server, client):
         server.serve(ECHO, echo)
         assert await request_with_retry(client, server.peer_id, ECHO, b"first") == b"first"
@@ -256,7 +256,7 @@ async def test_patience_has_an_end() -> None:
         assert server.statistics()["requests_refused"] == 3
 
 
-async def test_own_requests_to_one_peer_leave_its_connection_room() -> None:
+async def test_outbound_requests_stay_below_the_stream_limit() -> None:
     async with connected(config(), config(own_requests_open=256)) as (server, client):
         server.serve(ECHO, hang)
         asked = [
@@ -285,7 +285,7 @@ async def test_own_requests_are_bounded() -> None:
         )
 
 
-async def test_whoever_waits_when_the_transport_closes_is_told() -> None:
+async def test_closing_the_transport_fails_pending_requests() -> None:
     async with connected(config(), config()) as (server, client):
         server.serve(ECHO, hang)
         asked = asyncio.create_task(client.request(server.peer_id, ECHO, b""))
@@ -307,7 +307,7 @@ async def test_a_disconnect_ends_a_request() -> None:
             await wait(asked)
 
 
-async def test_nobody_is_asked_by_a_node_that_is_alone() -> None:
+async def test_a_node_without_peers_sends_no_request() -> None:
     async with transport(1, replace(config(), protocols=config().protocols[:1])) as node:
         with pytest.raises(PeerNotConnected):
             await node.request(STRANGER, ECHO, b"")

@@ -1,1 +1,1 @@
-"""Peers: gossip, requests, blobs, and who is trusted with them (protocol 8)."""
+"""The peer-to-peer layer: gossip, requests, blob transfer and peer management (protocol 8)."""

@@ -1,9 +1,8 @@
-"""Fetching a blob from several peers at once, some of which may lie.
+"""Downloads a blob from several untrusted peers at once.
 
-A list of values that is proven by the blob's name may still be too short: made of inner nodes of the tree,
-which no piece fits. So every peer vouches with a list of its own. Of two that are proven the longer one is
-true, and whoever gave the shorter one lies; a piece that does not fit the list of the peer that sent it is
-a lie of that peer.
+A leaf list that hashes to the blob's ID can still be false: it may consist of inner tree nodes, which match
+no piece. Each peer must therefore send its own list first. If two lists hash to the ID, the shorter one is
+false and its sender is at fault. So is a peer whose piece does not match its own list.
 """
 
 from __future__ import annotations
@@ -34,30 +33,30 @@ from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
 from noria.primitives.types import HASH_BYTES
 
-LIE: Final = -1_000.0
-"""What a lie costs: a ban."""
+INVALID_DATA_PENALTY: Final = -1_000.0
+"""Score change for provably invalid data. It bans the peer."""
 FAILURES_MAX: Final = 3
-"""Requests in a row that a peer may leave unanswered."""
+"""Consecutive failed requests after which the transfer gives up on a peer."""
 PAUSE_SECONDS: Final = 0.5
-"""Before a peer is asked again."""
+"""Delay before a retry."""
 PAUSES_MAX: Final = 60
-"""Times that a peer may say that its budget is used up: many pieces are asked of it."""
+"""Retries after `OverBudget`. The limit is high because a transfer requests many pieces."""
 PIECES_AT_ONCE: Final = 2
-"""Of one peer; they are all the memory that a transfer takes."""
+"""Concurrent piece requests per peer. This bounds the memory of a transfer."""
 SLOW_SECONDS: Final = 3.0
-"""After which a piece is asked of another peer too, where nothing else is left to ask."""
+"""Time after which an idle peer is also asked for a piece that is still outstanding."""
 
 
 class BlobUnavailable(Exception):
-    """No peer, or none that is honest, has the blob; the message says what each of them did."""
+    """No peer delivered the blob. The message gives each peer's failure."""
 
 
 class BlobTooLong(Exception):
-    """The blob is longer than it may be."""
+    """The blob exceeds the size limit."""
 
 
-class _Lie(Exception):
-    """What a peer sent is provably wrong."""
+class _InvalidData(Exception):
+    """A peer sent provably invalid data."""
 
 
 async def fetch(
@@ -69,45 +68,45 @@ async def fetch(
     bytes_max: int,
     progress: Callable[[int, int], None] | None = None,
 ) -> None:
-    """Fetch a blob into a file. What is at the path afterwards is the blob.
+    """Download a blob and verify it. The file appears at `path` only when it is complete.
 
-    What has arrived stays beside it as ``….partial`` when the transfer fails or is cancelled, and is not
-    fetched again. A peer that lies is banned, and the transfer goes on with the others.
+    If the transfer fails or is cancelled, the received pieces stay in ``<path>.partial`` and a later call
+    resumes from there. The transfer bans a peer that sends invalid data and continues with the others.
 
     Parameters
     ----------
     transport
-        Whose configuration has `PROTOCOL`.
+        A transport configured with `PROTOCOL`.
     name
-        What to fetch.
+        Kind and ID of the blob.
     peers
-        Whom to ask; connected.
+        Connected peers to download from.
     path
-        Where to put it. Its folder is there, and nobody else fetches to the same path.
+        Destination file. Its folder must exist, and no other transfer may use the same path.
     bytes_max
-        The longest that it may be.
+        Maximum size of the blob in bytes.
     progress
-        Called with how many pieces are here, and how many there are, for every one that has come.
+        Called after each piece with the number of received pieces and the total.
 
     Raises
     ------
     BlobUnavailable
-        Where no peer has it.
+        If no peer delivers the blob.
     BlobTooLong
-        Where it is longer than it may be.
+        If the blob exceeds `bytes_max`.
     OSError
-        Where it cannot be written.
+        If the file cannot be written.
     """
     partial = path.with_name(path.name + ".partial")
     file = await asyncio.to_thread(_open_partial, partial)
     try:
         transfer = _Transfer(name, file, min(bytes_max, BLOB_BYTES_MAX), progress)
-        said = await _ask_all(transport, transfer, peers)
+        errors = await _fetch_from_all(transport, transfer, peers)
         if not transfer.complete.is_set():
-            if any(isinstance(error, BlobTooLong) for error in said.values()):
+            if any(isinstance(error, BlobTooLong) for error in errors.values()):
                 raise BlobTooLong(f"blob {name.id.hex()} is longer than {transfer.bytes_max} bytes")
-            reasons = "; ".join(f"{peer}: {error}" for peer, error in said.items()) or "nobody was asked"
-            raise BlobUnavailable(f"blob {name.id.hex()} cannot be had: {reasons}")
+            reasons = "; ".join(f"{peer}: {error}" for peer, error in errors.items()) or "no peers to ask"
+            raise BlobUnavailable(f"blob {name.id.hex()} is unavailable: {reasons}")
         await asyncio.to_thread(_finish, file, transfer.end, partial, path)
     finally:
         file.close()
@@ -115,7 +114,7 @@ async def fetch(
 
 @dataclass(slots=True)
 class _Transfer:
-    """A blob that is being fetched."""
+    """The state of one download."""
 
     name: BlobName
     file: BinaryIO
@@ -123,7 +122,7 @@ class _Transfer:
     progress: Callable[[int, int], None] | None = None
     leaves: bytes = b""
     missing: set[int] = field(default_factory=set)
-    asked: dict[int, dict[PeerId, float]] = field(default_factory=dict)
+    requested: dict[int, dict[PeerId, float]] = field(default_factory=dict)
     end: int = 0
     complete: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -131,43 +130,45 @@ class _Transfer:
     def count(self) -> int:
         return len(self.leaves) // HASH_BYTES
 
-    def fits(self, place: int, piece: bytes) -> bool:
-        """Tell whether a piece is the one that belongs there."""
-        wanted = self.leaves[place * HASH_BYTES : (place + 1) * HASH_BYTES]
-        return leaf(self.name, place, piece, self.count) == wanted
+    def matches(self, index: int, piece: bytes) -> bool:
+        """Return whether a piece matches the leaf hash at its index."""
+        wanted = self.leaves[index * HASH_BYTES : (index + 1) * HASH_BYTES]
+        return leaf(self.name, index, piece, self.count) == wanted
 
-    def write(self, place: int, piece: bytes) -> None:
-        os.pwrite(self.file.fileno(), piece, span(place, self.name.kind)[0])
+    def write(self, index: int, piece: bytes) -> None:
+        os.pwrite(self.file.fileno(), piece, span(index, self.name.kind)[0])
 
-    def done(self, place: int, size: int) -> None:
-        self.missing.discard(place)
-        if place == self.count - 1:
-            self.end = span(place, self.name.kind)[0] + size
+    def done(self, index: int, size: int) -> None:
+        self.missing.discard(index)
+        if index == self.count - 1:
+            self.end = span(index, self.name.kind)[0] + size
         if self.progress is not None:
             self.progress(self.count - len(self.missing), self.count)
         if not self.missing:
             self.complete.set()
 
-    def take(self, peer: PeerId) -> int | None:
-        """Return a piece to ask of a peer: one that nobody is asked for, or that another is slow to send."""
+    def reserve(self, peer: PeerId) -> int | None:
+        """Pick the next piece for a peer: an unrequested one, or one that another peer is slow to send."""
         now = asyncio.get_running_loop().time()
-        free = min(self.missing - self.asked.keys(), default=None)
+        free = min(self.missing - self.requested.keys(), default=None)
         if free is None:
             slow = (
-                place
-                for place, askers in self.asked.items()
-                if place in self.missing and peer not in askers and max(askers.values()) + SLOW_SECONDS < now
+                index
+                for index, sources in self.requested.items()
+                if index in self.missing
+                and peer not in sources
+                and max(sources.values()) + SLOW_SECONDS < now
             )
             free = min(slow, default=None)
         if free is not None:
-            self.asked.setdefault(free, {})[peer] = now
+            self.requested.setdefault(free, {})[peer] = now
         return free
 
-    def give_back(self, place: int, peer: PeerId) -> None:
-        if (askers := self.asked.get(place)) is not None:
-            askers.pop(peer, None)
-            if not askers:
-                del self.asked[place]
+    def release(self, index: int, peer: PeerId) -> None:
+        if (sources := self.requested.get(index)) is not None:
+            sources.pop(peer, None)
+            if not sources:
+                del self.requested[index]
 
 
 def _open_partial(partial: Path) -> BinaryIO:
@@ -180,34 +181,34 @@ def _finish(file: BinaryIO, size: int, partial: Path, path: Path) -> None:
     partial.replace(path)
 
 
-async def _ask_all(
+async def _fetch_from_all(
     transport: TransportProtocol, transfer: _Transfer, peers: Sequence[PeerId]
 ) -> dict[PeerId, Exception]:
-    """Ask all peers until the blob is complete or none is left; return why each stopped."""
-    said: dict[PeerId, Exception] = {}
+    """Download from all peers until the blob is complete or all have failed, and return their errors."""
+    errors: dict[PeerId, Exception] = {}
 
     async def ask(peer: PeerId) -> None:
         try:
-            await _ask_one(transport, transfer, peer)
-        except _Lie as lie:
-            said[peer] = lie
-            transport.score(peer, LIE, f"a blob: {lie}")
+            await _fetch_from(transport, transfer, peer)
+        except _InvalidData as invalid:
+            errors[peer] = invalid
+            transport.score(peer, INVALID_DATA_PENALTY, f"invalid blob data: {invalid}")
         except (RequestFailed, TransportBusy, BlobTooLong) as error:
-            said[peer] = error
+            errors[peer] = error
 
-    asking = [asyncio.create_task(ask(peer)) for peer in dict.fromkeys(peers)]
+    tasks = [asyncio.create_task(ask(peer)) for peer in dict.fromkeys(peers)]
     try:
-        await asyncio.gather(*asking)
+        await asyncio.gather(*tasks)
     finally:
-        for task in asking:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*asking, return_exceptions=True)
-    return said
+        await asyncio.gather(*tasks, return_exceptions=True)
+    return errors
 
 
-async def _ask_one(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
-    """Take the list of values from a peer, then pieces, until nothing is missing anywhere."""
-    work = asyncio.create_task(_vouch_and_take(transport, transfer, peer))
+async def _fetch_from(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
+    """Download from one peer until the blob is complete."""
+    work = asyncio.create_task(_download(transport, transfer, peer))
     complete = asyncio.create_task(transfer.complete.wait())
     try:
         await asyncio.wait((work, complete), return_when=asyncio.FIRST_COMPLETED)
@@ -219,9 +220,11 @@ async def _ask_one(transport: TransportProtocol, transfer: _Transfer, peer: Peer
         await asyncio.gather(work, complete, return_exceptions=True)
 
 
-async def _vouch_and_take(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
-    await _vouch(transfer, await _request(transport, transfer.name, peer, None))
-    workers = [asyncio.create_task(_take_pieces(transport, transfer, peer)) for _ in range(PIECES_AT_ONCE)]
+async def _download(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
+    await _check_leaves(transfer, await _request(transport, transfer.name, peer, None))
+    workers = [
+        asyncio.create_task(_download_pieces(transport, transfer, peer)) for _ in range(PIECES_AT_ONCE)
+    ]
     try:
         await asyncio.gather(*workers)
     finally:
@@ -230,65 +233,65 @@ async def _vouch_and_take(transport: TransportProtocol, transfer: _Transfer, pee
         await asyncio.gather(*workers, return_exceptions=True)
 
 
-async def _vouch(transfer: _Transfer, leaves: bytes) -> None:
-    proven = False
+async def _check_leaves(transfer: _Transfer, leaves: bytes) -> None:
+    valid = False
     with suppress(ValueError):
-        proven = blake3_root(leaves) == transfer.name.id
-    if not proven:
-        raise _Lie("values that do not give its name")
+        valid = blake3_root(leaves) == transfer.name.id
+    if not valid:
+        raise _InvalidData("the leaf list does not hash to the blob ID")
     if len(leaves) // HASH_BYTES > piece_count(transfer.bytes_max, transfer.name.kind):
         raise BlobTooLong(f"about {len(leaves) // HASH_BYTES * PIECE_BYTES} bytes")
     if len(leaves) < len(transfer.leaves):
-        raise _Lie("a list of inner nodes")
+        raise _InvalidData("the leaf list consists of inner nodes")
     if len(leaves) > len(transfer.leaves):
-        # Whoever vouched for a shorter list has no piece that fits this one.
+        # The shorter list was false, so start again with this one.
         transfer.leaves = leaves
         transfer.missing = set(range(transfer.count))
-        transfer.asked.clear()
+        transfer.requested.clear()
         await _resume(transfer)
 
 
 async def _resume(transfer: _Transfer) -> None:
-    """Keep the pieces that are in the file already."""
+    """Keep the valid pieces that the partial file already holds."""
     leaves = transfer.leaves
-    for place in range(transfer.count):
-        piece = await asyncio.to_thread(read_piece, transfer.file, transfer.name, place)
+    for index in range(transfer.count):
+        piece = await asyncio.to_thread(read_piece, transfer.file, transfer.name, index)
         if not piece:
             return
-        fits = await asyncio.to_thread(transfer.fits, place, piece)
+        matches = await asyncio.to_thread(transfer.matches, index, piece)
         if transfer.leaves is not leaves:
             return
-        if fits:
-            transfer.done(place, len(piece))
+        if matches:
+            transfer.done(index, len(piece))
 
 
-async def _take_pieces(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
+async def _download_pieces(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
     while not transfer.complete.is_set():
-        if (place := transfer.take(peer)) is None:
-            # The others have all of it in hand: perhaps one of them gives something back.
+        if (index := transfer.reserve(peer)) is None:
+            # All missing pieces are requested. Wait in case one of those requests fails.
             await asyncio.sleep(PAUSE_SECONDS)
             continue
         leaves = transfer.leaves
         try:
-            piece = await _request(transport, transfer.name, peer, place)
-            fits = await asyncio.to_thread(transfer.fits, place, piece)
+            piece = await _request(transport, transfer.name, peer, index)
+            matches = await asyncio.to_thread(transfer.matches, index, piece)
             if transfer.leaves is not leaves:
                 continue
-            if not fits:
-                raise _Lie(f"piece {place} is wrong")
-            end = span(place, transfer.name.kind)[0] + len(piece)
+            if not matches:
+                raise _InvalidData(f"piece {index} does not match its hash")
+            end = span(index, transfer.name.kind)[0] + len(piece)
             if end > transfer.bytes_max:
                 raise BlobTooLong(f"{end} bytes")
-            if place in transfer.missing:
-                await asyncio.to_thread(transfer.write, place, piece)
-                transfer.done(place, len(piece))
+            if index in transfer.missing:
+                await asyncio.to_thread(transfer.write, index, piece)
+                transfer.done(index, len(piece))
         finally:
-            transfer.give_back(place, peer)
+            transfer.release(index, peer)
 
 
-async def _request(transport: TransportProtocol, name: BlobName, peer: PeerId, place: int | None) -> bytes:
-    """Ask for a piece, or without a place for the list of values, as often as is reasonable."""
-    data = REQUEST.pack(name.kind.value, place is not None, name.id, place or 0)
+async def _request(transport: TransportProtocol, name: BlobName, peer: PeerId, index: int | None) -> bytes:
+    """Request a piece, or the leaf list if `index` is `None`, with a bounded number of retries."""
+    data = REQUEST.pack(name.kind.value, index is not None, name.id, index or 0)
     failures = 0
     while True:
         try:

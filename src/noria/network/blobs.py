@@ -1,11 +1,10 @@
-"""Blobs for peers, in pieces that each can be checked on arrival (protocol 8).
+"""Serves blobs in pieces that the receiver can verify on arrival (protocol 8).
 
-A blob's name is a BLAKE3 hash, and BLAKE3 is a tree: a list of one value per piece of 256 KiB is either
-proven by the name alone, or wrong. Whoever serves a blob gives that list first and so vouches for it; then
-a piece that does not fit is that peer's own lie, and no other's.
+A blob's ID is a BLAKE3 tree hash, so the ID alone verifies a list with one leaf hash per 256 KiB piece. A
+server sends that list first. If one of its pieces then fails to match, that server alone is at fault.
 
-The tag before the bytes (``noria/blob/1``, ``noria/program/1``) is hashed with them: the first piece is
-shorter by it on the wire.
+The hash covers a domain tag (``noria/blob/1`` or ``noria/program/1``) before the data. The tag is not sent,
+so the first piece is shorter by the tag's length.
 """
 
 from __future__ import annotations
@@ -28,42 +27,42 @@ from noria.work.ids import BLOB_TAG, PROGRAM_TAG
 PIECE_BYTES: Final = BLAKE3_LEAF_BYTES
 PROTOCOL: Final = ProtocolSpec("/noria/blob/1", 64, PIECE_BYTES, 20.0)
 BLOB_BYTES_MAX: Final = PIECE_BYTES // HASH_BYTES * PIECE_BYTES - len(PROGRAM_TAG)
-"""The longest blob, 2 GiB: the list of its values fits one answer."""
+"""Maximum blob size, about 2 GiB. The leaf list must fit in one response."""
 
 FILES_OPEN: Final = 8
-"""Blobs that are kept open while they are served."""
+"""Number of recently served blobs whose files stay open."""
 
 REQUEST: Final = struct.Struct(">BB32sI")
-"""The kind, 0 for the list of values or 1 for a piece, the hash, the piece's place."""
+"""Request layout: blob kind, 0 for the leaf list or 1 for a piece, blob ID, piece index."""
 
 
 class BlobKind(Enum):
-    """What a blob is, which is part of its name."""
+    """The kind of a blob, which selects the domain tag of its hash."""
 
     BLOB = 0
-    """Any bytes: an input, an output."""
+    """Arbitrary data, such as an input or output."""
     PROGRAM = 1
-    """A module: runtimes are served too."""
+    """A WebAssembly module, such as a runtime."""
 
     @property
     def tag(self) -> bytes:
-        """What is hashed before the bytes."""
+        """The domain tag that is hashed before the data."""
         return BLOB_TAG if self is BlobKind.BLOB else PROGRAM_TAG
 
 
 @dataclass(frozen=True, slots=True)
 class BlobName:
-    """A kind, and the hash of its tag and the bytes."""
+    """A blob's kind and ID. The ID is the hash of the kind's tag and the data."""
 
     kind: BlobKind
     id: bytes
 
 
 class BlobSource(Protocol):
-    """Where served blobs come from."""
+    """The storage behind a `BlobServer`."""
 
     def open(self, name: BlobName) -> BinaryIO | None:
-        """Open a blob that is here whole; called in a thread."""
+        """Open a complete blob, or return `None` if it is missing. Runs in a worker thread."""
 
 
 # ---------------------------------------------------------------- serving
@@ -71,7 +70,7 @@ class BlobSource(Protocol):
 
 @dataclass(slots=True)
 class _Served:
-    """An open blob; closed when it is not among the latest any more and nobody reads it."""
+    """An open blob. Its file closes once it is evicted and has no readers."""
 
     name: BlobName
     file: BinaryIO
@@ -82,7 +81,7 @@ class _Served:
 
 
 class BlobServer:
-    """Answers requests for blobs; ``transport.serve(PROTOCOL.name, BlobServer(source).answer)``."""
+    """Answers blob requests: ``transport.serve(PROTOCOL.name, BlobServer(source).answer)``."""
 
     def __init__(self, source: BlobSource) -> None:
         self._source = source
@@ -91,35 +90,35 @@ class BlobServer:
         self._closed = False
 
     async def answer(self, request: Request) -> bytes:
-        """Return the values of a blob's pieces, or one piece.
+        """Return a blob's leaf list or one of its pieces.
 
         Raises
         ------
         Refusal
-            Where the request is none, or the blob or the piece is not here.
+            If the request is malformed, or the blob or piece does not exist.
         """
         try:
-            kind, what, blob, place = REQUEST.unpack(request.data)
+            kind, part, blob, index = REQUEST.unpack(request.data)
             name = BlobName(BlobKind(kind), blob)
-            if what not in (0, 1):
-                raise ValueError(what)
+            if part not in (0, 1):
+                raise ValueError(part)
         except (struct.error, ValueError):
             raise Refusal("not a request for a blob") from None
         served = await self._get(name)
         served.users += 1
         try:
-            if what == 0:
+            if part == 0:
                 return await self._leaves(served)
-            piece = await asyncio.to_thread(read_piece, served.file, name, place)
+            piece = await asyncio.to_thread(read_piece, served.file, name, index)
         finally:
             served.users -= 1
             _close_unused(served)
-        if not piece and (place or served.size):
+        if not piece and (index or served.size):
             raise Refusal("no such piece")
         return piece
 
     def close(self) -> None:
-        """Close all files, those that are being read when they have been; nothing is served from now on."""
+        """Stop serving. Each file closes as soon as its last read finishes."""
         self._closed = True
         while self._open:
             self._evict()
@@ -149,7 +148,7 @@ class BlobServer:
             raise Refusal("too long to be served")
         if served.leaves is None:
             served.leaves = asyncio.create_task(_all_leaves(served))
-        # Many may wait for it; whoever stops waiting does not stop the others.
+        # Several requests may share this task. Cancelling one must not cancel the others.
         leaves: bytes = await asyncio.shield(served.leaves)
         return leaves
 
@@ -167,7 +166,7 @@ def _close_unused(served: _Served) -> None:
 async def _all_leaves(served: _Served) -> bytes:
     def read() -> bytes:
         count, file, name = piece_count(served.size, served.name.kind), served.file, served.name
-        return b"".join(leaf(name, place, read_piece(file, name, place), count) for place in range(count))
+        return b"".join(leaf(name, index, read_piece(file, name, index), count) for index in range(count))
 
     served.users += 1
     try:
@@ -181,25 +180,25 @@ async def _all_leaves(served: _Served) -> bytes:
 
 
 def piece_count(size: int, kind: BlobKind) -> int:
-    """Return how many pieces so many bytes have."""
+    """Return the number of pieces in a blob of `size` bytes."""
     return max(1, -(-(len(kind.tag) + size) // PIECE_BYTES))
 
 
-def span(place: int, kind: BlobKind) -> tuple[int, int]:
-    """Return where a piece begins in the blob, and how long it is where it is not the last."""
-    begin = place * PIECE_BYTES - len(kind.tag)
-    return (0, PIECE_BYTES - len(kind.tag)) if place == 0 else (begin, PIECE_BYTES)
+def span(index: int, kind: BlobKind) -> tuple[int, int]:
+    """Return a piece's offset in the blob and its full length. The last piece may be shorter."""
+    begin = index * PIECE_BYTES - len(kind.tag)
+    return (0, PIECE_BYTES - len(kind.tag)) if index == 0 else (begin, PIECE_BYTES)
 
 
-def read_piece(file: BinaryIO, name: BlobName, place: int) -> bytes:
-    """Return a piece as it is in a file: empty beyond its end."""
-    begin, length = span(place, name.kind)
+def read_piece(file: BinaryIO, name: BlobName, index: int) -> bytes:
+    """Read a piece from a file. The result is empty past the end of the file."""
+    begin, length = span(index, name.kind)
     return os.pread(file.fileno(), length, begin)
 
 
-def leaf(name: BlobName, place: int, piece: bytes, count: int) -> bytes:
-    """Return the value of a piece, or nothing where it cannot be one."""
+def leaf(name: BlobName, index: int, piece: bytes, count: int) -> bytes:
+    """Return a piece's leaf hash, or empty bytes if its index or length is invalid."""
     try:
-        return blake3_leaf(place, name.kind.tag + piece if place == 0 else piece, count == 1)
+        return blake3_leaf(index, name.kind.tag + piece if index == 0 else piece, count == 1)
     except ValueError:
         return b""

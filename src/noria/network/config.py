@@ -1,4 +1,4 @@
-"""What a transport is started with. Every number bounds what peers can take of this node."""
+"""Transport configuration, including the resource limits for peers."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ MEBIBYTE: Final = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class TopicSpec:
-    """A topic of gossip.
+    """A gossip topic.
 
     Attributes
     ----------
     name
-        The same for everybody on the network.
+        Topic name, identical on all nodes of the network.
     bytes_max
-        The longest message.
+        Maximum message size in bytes, at most 64 MiB.
     weight
-        How much its first deliveries and its invalid messages count in a peer's score, beside other topics.
+        Weight of the topic's first deliveries and invalid messages in a peer's score, from 0 to 100.
     """
 
     name: str
@@ -31,16 +31,16 @@ class TopicSpec:
 
 @dataclass(frozen=True, slots=True)
 class ProtocolSpec:
-    """A protocol of requests and answers.
+    """A request-response protocol.
 
     Attributes
     ----------
     name
-        Beginning with ``/``.
+        Protocol name, which must begin with ``/``.
     request_bytes_max, response_bytes_max
-        The longest request and answer.
+        Maximum sizes in bytes, at most 64 MiB each.
     timeout_seconds
-        From the opened stream to the last byte of the answer, for whoever asks and for whoever answers.
+        Time limit from opening the stream to the last byte of the response. Both ends enforce it.
     """
 
     name: str
@@ -50,31 +50,8 @@ class ProtocolSpec:
 
 
 @dataclass(frozen=True, slots=True)
-class StreamSpec:
-    """A protocol of two-way streams of bytes.
-
-    Attributes
-    ----------
-    name
-        Beginning with ``/``.
-    idle_seconds
-        A stream on which nothing moves for this long, in either direction, is reset.
-    streams_per_peer
-        How many one peer may have opened, and how many this node may have opened to one peer. All protocols
-        together: at most a quarter of ``streams_per_connection``.
-    buffer_bytes
-        What has come on one stream and nobody has read; and what is handed to the swarm at a time.
-    """
-
-    name: str
-    idle_seconds: float = 60.0
-    streams_per_peer: int = 8
-    buffer_bytes: int = MEBIBYTE // 4
-
-
-@dataclass(frozen=True, slots=True)
 class Budget:
-    """So many in a second on average, and so many at once."""
+    """The sustained rate and burst size of a token bucket."""
 
     per_second: float
     burst: float
@@ -82,44 +59,42 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class TransportLimits:
-    """How much peers may take, together and each.
+    """Resource limits, per peer and in total.
 
     Attributes
     ----------
     connections
-        In all; three quarters of them may be those that others have made.
+        Total number of connections. At most three quarters may be inbound.
     connections_per_ip
-        That one internet address has made.
+        Inbound connections per IP address.
     pending_connections
-        In the middle of their handshake, each way.
+        Concurrent handshakes in each direction.
     streams_per_connection
-        Open at a time, those of gossip and requests among them.
+        Open streams per connection, including those for gossip and requests.
     connection_bytes
-        Read from one connection; what is beyond waits at the sender.
+        Read rate per connection. Excess data backs up at the sender.
     peer_messages
-        New messages of one peer; those beyond are ignored. Four times that is more than an honest node can
-        check and pass on, and costs it score.
+        Rate of new messages per peer. The node ignores the excess. Above four times this rate it also
+        penalises the peer, because an honest node cannot validate and forward that fast.
     peer_requests
-        Of one peer, and streams that it opens; those beyond are refused, and cost it a little score.
+        Rate of requests per peer. The node refuses the excess and applies a small penalty.
     peer_requests_open
-        Requests of one peer that are being answered.
+        Concurrent inbound requests per peer.
     peer_request_bytes
-        Of these requests, and of their answers until the peer has them; those beyond are refused for now. At
-        least two of the longest that any protocol allows.
+        Bytes per peer of open requests and undelivered responses. Above this, the peer must retry later. The
+        effective limit is at least twice the largest request or response of any protocol.
     own_requests_open
-        Own requests under way; to one peer at most half of ``streams_per_connection``.
-    streams_open, own_streams_open
-        Streams of bytes that peers have opened, and that this node has, in all.
+        Concurrent outbound requests. At most half of ``streams_per_connection`` may go to one peer.
     pending_messages, pending_message_bytes
-        Messages that await their verdict. One peer may take a quarter of their number.
+        Number and total size of messages that await validation. One peer may use a quarter of the number.
     queued_events
-        Events that wait for the event loop.
+        Capacity of the queue from the swarm to the event loop.
     validation_seconds
-        For a verdict; then the message is ignored.
+        Time limit for validation, after which the node ignores the message.
     handshake_seconds
-        For connecting, and for saying who one is.
+        Time limit for connecting, and for a peer to identify itself.
     ping_seconds
-        After which a peer that does not answer is disconnected.
+        Time without a ping reply after which the node disconnects a peer.
     """
 
     connections: int = 64
@@ -132,8 +107,6 @@ class TransportLimits:
     peer_requests_open: int = 16
     peer_request_bytes: int = 32 * MEBIBYTE
     own_requests_open: int = 256
-    streams_open: int = 256
-    own_streams_open: int = 256
     pending_messages: int = 8_192
     pending_message_bytes: int = 64 * MEBIBYTE
     queued_events: int = 8_192
@@ -144,41 +117,40 @@ class TransportLimits:
 
 @dataclass(frozen=True, slots=True)
 class TransportConfig:
-    """What a transport is started with.
+    """The configuration of a transport.
 
     Attributes
     ----------
     network
-        Which network this is: peers of another one are let go and left alone for a minute.
+        Name of the network. The node bans peers of another network for a minute.
     agent
-        What this program calls itself before its peers.
-    topics, protocols, streams
-        What is spoken. Nothing else can be published, asked, opened or served.
+        Agent string that the node reports to its peers.
+    topics, protocols
+        The only topics and protocols that the transport can use.
     listen
-        Addresses like ``/ip4/0.0.0.0/tcp/30400``; port 0 lets the system choose.
+        Addresses such as ``/ip4/0.0.0.0/tcp/30400``. With port 0 the system chooses a port.
     external
-        Where others can reach this node, if that is not where it listens.
+        Public addresses of this node, if they differ from the listen addresses.
     bootstrap
-        Addresses, with or without ``/p2p/`` and a peer's name, that are dialled again and again.
+        Addresses that the node always redials. The suffix ``/p2p/<peer ID>`` is optional.
     mdns
-        Whether to look for peers on the local network.
+        Whether to discover peers on the local network.
     peers_wanted
-        Known peers are dialled while fewer than this are connected.
+        The node dials known peers until it has this many connected.
     redial_seconds
-        Shortest and longest wait before a peer is dialled again; it doubles from failure to failure.
+        Minimum and maximum delay before a redial. The delay doubles after each failure.
     heartbeat_seconds
-        Between two rounds of gossipsub's housekeeping.
+        Interval of the gossipsub heartbeat.
     ban_score, ban_seconds
-        The score at which a peer is banned, and for how long.
+        The score at which the node bans a peer, and the length of the ban.
     threads
-        Of the transport.
+        Number of worker threads for the swarm, from 1 to 64.
     """
 
     network: str
     agent: str
     topics: tuple[TopicSpec, ...] = ()
     protocols: tuple[ProtocolSpec, ...] = ()
-    streams: tuple[StreamSpec, ...] = ()
     listen: tuple[str, ...] = ("/ip4/0.0.0.0/tcp/0",)
     external: tuple[str, ...] = ()
     bootstrap: tuple[str, ...] = ()
@@ -192,5 +164,7 @@ class TransportConfig:
     limits: TransportLimits = field(default_factory=TransportLimits)
 
     def encode(self) -> bytes:
-        """Return the JSON that the transport is started with."""
-        return msgspec.json.encode(self)
+        """Return the configuration as JSON for the Rust swarm."""
+        document = msgspec.to_builtins(self)
+        document["limits"] |= {"streams_open": 1, "own_streams_open": 1}
+        return msgspec.json.encode(document | {"streams": []})

@@ -1,4 +1,4 @@
-"""What can go wrong between peers, by name."""
+"""Transport errors."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from noria._core import NetworkError
 
 
 class TransportError(Exception):
-    """Something that the transport did not do; the message says what and why."""
+    """A transport operation failed. The message gives the reason."""
 
 
 class InvalidTransportConfig(TransportError):
-    """A value of the configuration is out of its bounds."""
+    """A configuration value is invalid."""
 
 
 class ListenFailed(TransportError):
-    """The node cannot listen where it should."""
+    """The node cannot listen on a configured address."""
 
 
 class TransportClosed(TransportError):
@@ -24,35 +24,35 @@ class TransportClosed(TransportError):
 
 
 class TransportBusy(TransportError):
-    """Too much is under way; try again when some of it is done."""
+    """Too many operations are in flight. Retry when some have finished."""
 
 
 class UnknownName(TransportError):
-    """A topic or protocol that the configuration does not have."""
+    """The topic or protocol is not in the configuration."""
 
 
 class MessageTooLong(TransportError):
-    """More bytes than the topic or protocol allows."""
+    """The data exceeds the size limit of its topic or protocol."""
 
 
 class InvalidAddress(TransportError):
-    """Not the text of an address, or not the name of a peer."""
+    """An address or peer ID is malformed."""
 
 
 class DialFailed(TransportError):
-    """No connection could be made."""
+    """The dial did not establish a connection."""
 
 
 class RequestFailed(TransportError):
-    """A request has no answer; a subclass says why."""
+    """A request got no valid response. The subclass gives the reason."""
 
 
 class PeerNotConnected(RequestFailed):
-    """The peer is not connected, or was disconnected before it answered, or opened a stream."""
+    """The peer is not connected, or disconnected before it responded."""
 
 
 class ProtocolUnsupported(RequestFailed):
-    """The peer does not speak the protocol, of requests or of streams."""
+    """The peer does not support the protocol."""
 
 
 class RequestTimeout(RequestFailed):
@@ -60,43 +60,22 @@ class RequestTimeout(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The peer has said no; the message is what it gave as its reason."""
+    """The peer refused the request. The message is the peer's reason."""
 
 
 class OverBudget(RequestRefused):
-    """The peer says no for now: what it gives this node at a time, or in a second, is used up."""
+    """The caller has exhausted its rate or byte budget at the peer. A later retry may succeed."""
 
 
 class AnswerMalformed(RequestFailed):
-    """What the peer sent is no answer, or longer than the protocol allows."""
-
-
-class StreamFailed(TransportError):
-    """A stream goes no further; a subclass says why."""
-
-
-class StreamReset(StreamFailed):
-    """One of the ends has reset the stream, or the connection is gone."""
-
-
-class StreamTimeout(StreamFailed):
-    """Nothing moved on the stream for too long, or it was not opened in time."""
-
-
-class StreamClosed(StreamFailed):
-    """Nothing can be written any more: so this end has said itself."""
+    """The response is malformed or exceeds the protocol's size limit."""
 
 
 class Refusal(Exception):
-    """Raised by a handler to refuse a request; its message is told to the peer, cut at 256 bytes."""
+    """Raised by a handler to refuse a request. The peer receives the first 256 bytes of the message."""
 
 
-_STREAMS: Final[dict[str, type[TransportError]]] = {
-    "reset": StreamReset,
-    "stalled": StreamTimeout,
-    "ended": StreamClosed,
-}
-_ASKED: Final[dict[str, type[TransportError]]] = _STREAMS | {
+_COMMAND_ERRORS: Final[dict[str, type[TransportError]]] = {
     "configuration": InvalidTransportConfig,
     "listen": ListenFailed,
     "system": TransportError,
@@ -105,7 +84,7 @@ _ASKED: Final[dict[str, type[TransportError]]] = _STREAMS | {
     "unsupported": UnknownName,
     "malformed": MessageTooLong,
 }
-_ANSWERED: Final[dict[str, type[TransportError]]] = _STREAMS | {
+_OUTCOME_ERRORS: Final[dict[str, type[TransportError]]] = {
     "not-connected": PeerNotConnected,
     "unsupported": ProtocolUnsupported,
     "timeout": RequestTimeout,
@@ -118,12 +97,12 @@ _ANSWERED: Final[dict[str, type[TransportError]]] = _STREAMS | {
 }
 
 
-def not_asked(error: NetworkError) -> TransportError:
-    """Return the named error of something that could not even be asked for."""
+def command_error(error: NetworkError) -> TransportError:
+    """Return the exception for a command that the swarm did not accept."""
     kind, message = error.args
-    return _ASKED.get(kind, TransportError)(message)
+    return _COMMAND_ERRORS.get(kind, TransportError)(message)
 
 
-def not_done(failure: str, message: str) -> TransportError:
-    """Return the named error of something that was asked for and did not happen."""
-    return _ANSWERED.get(failure, TransportError)(message)
+def outcome_error(failure: str, message: str) -> TransportError:
+    """Return the exception for an accepted command that later failed."""
+    return _OUTCOME_ERRORS.get(failure, TransportError)(message)

@@ -1,4 +1,4 @@
-"""What nodes ask of each other about blocks, and what they answer (protocol 8). Strict, bounded RLP."""
+"""Status and block sync messages in strict, size-bounded RLP (protocol 8)."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from noria.primitives.types import HASH_BYTES, Hash32
 STATUS_BYTES_MAX: Final = 3 * (HASH_BYTES + 1) + 4 * 9 + 4
 RANGE_BYTES: Final = 16
 BLOCKS_MAX: Final = 64
-"""Most blocks that are asked for at once."""
+"""Maximum number of blocks per request."""
 ROOTS_BYTES_MAX: Final = BLOCKS_MAX * (HASH_BYTES + 1) + 4
 ANSWER_BYTES: Final = 4 << 20
-"""An answer ends once it is longer than this; one block always fits."""
+"""A server adds no more blocks once its response exceeds this size, so one block always fits."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """Where a node stands, as it says (protocol 8).
+    """The chain state that a node reports (protocol 8).
 
     Attributes
     ----------
     genesis_root
-        Its chain.
+        The root that identifies the node's chain.
     final_epoch, final_root
-        Its final checkpoint.
+        The node's latest finalised checkpoint.
     head_slot, head_height, head_root
-        Its head.
+        The node's head block.
     milliseconds
-        Its clock, Unix time.
+        The node's clock, in milliseconds of Unix time.
     """
 
     genesis_root: Hash32
@@ -48,19 +48,19 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class RangeRequest:
-    """Blocks of the answerer's chain from a height on, in order."""
+    """A request for consecutive blocks of the server's canonical chain."""
 
     first_height: int
     count: int
 
 
 def blocks_bytes_max(parameters: ChainParameters) -> int:
-    """Return how long an answer with blocks can be, bytes."""
+    """Return the maximum size in bytes of a response with blocks."""
     return ANSWER_BYTES + sent_block_bytes_max(parameters) + BLOCKS_MAX * 8
 
 
 def encode_status(status: PeerStatus) -> bytes:
-    """Return a status's RLP: its fields in the order of their declaration."""
+    """Encode a status as an RLP list of its fields in declaration order."""
     return rlp.encode(
         [
             status.genesis_root,
@@ -75,7 +75,7 @@ def encode_status(status: PeerStatus) -> bytes:
 
 
 def decode_status(data: bytes) -> PeerStatus:
-    """Read a status; raise `InvalidMessage` where the bytes are none."""
+    """Decode a status, or raise `InvalidMessage`."""
     reader = Reader.open(data, "status", max_bytes=STATUS_BYTES_MAX)
     status = PeerStatus(
         genesis_root=Hash32(reader.fixed("genesis_root", HASH_BYTES)),
@@ -91,29 +91,29 @@ def decode_status(data: bytes) -> PeerStatus:
 
 
 def encode_range(request: RangeRequest) -> bytes:
-    """Return a request's RLP: first height and count."""
+    """Encode a range request as the RLP list ``[first_height, count]``."""
     return rlp.encode([integer_to_bytes(request.first_height), integer_to_bytes(request.count)])
 
 
 def decode_range(data: bytes) -> RangeRequest:
-    """Read a request for a range; raise `InvalidMessage` where the bytes are none."""
+    """Decode a range request, or raise `InvalidMessage`."""
     reader = Reader.open(data, "range", max_bytes=RANGE_BYTES)
-    # Genesis has height 0 and is nobody's to send.
+    # Height 0 is the genesis block, which nodes never send.
     first = reader.integer("first_height", 64, least=1)
     count = reader.integer("count", 8, least=1)
     reader.close()
     if count > BLOCKS_MAX:
-        raise FieldOutOfRange(f"range: {count} blocks, at most {BLOCKS_MAX} may be asked for")
+        raise FieldOutOfRange(f"range: {count} blocks requested, but the limit is {BLOCKS_MAX}")
     return RangeRequest(first, count)
 
 
 def encode_roots(roots: Sequence[Hash32]) -> bytes:
-    """Return the RLP of the roots of blocks that are asked for."""
+    """Encode a request for blocks by root as an RLP list."""
     return rlp.encode(list[rlp.RlpItem](roots))
 
 
 def decode_roots(data: bytes) -> tuple[Hash32, ...]:
-    """Read a request for blocks by their roots; raise `InvalidMessage` where the bytes are none."""
+    """Decode a request for blocks by root, or raise `InvalidMessage`."""
     reader = Reader.open(data, "roots", max_bytes=ROOTS_BYTES_MAX)
     roots: list[Hash32] = []
     while not reader.at_end:
@@ -121,17 +121,17 @@ def decode_roots(data: bytes) -> tuple[Hash32, ...]:
             raise TooManyItems(f"roots: more than {BLOCKS_MAX}")
         roots.append(Hash32(reader.fixed(f"root[{len(roots)}]", HASH_BYTES)))
     if not roots:
-        raise FieldOutOfRange("roots: none")
+        raise FieldOutOfRange("roots: the list is empty")
     return tuple(roots)
 
 
 def encode_blocks(sent: Sequence[bytes]) -> bytes:
-    """Return an answer's RLP: blocks as `noria.consensus.sent_block` encodes them."""
+    """Encode a response as an RLP list of blocks that `noria.consensus.sent_block` has encoded."""
     return rlp.encode(list[rlp.RlpItem](sent))
 
 
 def decode_blocks(data: bytes, parameters: ChainParameters) -> tuple[bytes, ...]:
-    """Read an answer; the blocks stay encoded. Raise `InvalidMessage` where the bytes are none."""
+    """Split a response into encoded blocks, or raise `InvalidMessage`."""
     reader = Reader.open(data, "blocks", max_bytes=blocks_bytes_max(parameters))
     blocks: list[bytes] = []
     while not reader.at_end:

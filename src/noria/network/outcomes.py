@@ -1,96 +1,84 @@
-"""What was asked of the swarm, and whoever waits for what comes of it."""
+"""Matches the outcomes of swarm commands to the tasks that await them."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from noria._core import NetworkError, NetworkOutcome, NetworkStream
+from noria._core import NetworkError, NetworkOutcome
 from noria.network.errors import (
     InvalidAddress,
     RequestTimeout,
     TransportClosed,
-    TransportError,
-    not_asked,
-    not_done,
+    command_error,
+    outcome_error,
 )
 
 T = TypeVar("T")
 
 
-def asked(call: Callable[[], T]) -> T:
-    """Return what a call of the swarm returns; its errors have their names."""
+def call_swarm(call: Callable[[], T]) -> T:
+    """Call the swarm and translate its errors into `TransportError` subclasses."""
     try:
         return call()
     except NetworkError as error:
-        raise not_asked(error) from None
+        raise command_error(error) from None
     except ValueError as error:
         raise InvalidAddress(str(error)) from None
 
 
 class Outcomes:
-    """Futures by the tickets that the swarm gives."""
+    """The futures of pending commands, keyed by ticket."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._closed = False
 
-    def expect(self, call: Callable[[], int]) -> asyncio.Future[Any]:
-        """Ask for something now, and return what will come of it: bytes, or a stream."""
+    def _submit(self, call: Callable[[], int]) -> asyncio.Future[bytes]:
+        """Submit a command and return a future for its outcome."""
         if self._closed:
             raise TransportClosed("the network is closed")
-        ticket = asked(call)
+        ticket = call_swarm(call)
         outcome = self._waiting[ticket] = self._loop.create_future()
 
-        def ended(future: asyncio.Future[Any]) -> None:
+        def ended(future: asyncio.Future[bytes]) -> None:
             self._waiting.pop(ticket, None)
             if not future.cancelled():
-                future.exception()  # Whoever asked may have stopped waiting: that is no news for the log.
+                future.exception()  # The caller may be gone. This stops asyncio from logging the error.
 
         outcome.add_done_callback(ended)
         return outcome
 
-    async def wait(
-        self, call: Callable[[], int], limit_seconds: float, late: type[TransportError] = RequestTimeout
-    ) -> Any:
-        """Ask for something and wait for what comes of it.
+    async def wait(self, call: Callable[[], int], limit_seconds: float) -> bytes:
+        """Submit a command and wait for its outcome.
 
         Parameters
         ----------
         call
-            Asks, and returns the ticket.
+            Submits the command and returns its ticket.
         limit_seconds
-            Somewhat longer than the swarm's own limit.
-        late
-            Raised where the swarm has not kept its limit.
-
-        Returns
-        -------
-        Any
-            Bytes, or a stream.
+            Time after which this raises `RequestTimeout`. It should exceed the swarm's own timeout.
         """
         try:
             async with asyncio.timeout(limit_seconds):
-                return await self.expect(call)
+                return await self._submit(call)
         except TimeoutError:
-            raise late(f"nothing came of it within {limit_seconds} seconds") from None
+            raise RequestTimeout(f"request timed out after {limit_seconds:g} s") from None
 
-    def tell(self, event: NetworkOutcome | NetworkStream) -> None:
-        """Give what has come to whoever waits for it. A stream that nobody waits for any more is reset."""
-        outcome = None if event.ticket is None else self._waiting.get(event.ticket)
+    def resolve(self, event: NetworkOutcome) -> None:
+        """Resolve a command's future, unless the caller has stopped waiting."""
+        outcome = self._waiting.get(event.ticket)
         if outcome is None or outcome.done():
             return
-        if isinstance(event, NetworkStream):
-            outcome.set_result(event)
-        elif event.failure is None:
+        if event.failure is None:
             outcome.set_result(event.data)
         else:
-            outcome.set_exception(not_done(event.failure, event.message))
+            outcome.set_exception(outcome_error(event.failure, event.message))
 
     def close(self) -> None:
-        """Tell everybody that nothing will come any more."""
+        """Fail all pending and later commands with `TransportClosed`."""
         self._closed = True
         for outcome in self._waiting.values():
             if not outcome.done():

@@ -1,8 +1,8 @@
-"""Learning of further peers from those that are connected: whoever knows one address finds the others.
+"""Peer exchange, which lets a node discover the network from a single address.
 
-What a peer tells is a hint and no more. An address is dialled under the name that is told with it, so that
-nobody else can answer there; never more often, nor more of them, than the numbers below say, whoever tells
-them. A peer that tells what leads nowhere is asked no more.
+Peer lists are untrusted hints. The node dials each address with the listed peer ID, so no other peer can
+complete the connection. The limits below bound the number and rate of dials across all sources. The node
+stops asking a source that lists only unreachable peers.
 """
 
 from __future__ import annotations
@@ -20,114 +20,123 @@ from noria.network.errors import InvalidAddress, Refusal, RequestFailed, Transpo
 from noria.network.peer_lists import (
     PEERS_MAX,
     PeerRecord,
-    Scope,
     SocketAddress,
+    connection_scope,
     decode_peers,
     decode_peers_request,
     encode_peers,
     encode_peers_request,
-    read_address,
-    tellable,
+    shareable_peers,
 )
 from noria.network.peers import PeerEventKind, PeerId, PeerInfo
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.subscriptions import SubscriptionClosed
 
-TAKEN_MAX: Final = 8
-"""Peers that are taken from one answer."""
+USED_PER_LIST_MAX: Final = 8
+"""Maximum number of peers used from one list."""
 TRIES_MAX: Final = 2
-"""Addresses of one peer that are dialled."""
+"""Maximum number of addresses dialled per peer."""
 DIALS_AT_ONCE: Final = 4
 DIALS_PER_MINUTE: Final = 30
-"""Dials that follow from what peers tell, all together."""
+"""Rate limit for dials to listed peers, across all sources."""
 DIALS_WAITING: Final = 64
-"""Peers that wait to be dialled, or are. What is told beyond is not taken: it will be told again."""
-FRUITLESS_MAX: Final = 8
-"""Peers in a row that were told by one peer and not found, after which it is asked no more."""
-LIE: Final = -100.0
-"""Score of a peer whose answer is none."""
-DISAPPOINTMENT: Final = -10.0
-"""Score of a peer that only tells of peers that are not there."""
-TOLD_MAX: Final = 1_024
-"""Peers and addresses that are remembered as tried, and peers as asked."""
+"""Maximum number of queued and running dials. The node drops the excess, which later lists will repeat."""
+UNREACHABLE_MAX: Final = 8
+"""Consecutive unreachable peers from one source after which the node suspends that source."""
+MALFORMED_PENALTY: Final = -100.0
+"""Score change for a malformed peer list."""
+UNREACHABLE_PENALTY: Final = -10.0
+"""Score change for a source that lists only unreachable peers."""
+TRACKED_MAX: Final = 1_024
+"""Capacity of the table of sources, and of the table of recently tried peers and addresses."""
 
 
 @dataclass(frozen=True, slots=True)
-class ExchangePace:
-    """How often things are done, seconds.
+class ExchangeIntervals:
+    """The intervals of peer exchange, in seconds.
 
     Attributes
     ----------
-    look
-        Between two looks at whether peers are missing.
+    check
+        Time between checks of the peer count.
     ask
-        Before the same peer is asked again.
+        Minimum time between requests to the same source.
     retry
-        Before the same peer or address is dialled again because somebody tells of it.
-    rest
-        How long a peer that only told of what is not there is not asked.
+        Minimum time between dials to the same listed peer or address.
+    suspension
+        How long the node skips a source that listed only unreachable peers.
     """
 
-    look: float = 5.0
+    check: float = 5.0
     ask: float = 30.0
     retry: float = 300.0
-    rest: float = 3_600.0
+    suspension: float = 3_600.0
 
 
-PACE: Final = ExchangePace()
+INTERVALS: Final = ExchangeIntervals()
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
-class _Teller:
-    """What came of what a peer told."""
+class _Source:
+    """The record of a peer that supplies peer lists."""
 
     ask_from: float = 0.0
-    fruitless: int = 0
+    unreachable: int = 0
 
 
 class PeerExchange:
-    """Tells peers of each other, and finds further ones while fewer than wanted are connected.
+    """Serves peer lists, and discovers peers while the node has too few.
 
     Parameters
     ----------
     transport
-        Whose configuration has the protocol.
+        A transport configured with `protocol`.
     protocol
-        Its name.
+        Name of the peer exchange protocol.
     wanted
-        Peers that are enough.
-    pace
-        How often.
+        Number of connected peers at which discovery pauses.
+    intervals
+        The delays between checks, requests and dials.
     """
 
     def __init__(
-        self, transport: TransportProtocol, protocol: str, *, wanted: int, pace: ExchangePace = PACE
+        self,
+        transport: TransportProtocol,
+        protocol: str,
+        *,
+        wanted: int,
+        intervals: ExchangeIntervals = INTERVALS,
     ) -> None:
-        self._transport, self._protocol, self._wanted, self._pace = transport, protocol, wanted, pace
-        self._tellers: OrderedDict[PeerId, _Teller] = OrderedDict()
+        self._transport, self._protocol, self._wanted, self._intervals = (
+            transport,
+            protocol,
+            wanted,
+            intervals,
+        )
+        self._sources: OrderedDict[PeerId, _Source] = OrderedDict()
         self._tried: OrderedDict[PeerId | SocketAddress, float] = OrderedDict()
         self._dials: list[float] = []
         self._dialling = asyncio.Semaphore(DIALS_AT_ONCE)
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._random = random.SystemRandom()
         self._tasks = BackgroundTasks("peer exchange")
         self._dialling_tasks = BackgroundTasks("peer exchange, dialling")
 
     def start(self) -> None:
-        """Answer peers, and look for more of them."""
+        """Start serving peer lists and discovering peers."""
         self._transport.serve(self._protocol, self._answer)
         self._tasks.spawn(self._watch())
-        self._tasks.spawn(self._look())
+        self._tasks.spawn(self._discover())
 
     async def stop(self) -> None:
-        """Stop looking."""
+        """Stop discovery and cancel pending dials."""
         await self._tasks.stop()
         await self._dialling_tasks.stop()
 
-    # ------------------------------------------------------------ what others ask
+    # ------------------------------------------------------------ serving
 
     async def _answer(self, request: Request) -> bytes:
         try:
@@ -138,75 +147,74 @@ class PeerExchange:
         asker = next((info for info in peers if info.peer == request.peer), None)
         if asker is None:
             raise Refusal("not connected")
-        records = tellable(peers, asker)
+        records = shareable_peers(peers, asker)
         return encode_peers(self._random.sample(records, min(count, len(records))))
 
-    # ------------------------------------------------------------ asking
+    # ------------------------------------------------------------ discovery
 
     async def _watch(self) -> None:
         while True:
             events = self._transport.events()
-            self._news.set()
+            self._wakeup.set()
             try:
                 async for event in events:
                     if event.kind is PeerEventKind.IDENTIFIED:
-                        self._news.set()
+                        self._wakeup.set()
             except SubscriptionClosed as closed:
                 if closed.reason == "transport-closed":
                     return
 
-    async def _look(self) -> None:
+    async def _discover(self) -> None:
         while True:
             try:
-                async with asyncio.timeout(self._pace.look):
-                    await self._news.wait()
+                async with asyncio.timeout(self._intervals.check):
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            self._news.clear()
-            for info in self._whom_to_ask():
-                self._teller(info.peer).ask_from = self._now() + self._pace.ask
+            self._wakeup.clear()
+            for info in self._due_sources():
+                self._source(info.peer).ask_from = self._now() + self._intervals.ask
                 self._tasks.spawn(self._ask(info))
 
-    def _whom_to_ask(self) -> list[PeerInfo]:
+    def _due_sources(self) -> list[PeerInfo]:
         peers = self._transport.peers()
         if len(peers) >= self._wanted:
             return []
         now = self._now()
-        return [info for info in peers if info.agent and self._teller(info.peer).ask_from <= now]
+        return [info for info in peers if info.agent and self._source(info.peer).ask_from <= now]
 
-    async def _ask(self, teller: PeerInfo) -> None:
+    async def _ask(self, source: PeerInfo) -> None:
         try:
             answer = await self._transport.request(
-                teller.peer, self._protocol, encode_peers_request(PEERS_MAX)
+                source.peer, self._protocol, encode_peers_request(PEERS_MAX)
             )
             records = decode_peers(answer)
         except (RequestFailed, TransportBusy) as error:
-            _log.debug("peers_not_told", peer=teller.peer, reason=str(error))
+            _log.debug("peers_not_told", peer=source.peer, reason=str(error))
             return
         except TransportError as error:
-            _log.debug("peers_not_asked", peer=teller.peer, reason=str(error))
+            _log.debug("peers_not_asked", peer=source.peer, reason=str(error))
             return
         except InvalidMessage as error:
-            self._blame(teller.peer, LIE, str(error))
+            self._penalise(source.peer, MALFORMED_PENALTY, str(error))
             return
         useful = [record for record in records if self._is_new(record.peer)]
-        for record in self._random.sample(useful, min(TAKEN_MAX, len(useful))):
+        for record in self._random.sample(useful, min(USED_PER_LIST_MAX, len(useful))):
             if len(self._dialling_tasks) >= DIALS_WAITING:
                 return
-            addresses = self._usable(record, teller)
+            addresses = self._usable(record, source)
             if addresses and len(self._transport.peers()) < self._wanted:
-                self._note(record.peer)
-                self._dialling_tasks.spawn(self._dial(teller.peer, record.peer, addresses))
+                self._mark_tried(record.peer)
+                self._dialling_tasks.spawn(self._dial(source.peer, record.peer, addresses))
 
     def _is_new(self, peer: PeerId) -> bool:
         if peer == self._transport.peer_id or self._was_tried(peer):
             return False
         return all(info.peer != peer for info in self._transport.peers())
 
-    def _usable(self, record: PeerRecord, teller: PeerInfo) -> list[SocketAddress]:
-        """Return the addresses that the teller can know, and that were not dialled lately."""
-        near = read_address(teller.address)
-        least = Scope.PUBLIC if near is None or near.scope is None else near.scope
+    def _usable(self, record: PeerRecord, source: PeerInfo) -> list[SocketAddress]:
+        """Return the addresses that were not dialled recently and are no more local than the source's."""
+        least = connection_scope(source)
         return [
             address
             for address in record.addresses
@@ -215,7 +223,7 @@ class PeerExchange:
 
     # ------------------------------------------------------------ dialling
 
-    async def _dial(self, teller: PeerId, peer: PeerId, addresses: list[SocketAddress]) -> None:
+    async def _dial(self, source: PeerId, peer: PeerId, addresses: list[SocketAddress]) -> None:
         async with self._dialling:
             for address in addresses:
                 connected = self._transport.peers()
@@ -223,25 +231,27 @@ class PeerExchange:
                     return
                 if not self._may_dial() or self._was_tried(address):
                     return
-                self._note(address)
+                self._mark_tried(address)
                 try:
                     await self._transport.dial(address.text(peer))
                 except InvalidAddress as error:
-                    self._blame(teller, LIE, f"it tells of a peer that cannot be: {error}")
+                    self._penalise(source, MALFORMED_PENALTY, f"listed an invalid peer: {error}")
                     return
                 except TransportError as error:
-                    _log.debug("told_peer_not_found", peer=peer, teller=teller, reason=str(error))
+                    _log.debug("told_peer_not_found", peer=peer, teller=source, reason=str(error))
                 else:
-                    self._teller(teller).fruitless = 0
+                    self._source(source).unreachable = 0
                     return
         if any(info.peer == peer for info in self._transport.peers()):
-            return  # it has come by itself meanwhile
-        told = self._teller(teller)
-        told.fruitless += 1
-        if told.fruitless >= FRUITLESS_MAX:
-            told.fruitless = 0
-            told.ask_from = self._now() + self._pace.rest
-            self._blame(teller, DISAPPOINTMENT, f"{FRUITLESS_MAX} peers that it told of are not there")
+            return  # The peer has connected to this node in the meantime.
+        state = self._source(source)
+        state.unreachable += 1
+        if state.unreachable >= UNREACHABLE_MAX:
+            state.unreachable = 0
+            state.ask_from = self._now() + self._intervals.suspension
+            self._penalise(
+                source, UNREACHABLE_PENALTY, f"listed {UNREACHABLE_MAX} unreachable peers in a row"
+            )
 
     def _may_dial(self) -> bool:
         now = self._now()
@@ -251,25 +261,25 @@ class PeerExchange:
         self._dials.append(now)
         return True
 
-    def _was_tried(self, what: PeerId | SocketAddress) -> bool:
-        return self._tried.get(what, float("-inf")) > self._now() - self._pace.retry
+    def _was_tried(self, target: PeerId | SocketAddress) -> bool:
+        return self._tried.get(target, float("-inf")) > self._now() - self._intervals.retry
 
-    def _note(self, what: PeerId | SocketAddress) -> None:
-        self._tried[what] = self._now()
-        self._tried.move_to_end(what)
-        while len(self._tried) > TOLD_MAX:
+    def _mark_tried(self, target: PeerId | SocketAddress) -> None:
+        self._tried[target] = self._now()
+        self._tried.move_to_end(target)
+        while len(self._tried) > TRACKED_MAX:
             self._tried.popitem(last=False)
 
-    # ------------------------------------------------------------ tellers
+    # ------------------------------------------------------------ sources
 
-    def _teller(self, peer: PeerId) -> _Teller:
-        found = self._tellers.setdefault(peer, _Teller())
-        self._tellers.move_to_end(peer)
-        while len(self._tellers) > TOLD_MAX:
-            self._tellers.popitem(last=False)
+    def _source(self, peer: PeerId) -> _Source:
+        found = self._sources.setdefault(peer, _Source())
+        self._sources.move_to_end(peer)
+        while len(self._sources) > TRACKED_MAX:
+            self._sources.popitem(last=False)
         return found
 
-    def _blame(self, peer: PeerId, score: float, reason: str) -> None:
+    def _penalise(self, peer: PeerId, score: float, reason: str) -> None:
         _log.warning("peer_blamed", peer=peer, score=score, reason=reason)
         try:
             self._transport.score(peer, score, reason)

@@ -1,7 +1,6 @@
-"""What nodes tell each other about where peers are (protocol 8). Strict, bounded RLP.
+"""Peer exchange messages in strict, size-bounded RLP (protocol 8).
 
-An address is an internet address of 4 or 16 bytes and a port of 2, so that it has one form and nothing in it
-needs to be looked up.
+An address is a 4- or 16-byte IP address and a 2-byte port, so it has a fixed form and needs no DNS lookup.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from noria.network.peers import PeerId, PeerInfo
 from noria.primitives import rlp
 
 PEERS_MAX: Final = 32
-"""Most peers that are told at once."""
+"""Maximum number of peers per list."""
 ADDRESSES_MAX: Final = 4
-"""Most addresses of one peer."""
+"""Maximum number of addresses per peer."""
 NAME_BYTES_MAX: Final = 64
 REQUEST_BYTES_MAX: Final = 4
 _PORT: Final = struct.Struct(">H")
@@ -32,7 +31,7 @@ _MULTIADDRESS: Final = re.compile(r"/ip[46]/([0-9a-fA-F.:]{2,45})/tcp/([0-9]{1,5
 
 
 class Scope(IntEnum):
-    """From how far an address can be reached. What a peer is told reaches as far as its own, or farther."""
+    """How widely an address is reachable. A peer receives only addresses of its own scope or a wider one."""
 
     LOOPBACK = 0
     PRIVATE = 1
@@ -41,14 +40,14 @@ class Scope(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class SocketAddress:
-    """An internet address and a port that can be dialled."""
+    """An IP address and a TCP port."""
 
     ip: IPv4Address | IPv6Address
     port: int
 
     @property
     def scope(self) -> Scope | None:
-        """From how far it can be reached; `None` where it is nobody's."""
+        """The scope of the address, or `None` if it cannot be dialled."""
         if self.port == 0 or self.ip.is_unspecified or self.ip.is_multicast:
             return None
         if self.ip.is_loopback:
@@ -58,37 +57,42 @@ class SocketAddress:
         return Scope.PUBLIC if self.ip.is_global else Scope.PRIVATE
 
     def text(self, peer: PeerId) -> str:
-        """Return what `noria.network.transport.Transport.dial` takes."""
+        """Return the multiaddress for `noria.network.transport.Transport.dial`."""
         return f"/ip{self.ip.version}/{self.ip}/tcp/{self.port}/p2p/{peer}"
 
 
 @dataclass(frozen=True, slots=True)
 class PeerRecord:
-    """Where a peer is said to be."""
+    """A peer and its unverified addresses."""
 
     peer: PeerId
     addresses: tuple[SocketAddress, ...]
 
 
 def read_address(text: str) -> SocketAddress | None:
-    """Read an address like ``/ip4/192.0.2.1/tcp/30400``; `None` where it is another kind of address."""
+    """Parse an address such as ``/ip4/192.0.2.1/tcp/30400``. Return `None` for any other form."""
     found = _MULTIADDRESS.fullmatch(text)
     if found is None or int(found[2]) > 0xFFFF:
         return None
     try:
-        return SocketAddress(_plain(ip_address(found[1])), int(found[2]))
+        return SocketAddress(_unmapped(ip_address(found[1])), int(found[2]))
     except ValueError:
         return None
 
 
-def tellable(peers: Iterable[PeerInfo], asker: PeerInfo) -> list[PeerRecord]:
-    """Return what may be told to a peer: who is in good standing, at addresses that it may be able to reach.
+def connection_scope(peer: PeerInfo) -> Scope:
+    """Return the scope of a connected peer's address. An unknown scope counts as public."""
+    address = read_address(peer.address)
+    return Scope.PUBLIC if address is None or address.scope is None else address.scope
 
-    An address is told if this node has dialled it, or if the peer there says that it listens on it. One of
-    this machine or of a private network goes only to peers that are there themselves.
+
+def shareable_peers(peers: Iterable[PeerInfo], asker: PeerInfo) -> list[PeerRecord]:
+    """Return the identified peers with a non-negative score, at addresses that `asker` may be able to reach.
+
+    An address qualifies if this node has dialled it or its peer advertises it. Loopback and private addresses
+    go only to peers that are at least as local.
     """
-    near = read_address(asker.address)
-    least = Scope.PUBLIC if near is None or near.scope is None else near.scope
+    least = connection_scope(asker)
     found: list[PeerRecord] = []
     for info in peers:
         if info.peer == asker.peer or not info.agent or info.score < 0:
@@ -102,22 +106,22 @@ def tellable(peers: Iterable[PeerInfo], asker: PeerInfo) -> list[PeerRecord]:
 
 
 def encode_peers_request(count: int) -> bytes:
-    """Return a request's RLP: how many peers to tell at most."""
+    """Encode a request for at most `count` peers."""
     return rlp.encode([integer_to_bytes(count)])
 
 
 def decode_peers_request(data: bytes) -> int:
-    """Read a request for peers; raise `InvalidMessage` where the bytes are none."""
+    """Decode a request for peers, or raise `InvalidMessage`."""
     reader = Reader.open(data, "peers request", max_bytes=REQUEST_BYTES_MAX)
     count = reader.integer("count", 8, least=1)
     reader.close()
     if count > PEERS_MAX:
-        raise FieldOutOfRange(f"peers request: {count} peers, at most {PEERS_MAX} are told")
+        raise FieldOutOfRange(f"peers request: {count} peers requested, but the limit is {PEERS_MAX}")
     return count
 
 
 def encode_peers(records: Sequence[PeerRecord]) -> bytes:
-    """Return an answer's RLP: for each peer its name and a list of addresses."""
+    """Encode a response as an RLP list of ``[peer ID, addresses]``."""
     items: list[rlp.RlpItem] = []
     for record in records:
         packed: list[rlp.RlpItem] = [
@@ -128,7 +132,7 @@ def encode_peers(records: Sequence[PeerRecord]) -> bytes:
 
 
 def decode_peers(data: bytes) -> tuple[PeerRecord, ...]:
-    """Read an answer; raise `InvalidMessage` where the bytes are none."""
+    """Decode a peer list, or raise `InvalidMessage`."""
     reader = Reader.open(data, "peers", max_bytes=ANSWER_BYTES_MAX)
     records: list[PeerRecord] = []
     while not reader.at_end:
@@ -141,7 +145,7 @@ def decode_peers(data: bytes) -> tuple[PeerRecord, ...]:
 def _record(reader: Reader) -> PeerRecord:
     name = reader.blob("name", max_bytes=NAME_BYTES_MAX)
     if _NAME.fullmatch(name) is None:
-        raise InvalidMessage(f"peers: {name[:NAME_BYTES_MAX]!r} is no peer's name")
+        raise InvalidMessage(f"peers: {name[:NAME_BYTES_MAX]!r} is not a valid peer ID")
     inner = reader.list("addresses")
     addresses: list[SocketAddress] = []
     while not inner.at_end:
@@ -149,14 +153,14 @@ def _record(reader: Reader) -> PeerRecord:
             raise TooManyItems(f"peers: more than {ADDRESSES_MAX} addresses of {name.decode()}")
         packed = inner.blob(f"address[{len(addresses)}]", max_bytes=_ADDRESS_BYTES_MAX)
         if len(packed) not in (4 + _PORT.size, _ADDRESS_BYTES_MAX):
-            raise InvalidMessage(f"peers: {len(packed)} bytes are no address")
-        ip = _plain(ip_address(packed[: -_PORT.size]))
+            raise InvalidMessage(f"peers: an address must have 6 or 18 bytes, not {len(packed)}")
+        ip = _unmapped(ip_address(packed[: -_PORT.size]))
         addresses.append(SocketAddress(ip, _PORT.unpack(packed[-_PORT.size :])[0]))
     reader.close()
     return PeerRecord(PeerId(name.decode()), tuple(addresses))
 
 
-def _plain(ip: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
-    """Return the address of the older kind that one of the newer kind may stand for."""
+def _unmapped(ip: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
+    """Convert an IPv4-mapped IPv6 address to IPv4, and return any other address unchanged."""
     mapped = ip.ipv4_mapped if isinstance(ip, IPv6Address) else None
     return ip if mapped is None else mapped

@@ -1,4 +1,4 @@
-"""What is known of peers, and what is told about them."""
+"""Peer IDs, peer information and peer events."""
 
 from __future__ import annotations
 
@@ -7,43 +7,43 @@ from enum import Enum
 from typing import Final, NewType
 
 PeerId = NewType("PeerId", str)
-"""A peer's name, made from its key: ``12D3KooW…``."""
+"""A peer's ID, derived from its public key: ``12D3KooW…``."""
 
 FOREIGN: Final = "it is of the network "
-"""How the reason of a ban begins where the peer follows another network."""
+"""Prefix of the ban reason for a peer of another network."""
 EVENTS_CAPACITY: Final = 1_024
-"""Events kept for a subscriber that does not read."""
+"""Capacity of each subscriber's event queue."""
 
 
 class PeerEventKind(Enum):
-    """What can happen to a peer."""
+    """The kind of a peer event."""
 
     CONNECTED = "connected"
     IDENTIFIED = "identified"
-    """It has said what it runs and speaks; `Transport.peers` tells."""
+    """The peer has reported its agent and protocols, which `Transport.peers` now shows."""
     DISCONNECTED = "disconnected"
     BANNED = "banned"
     UNBANNED = "unbanned"
     LISTENING = "listening"
-    """This node listens on a further address."""
+    """This node listens on a new address."""
     LAGGED = "lagged"
-    """Events were lost, because the event loop was too busy: read `Transport.peers` again."""
+    """Events were lost because the event loop was too busy. Read `Transport.peers` again."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerEvent:
-    """Something that has happened to a peer.
+    """A change in a peer's state.
 
     Attributes
     ----------
     kind
-        What it is.
+        The kind of change.
     peer
-        To whom; of ``LISTENING`` and ``LAGGED`` this node itself.
+        The affected peer, or this node for ``LISTENING`` and ``LAGGED``.
     address
-        The other end of the connection; empty where there is none.
+        The remote address of the connection or the new listen address, otherwise empty.
     reason
-        Why, where there is a reason.
+        The cause, or an empty string.
     """
 
     kind: PeerEventKind
@@ -59,21 +59,21 @@ class PeerInfo:
     Attributes
     ----------
     peer
-        Its name.
+        The ID that the handshake authenticated.
     address
-        The other end of the connection.
+        The remote address of the connection.
     listens
-        Where it says that it can be reached, as far as that is believable.
+        The listen addresses that the peer advertises, without implausible ones.
     outbound
-        Whether this node has dialled it.
+        Whether this node dialled the peer.
     agent, protocols
-        What it says it runs and speaks; empty until it has been identified.
+        The peer's agent string and supported protocols. Empty until it has identified itself.
     score
-        What gossip and the application think of it together, at most a second old.
+        The sum of the gossipsub score and the application score, at most one second old.
     round_trip_seconds
-        Of the last ping.
+        Round-trip time of the last ping, or `None` before the first reply.
     connected_seconds
-        Since the first connection.
+        Time since the peer connected.
     """
 
     peer: PeerId
@@ -89,7 +89,7 @@ class PeerInfo:
 
 @dataclass(frozen=True, slots=True)
 class Ban:
-    """A banned peer: it is not connected to until its time is up."""
+    """A banned peer. The node denies connections with it until the ban expires."""
 
     peer: PeerId
     seconds_left: float

@@ -1,4 +1,4 @@
-"""Asking again where a peer says: not now."""
+"""Retries requests that a peer has temporarily refused."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from noria.network.peers import PeerId
 
 PAUSE_SECONDS: Final = 0.5
 PAUSES_MAX: Final = 20
-"""An honest peer that has too much to do has room again after a moment."""
+"""Default number of retries. An honest but busy peer recovers quickly."""
 
 
 class Asking(Protocol):
-    """The part of a transport that asks."""
+    """The part of a transport that sends requests."""
 
     async def request(
         self, peer: PeerId, protocol: str, data: bytes, *, timeout_seconds: float | None = None
     ) -> bytes:
-        """Ask a connected peer."""
+        """Send a request to a connected peer and return its response."""
         ...
 
 
@@ -32,19 +32,19 @@ async def request_with_retry(
     timeout_seconds: float | None = None,
     pauses_max: int = PAUSES_MAX,
 ) -> bytes:
-    """Ask a peer, and again after a pause as long as it says that its budget is used up.
+    """Send a request, and retry after a pause while the peer responds with `OverBudget`.
 
     Parameters
     ----------
     transport, peer, protocol, data, timeout_seconds
-        As of `TransportProtocol.request`; the time is each attempt's.
+        As for `TransportProtocol.request`. The timeout applies to each attempt.
     pauses_max
-        Of `PAUSE_SECONDS`, before its refusal is final.
+        Maximum number of retries, `PAUSE_SECONDS` apart.
 
     Raises
     ------
     TransportError
-        As `TransportProtocol.request` does; `OverBudget` where the peer went on to say so.
+        As for `TransportProtocol.request`, including `OverBudget` if the last attempt is refused too.
     """
     for _ in range(pauses_max):
         try:

@@ -1,4 +1,4 @@
-"""What is spoken on a chain's network: topics of gossip, protocols of requests, their limits (protocol 8)."""
+"""A chain's gossip topics and request protocols, with their limits (protocol 8)."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ from noria.network.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
 from noria.primitives.types import Hash32
 
 TRANSACTION_BYTES_MAX: Final = 128 << 10
-"""Longest transaction that is passed on."""
+"""Maximum size of a gossiped transaction."""
 REQUEST_SECONDS: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class Topics:
-    """Names of a chain's topics and protocols: nothing said on one chain is heard on another.
+    """The names of a chain's topics and protocols. They differ between chains, so traffic never mixes.
 
     Attributes
     ----------
     blocks
-        Blocks with their inputs, as `noria.consensus.sent_block` encodes them.
+        Topic for blocks with their inputs, encoded by `noria.consensus.sent_block`.
     transactions
-        One as Ethereum's network encodes it.
+        Topic for single transactions in Ethereum's network encoding.
     votes, alarms
-        As `noria.consensus.votes` and `noria.consensus.alarms` encode one.
+        Topics for single votes and alarms, encoded by `noria.consensus.votes` and `noria.consensus.alarms`.
     evidence
-        A list of one piece.
+        Topic for slashing evidence, sent as a list with one item.
     status, range, roots
-        Protocols: see `noria.network.messages`.
+        The sync protocols of `noria.network.messages`.
     peers
-        Protocol: see `noria.network.peer_lists`.
+        The peer exchange protocol of `noria.network.peer_lists`.
     """
 
     blocks: str
@@ -53,7 +53,7 @@ class Topics:
 
 
 def chain_topics(genesis_root: Hash32) -> Topics:
-    """Return the names on a chain's network."""
+    """Return the topic and protocol names of a chain."""
     chain = genesis_root.hex()[:16]
     gossip = [f"noria/{chain}/{name}/1" for name in ("blocks", "transactions", "votes", "evidence", "alarms")]
     protocols = [f"/noria/{chain}/{name}/1" for name in ("status", "range", "roots", "peers")]

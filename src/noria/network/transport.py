@@ -1,8 +1,8 @@
-"""Between this node's event loop and its peers.
+"""The asyncio interface to the peer-to-peer network.
 
-`Transport` runs a libp2p swarm on threads of its own; its events come to the event loop in batches. Nothing
-here blocks the loop, and every wait has a limit. `TransportProtocol` is the same without the swarm: what the
-rooms above code against, so that a simulation can stand in its place.
+`Transport` runs a libp2p swarm on separate threads and delivers its events to the event loop in batches. No
+call blocks the loop, and every wait has a timeout. Higher layers depend on `TransportProtocol`, so a
+simulation can replace the swarm.
 """
 
 from __future__ import annotations
@@ -24,41 +24,39 @@ from noria._core import (
     NetworkNotice,
     NetworkOutcome,
     NetworkRequest,
-    NetworkStream,
 )
 from noria._core import peer_id as core_peer_id
 from noria.network.config import TransportConfig
-from noria.network.errors import Refusal, StreamTimeout, not_asked
-from noria.network.outcomes import Outcomes, asked
+from noria.network.errors import Refusal, command_error
+from noria.network.outcomes import Outcomes, call_swarm
 from noria.network.peers import EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
-from noria.network.streams import Stream, StreamHandler, have
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.subscriptions import Subscription, Topic
 
 BATCH: Final = 256
-"""Events that are handled before the event loop may do something else."""
+"""Maximum number of events handled before yielding to the event loop."""
 GRACE_SECONDS: Final = 5.0
-"""How much later than the swarm's own limit a wait ends, should the swarm not have ended it."""
+"""Margin added to the swarm's own timeouts, as a fallback if the swarm reports nothing."""
 COMMAND_SECONDS: Final = 15.0
-"""Longest wait for something that the swarm does by itself."""
+"""Timeout for commands that do not wait for a peer."""
 
 _log = structlog.get_logger(__name__)
 
 
 class Verdict(Enum):
-    """What was found of a message."""
+    """The result of validating a gossip message."""
 
     ACCEPT = "accept"
-    """It goes on to others."""
+    """Forward the message."""
     IGNORE = "ignore"
-    """It goes no further, and nobody is blamed."""
+    """Drop the message without a penalty."""
     REJECT = "reject"
-    """It goes no further, and those who sent it are scored down. Only for what is wrong for ever."""
+    """Drop the message and penalise its senders. Use this only if the message can never become valid."""
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message of gossip. ``source`` is who passed it on, seldom who made it."""
+    """A gossip message. ``source`` is the peer that forwarded it, which is rarely its author."""
 
     topic: str
     source: PeerId
@@ -67,7 +65,7 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a peer asks."""
+    """An inbound request from a peer."""
 
     protocol: str
     peer: PeerId
@@ -75,13 +73,13 @@ class Request:
 
 
 Validator = Callable[[Message], Verdict | Awaitable[Verdict]]
-"""Judges a message, at once or later. If it fails, or takes longer than it may, the message is ignored."""
+"""Validates a message, synchronously or not. If it raises or times out, the node ignores the message."""
 Handler = Callable[[Request], Awaitable[bytes]]
 """Answers a request, or raises `Refusal`."""
 
 
 class TransportProtocol(Protocol):
-    """What a node needs of its network. See `Transport` for what each method means."""
+    """The network interface that a node uses. `Transport` documents the methods."""
 
     @property
     def peer_id(self) -> PeerId: ...  # noqa: D102
@@ -92,10 +90,6 @@ class TransportProtocol(Protocol):
         self, peer: PeerId, protocol: str, data: bytes, *, timeout_seconds: float | None = None
     ) -> bytes: ...
     def serve(self, protocol: str, handler: Handler) -> None: ...  # noqa: D102
-    async def open_stream(  # noqa: D102
-        self, peer: PeerId, protocol: str, *, timeout_seconds: float | None = None
-    ) -> Stream: ...
-    def accept_streams(self, protocol: str, handler: StreamHandler) -> None: ...  # noqa: D102
     def events(self) -> Subscription[PeerEvent]: ...  # noqa: D102
     def peers(self) -> Sequence[PeerInfo]: ...  # noqa: D102
     async def dial(self, address: str) -> PeerId: ...  # noqa: D102
@@ -108,23 +102,23 @@ class TransportProtocol(Protocol):
 
 
 def peer_id(seed: bytes) -> PeerId:
-    """Return the name of the peer that an identity's seed of 32 bytes makes.
+    """Return the peer ID that an identity seed yields.
 
     Raises
     ------
     InvalidTransportConfig
-        Where there are not 32 bytes.
+        If the seed is not 32 bytes long.
     """
     try:
         return PeerId(core_peer_id(seed))
     except NetworkError as error:
-        raise not_asked(error) from None
+        raise command_error(error) from None
 
 
 class Transport:
-    """A node among its peers; made by `start`, an asynchronous context manager.
+    """A node's connection to the network. Create it with `start` and use it with ``async with``.
 
-    Its methods belong to the event loop on which it was started.
+    Call its methods only from the event loop that started it.
 
     Examples
     --------
@@ -141,121 +135,116 @@ class Transport:
         self._timeouts = {protocol.name: protocol.timeout_seconds for protocol in config.protocols}
         self._validators: dict[str, Validator] = {}
         self._handlers: dict[str, Handler] = {}
-        self._acceptors: dict[str, StreamHandler] = {}
         self._outcomes = Outcomes()
         self._tasks = BackgroundTasks("network")
         self._feed: Topic[PeerEvent] = Topic()
         self._closing: asyncio.Task[None] | None = None
         self._descriptor = network.descriptor
         if self._descriptor is not None:
-            self._loop.add_reader(self._descriptor, self._fetch)
+            self._loop.add_reader(self._descriptor, self._drain_events)
 
     @classmethod
     async def start(cls, seed: bytes, config: TransportConfig) -> Self:
-        """Start a swarm; it listens when this returns.
+        """Start a swarm. The listeners are open when this returns.
 
         Parameters
         ----------
         seed
-            The identity: 32 secret bytes.
+            The 32 secret bytes of the node's identity.
         config
-            What is spoken, with whom, within which limits.
-
-        Returns
-        -------
-        Transport
+            Topics, protocols, addresses and limits.
 
         Raises
         ------
         InvalidTransportConfig
-            Where a value is out of its bounds.
+            If the seed or a configuration value is invalid.
         ListenFailed
-            Where an address is taken, or not this machine's.
+            If a listen address is in use or does not belong to this machine.
         TransportError
-            Where the system gives no threads or sockets.
+            If the system cannot create threads or sockets.
         """
         try:
             network = await asyncio.to_thread(Network, seed, config.encode())
         except NetworkError as error:
-            raise not_asked(error) from None
+            raise command_error(error) from None
         return cls(network, config)
 
     async def __aenter__(self) -> Self:
-        """Return the transport, which is running already."""
+        """Return the running transport."""
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close it."""
+        """Close the transport."""
         await self.close()
 
     async def close(self) -> None:
-        """Say goodbye and stop all threads; whoever waits for something gets `TransportClosed`."""
+        """Disconnect all peers and stop all threads. Pending calls raise `TransportClosed`."""
         if self._closing is None:
             self._closing = self._loop.create_task(self._close())
         await asyncio.shield(self._closing)
 
     @property
     def peer_id(self) -> PeerId:
-        """Name of this node."""
+        """The local peer ID."""
         return PeerId(self._network.peer_id)
 
     @property
     def addresses(self) -> list[str]:
-        """Where this node listens, with its name."""
+        """The listen addresses, each with this node's peer ID."""
         return self._network.listening
 
     # ------------------------------------------------------------ gossip
 
     async def publish(self, topic: str, data: bytes) -> bool:
-        """Send a message to everybody.
+        """Publish a gossip message.
 
         Parameters
         ----------
         topic
-            One of the configuration.
+            The name of a configured topic.
         data
-            At most as many bytes as the topic allows.
+            The message, within the topic's size limit.
 
         Returns
         -------
         bool
-            Whether at least one peer was there to be sent it. False is no error: a node may be alone.
+            Whether the message had at least one recipient. `False` is normal for a node without peers.
 
         Raises
         ------
         UnknownName, MessageTooLong
-            Where the arguments are wrong.
+            If an argument is invalid.
         TransportBusy
-            Where all peers take messages too slowly.
+            If the send queues of all peers are full.
         TransportClosed
-            Where the transport has been closed.
+            If the transport is closed.
         """
-        told: bytes = await self._outcomes.wait(lambda: self._network.publish(topic, data), COMMAND_SECONDS)
-        return told == b"\x01"
+        sent = await self._outcomes.wait(lambda: self._network.publish(topic, data), COMMAND_SECONDS)
+        return sent == b"\x01"
 
     def subscribe(self, topic: str, validator: Validator) -> None:
-        """Take part in a topic. Whatever comes is judged, and goes on to others only if it was accepted.
+        """Subscribe to a topic. The node forwards only the messages that the validator accepts.
 
         Parameters
         ----------
         topic
-            One of the configuration.
+            The name of a configured topic.
         validator
-            Judges every message once; a second call replaces it.
+            Called once per message. Subscribing again replaces it.
 
         Raises
         ------
         UnknownName
-            Where there is no such topic.
+            If the topic is not configured.
         """
-        asked(lambda: self._network.subscribe(topic, True))
+        call_swarm(lambda: self._network.subscribe(topic, True))
         self._validators[topic] = validator
 
     def unsubscribe(self, topic: str) -> None:
-        """Leave a topic."""
-        asked(lambda: self._network.subscribe(topic, False))
+        """Unsubscribe from a topic."""
+        call_swarm(lambda: self._network.subscribe(topic, False))
         self._validators.pop(topic, None)
 
     # ------------------------------------------------------------ requests
@@ -263,124 +252,66 @@ class Transport:
     async def request(
         self, peer: PeerId, protocol: str, data: bytes, *, timeout_seconds: float | None = None
     ) -> bytes:
-        """Ask a connected peer.
+        """Send a request and wait for the response.
 
         Parameters
         ----------
         peer
-            Whom.
+            The ID of a connected peer.
         protocol
-            One of the configuration.
+            The name of a configured protocol.
         data
-            At most as many bytes as the protocol allows.
+            The request, within the protocol's size limit.
         timeout_seconds
-            Less than the protocol's own limit.
+            Time limit for this request. The protocol's timeout is the default and the maximum.
 
         Returns
         -------
         bytes
-            The answer, at most as long as the protocol allows.
+            The response, within the protocol's size limit.
 
         Raises
         ------
         UnknownName, MessageTooLong, InvalidAddress
-            Where the arguments are wrong.
+            If an argument is invalid.
         RequestFailed
-            Where there is no answer: `PeerNotConnected`, `ProtocolUnsupported`, `RequestTimeout`,
-            `RequestRefused`, `AnswerMalformed`.
+            If no valid response arrives: `PeerNotConnected`, `ProtocolUnsupported`, `RequestTimeout`,
+            `RequestRefused` or `AnswerMalformed`.
         TransportBusy
-            Where too many requests are under way.
+            If too many requests are in flight.
         """
         limit = self._timeouts.get(protocol, COMMAND_SECONDS)
-        answer: bytes = await self._outcomes.wait(
+        return await self._outcomes.wait(
             lambda: self._network.request(peer, protocol, data, timeout_seconds),
             min(limit, timeout_seconds or limit) + GRACE_SECONDS,
         )
-        return answer
 
     def serve(self, protocol: str, handler: Handler) -> None:
-        """Answer the requests of a protocol from now on.
+        """Start answering the requests of a protocol.
 
         Parameters
         ----------
         protocol
-            One of the configuration.
+            The name of a configured protocol.
         handler
-            Answers one request within the protocol's time, or raises `Refusal`.
+            Answers one request within the protocol's timeout, or raises `Refusal`.
 
         Raises
         ------
         UnknownName
-            Where there is no such protocol.
+            If the protocol is not configured.
         """
-        asked(lambda: self._network.serve([*self._handlers, protocol], [*self._acceptors]))
+        call_swarm(lambda: self._network.serve([*self._handlers, protocol], []))
         self._handlers[protocol] = handler
-
-    # ------------------------------------------------------------ streams
-
-    async def open_stream(
-        self, peer: PeerId, protocol: str, *, timeout_seconds: float | None = None
-    ) -> Stream:
-        """Open a stream to a connected peer.
-
-        Parameters
-        ----------
-        peer
-            Whom to.
-        protocol
-            One of the configuration's ``streams``.
-        timeout_seconds
-            Less than ``handshake_seconds``.
-
-        Returns
-        -------
-        Stream
-            A peer that has no room for it resets it.
-
-        Raises
-        ------
-        UnknownName, InvalidAddress
-            Where the arguments are wrong.
-        PeerNotConnected, ProtocolUnsupported, StreamTimeout
-            Where the peer opens none.
-        TransportBusy
-            Where too many are open.
-        """
-        limit = self.config.limits.handshake_seconds
-        core: NetworkStream = await self._outcomes.wait(
-            lambda: self._network.open_stream(peer, protocol, timeout_seconds),
-            min(limit, timeout_seconds or limit) + GRACE_SECONDS,
-            StreamTimeout,
-        )
-        return Stream(core, self._outcomes)
-
-    def accept_streams(self, protocol: str, handler: StreamHandler) -> None:
-        """Take the streams that peers open, from now on.
-
-        Parameters
-        ----------
-        protocol
-            One of the configuration's ``streams``.
-        handler
-            Has one stream, which is closed when it returns and reset when it raises; a second one replaces
-            it.
-
-        Raises
-        ------
-        UnknownName
-            Where there is no such protocol.
-        """
-        asked(lambda: self._network.serve([*self._handlers], [*self._acceptors, protocol]))
-        self._acceptors[protocol] = handler
 
     # ------------------------------------------------------------ peers
 
     def events(self) -> Subscription[PeerEvent]:
-        """Return a subscription to what happens to peers from now on."""
+        """Subscribe to future peer events."""
         return self._feed.subscribe(EVENTS_CAPACITY)
 
     def peers(self) -> list[PeerInfo]:
-        """Return who is connected."""
+        """Return the connected peers."""
         return [
             PeerInfo(
                 PeerId(peer.peer),
@@ -397,66 +328,54 @@ class Transport:
         ]
 
     async def dial(self, address: str) -> PeerId:
-        """Connect to an address, once.
+        """Dial an address once and return the remote peer ID.
 
         Parameters
         ----------
         address
-            Like ``/ip4/127.0.0.1/tcp/30400``, with or without ``/p2p/`` and a name.
-
-        Returns
-        -------
-        PeerId
-            Who answered.
+            An address such as ``/ip4/127.0.0.1/tcp/30400``. The suffix ``/p2p/<peer ID>`` is optional.
 
         Raises
         ------
         InvalidAddress
-            Where it is none.
+            If the address is malformed.
         DialFailed
-            Where nobody answered, or not the peer that was named.
+            If the connection fails, or reaches a different peer than the address names.
         """
         limit = self.config.limits.handshake_seconds + GRACE_SECONDS
-        name: bytes = await self._outcomes.wait(lambda: self._network.dial(address), limit)
+        name = await self._outcomes.wait(lambda: self._network.dial(address), limit)
         return PeerId(name.decode())
 
     def disconnect(self, peer: PeerId) -> None:
-        """Close all connections to a peer. It may come back."""
-        asked(lambda: self._network.disconnect(peer))
+        """Close all connections to a peer. The peer may reconnect."""
+        call_swarm(lambda: self._network.disconnect(peer))
 
     def score(self, peer: PeerId, delta: float, reason: str) -> None:
-        """Change what this node thinks of a peer; half of it is forgotten in ten minutes.
+        """Add `delta` to a peer's application score, which has a half-life of ten minutes.
 
-        Parameters
-        ----------
-        peer
-            Whom.
-        delta
-            What is added to its score. At ``ban_score`` it is banned.
-        reason
-            Why, in case that it is.
+        If the peer's total score falls to ``ban_score``, the node bans it and records `reason`.
         """
-        asked(lambda: self._network.score(peer, delta, reason))
+        call_swarm(lambda: self._network.score(peer, delta, reason))
 
     def ban(self, peer: PeerId, seconds: float, reason: str) -> None:
-        """Close all connections to a peer, and have none with it for a time."""
-        asked(lambda: self._network.ban(peer, seconds, reason))
+        """Disconnect a peer and deny its connections for the given time."""
+        call_swarm(lambda: self._network.ban(peer, seconds, reason))
 
     def unban(self, peer: PeerId) -> None:
-        """End a ban."""
-        asked(lambda: self._network.unban(peer))
+        """Lift a ban."""
+        call_swarm(lambda: self._network.unban(peer))
 
     def bans(self) -> list[Ban]:
-        """Return who is banned."""
+        """Return the active bans."""
         return [Ban(PeerId(peer), seconds, reason) for peer, seconds, reason in self._network.bans()]
 
     def statistics(self) -> Mapping[str, int]:
-        """Return counters since the start, by name; ``messages_pending`` and ``streams_open`` are levels."""
+        """Return the counters since the start, by name. ``messages_pending`` is a gauge."""
         return self._network.statistics()
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ event handling
 
-    def _fetch(self) -> None:
+    def _drain_events(self) -> None:
         for event in self._network.drain(BATCH):
             match event:
                 case NetworkMessage():
@@ -464,43 +383,37 @@ class Transport:
                 case NetworkRequest():
                     self._tasks.spawn(self._answer(event))
                 case NetworkOutcome():
-                    self._outcomes.tell(event)
-                case NetworkStream(ticket=None):
-                    # Without a handler it is reset, as nobody holds it.
-                    if (handler := self._acceptors.get(event.protocol)) is not None:
-                        self._tasks.spawn(have(handler, Stream(event, self._outcomes)))
-                case NetworkStream():
-                    self._outcomes.tell(event)
+                    self._outcomes.resolve(event)
                 case NetworkNotice():
                     kind = PeerEventKind(event.kind)
                     self._feed.publish(PeerEvent(kind, PeerId(event.peer), event.address, event.reason))
 
     def _on_message(self, event: NetworkMessage) -> None:
         validator = self._validators.get(event.topic)
-        found: Verdict | Awaitable[Verdict] = Verdict.IGNORE
+        result: Verdict | Awaitable[Verdict] = Verdict.IGNORE
         if validator is not None:
             try:
-                found = validator(Message(event.topic, PeerId(event.source), event.data))
+                result = validator(Message(event.topic, PeerId(event.source), event.data))
             except Exception:
                 _log.exception("a validator has failed", topic=event.topic)
-        if isinstance(found, Verdict):
-            self._judge(event.handle, found)
+        if isinstance(result, Verdict):
+            self._report_verdict(event.handle, result)
         else:
-            self._tasks.spawn(self._await_verdict(event, found))
+            self._tasks.spawn(self._await_verdict(event, result))
 
-    async def _await_verdict(self, event: NetworkMessage, found: Awaitable[Verdict]) -> None:
+    async def _await_verdict(self, event: NetworkMessage, result: Awaitable[Verdict]) -> None:
         verdict = Verdict.IGNORE
         try:
             async with asyncio.timeout(self.config.limits.validation_seconds):
-                verdict = await found
+                verdict = await result
         except TimeoutError:
             _log.debug("a validator took too long", topic=event.topic)
         except Exception:
             _log.exception("a validator has failed", topic=event.topic)
-        self._judge(event.handle, verdict)
+        self._report_verdict(event.handle, verdict)
 
-    def _judge(self, handle: int, verdict: Verdict) -> None:
-        # Where it cannot be told, the swarm ignores the message when its time is up.
+    def _report_verdict(self, handle: int, verdict: Verdict) -> None:
+        # If this fails, the swarm ignores the message when its validation times out.
         with suppress(NetworkError):
             self._network.verdict(handle, verdict.value)
 
