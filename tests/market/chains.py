@@ -1,4 +1,4 @@
-"""Two chains to send to: one in memory that fails as told, and a real engine that makes a block per call."""
+"""Two test chains: an in-memory fake with injectable faults, and a real engine that mines each call."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class NodeAway(ChainAccessError):
 
 @dataclass
 class FakeChain:
-    """Blocks of transactions without state but nonces and money; what fails is told from outside.
+    """A chain that models only nonces and funds, with injectable faults.
 
-    A block has every waiting transaction that pays the base fee.
+    Each block includes every pending transaction that pays the base fee.
     """
 
     base_fee: int = 1_000
@@ -42,29 +42,29 @@ class FakeChain:
     gas_needed: int = 50_000
     down: bool = False
     refuses: str = ""
-    """Why calls revert when they are estimated."""
+    """Revert reason during gas estimation."""
     reverts: str = ""
-    """Why they do in blocks."""
+    """Revert reason in blocks."""
     money: bool = True
     balance_wei: int = 10**24
     estimates: ChainAccessError | None = None
-    """What the node says instead of an estimate."""
+    """Error to raise instead of an estimate."""
     blocks: list[list[Transaction]] = field(default_factory=list)
     branch: int = 0
     waiting: dict[tuple[bytes, int], Transaction] = field(default_factory=dict)
     sent: list[Transaction] = field(default_factory=list)
     lying_nonces: list[int] = field(default_factory=list)
-    """Answers to the next questions for a nonce."""
+    """Responses to the next nonce queries."""
     loses_answer: bool = False
-    """The next transaction is taken into a block, and whoever sent it hears nothing."""
+    """Include the next transaction, but lose the response."""
     watched: int = -1
-    """After which block somebody has waited for the next."""
+    """The block number passed to the latest `wait_head`."""
     changed: asyncio.Condition = field(default_factory=asyncio.Condition)
 
     chain_id = CHAIN_ID
     genesis_root = Hash32(bytes(32))
 
-    # ------------------------------------------------------------ what a test does
+    # ------------------------------------------------------------ test controls
 
     async def mine(self, blocks: int = 1) -> None:
         """Make blocks."""
@@ -85,12 +85,12 @@ class FakeChain:
             self.changed.notify_all()
 
     async def until_sent(self, number: int) -> None:
-        """Wait until so many transactions have come, counting those that came again."""
+        """Wait until `number` transactions have arrived, counting repeats."""
         async with asyncio.timeout(10), self.changed:
             await self.changed.wait_for(lambda: len(self.sent) >= number)
 
     async def until_watched(self) -> None:
-        """Wait until whoever sends has seen the head and done what follows from it."""
+        """Wait until the sender has processed the current head."""
         async with asyncio.timeout(10), self.changed:
             await self.changed.wait_for(lambda: self.watched == len(self.blocks))
 
@@ -220,7 +220,7 @@ class FakeChain:
 
 @dataclass
 class EngineAccess:
-    """A test market as its users see it; a transaction that is sent is in the next block at once."""
+    """`ChainAccess` for a test market that mines each transaction immediately."""
 
     market: Market
     results: dict[Hash32, TransactionResult] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""A user's program: ``python -m tests.market.client_process JSON``. It says what happens, in JSON."""
+"""A user's program that prints its progress as JSON: ``python -m tests.market.client_process JSON``."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def trivial(number: int) -> int:
 
 
 def say(**what: Any) -> None:
-    # In one piece: threads say something, too.
+    # Use a single write, because other threads print too.
     sys.stdout.write(json.dumps(what) + "\n")
     sys.stdout.flush()
 
@@ -39,7 +39,7 @@ def peak_bytes() -> int:
 
 
 def watch(executor: Executor, first: Future[Any]) -> None:
-    """Say when the job gets somewhere, until the first result."""
+    """Print changes of the job's state until the first result."""
     told = ""
     while not first.done():
         state = executor.job.state
@@ -69,14 +69,14 @@ def main(task: dict[str, Any]) -> None:
             say(done=done)
         say(end=True, wrong=wrong, failed=failed)
         if task.get("holds"):
-            # The job is ended when somebody says so.
+            # Keep the job open until the test sends a line.
             sys.stdin.readline()
     view = executor.stats()
     say(view=msgspec.to_builtins(view), wrong=wrong, failed=failed, peak_bytes=peak_bytes())
 
 
 def many(task: dict[str, Any]) -> None:
-    """Trivial units, one call each, with the speed of every tenth part."""
+    """Run trivial units of one call each, and report the rate for each tenth."""
 
     def numbers() -> Iterator[int]:
         yield from range(task["units"])

@@ -1,4 +1,4 @@
-"""A requester written by hand, which says whatever it likes to real miners."""
+"""A low-level requester that sends arbitrary messages to the miners of a test network."""
 
 from __future__ import annotations
 
@@ -51,22 +51,12 @@ from tests.market.client_process import spin
 
 DETAILS = b"by hand"
 HEAVY = 1_000_000
-"""Rounds of `spin` that come near the most fuel that carries weight."""
+"""Rounds of `spin` that use nearly the fuel limit for weighted units."""
 LIGHT = 1_000
 
 
 class Requester:
-    """Somebody with an account and a transport, and what it knows of a chain.
-
-    Parameters
-    ----------
-    access
-        The chain.
-    key
-        Of an account with money.
-    transport
-        Reaches miners.
-    """
+    """A requester with chain access, the key of a funded account, and a transport to the miners."""
 
     def __init__(self, access: RpcAccess, key: PrivateKey, transport: Transport) -> None:
         self.access, self.key, self.transport = access, key, transport
@@ -80,7 +70,7 @@ class Requester:
     async def open(
         self, share: int, *, miners: int = 2, named: tuple[Address, ...] = (), extra: int = 0
     ) -> list[HostileAssignment]:
-        """Open a job and have its miners drawn; return its places."""
+        """Open a job, draw its miners and return its assignments."""
         session = PrivateKey.generate()
         common: dict[str, Any] = {
             "program_id": self.program,
@@ -104,7 +94,7 @@ class Requester:
         return [HostileAssignment(self, session, job, row.k, row.miner, row.price) for row in rows]
 
     async def dial(self, address: str) -> PeerId:
-        """Connect to a peer, unless that is so."""
+        """Connect to a peer unless already connected."""
         peer = PeerId(address.rpartition("/p2p/")[2])
         async with self._dialling:
             if all(info.peer != peer for info in self.transport.peers()):
@@ -116,7 +106,7 @@ class Requester:
         await self.sender.send_call(JOB_MARKET, close_call(job))
 
     async def refund(self, job: int) -> None:
-        """Take the rest of a job back, once that can be."""
+        """Refund the remaining budget as soon as the contract permits."""
         rules = await read_rules(self.access)
         await self.blocks(rules.close_blocks + 1)
         await self.sender.send_call(JOB_MARKET, refund_call(job))
@@ -130,7 +120,7 @@ class Requester:
 
 
 class HostileAssignment:
-    """One place of a job of its."""
+    """One assignment of a hostile requester's job."""
 
     def __init__(
         self, who: Requester, session: PrivateKey, job: int, k: int, miner: Address, price: int
@@ -167,7 +157,7 @@ class HostileAssignment:
                 try:
                     welcome = await self.ask(hello)
                 except RequestRefused as error:
-                    # Its node may be a block behind.
+                    # The miner's node may be a block behind.
                     if not str(error).startswith("unknown-job:"):
                         raise
                     await self.who.blocks(1)
@@ -176,7 +166,7 @@ class HostileAssignment:
                 return welcome
 
     def allow(self, total: int) -> Allow:
-        """Sign an allow, whether there is money for it or not."""
+        """Sign a payment voucher, even if the budget does not cover it."""
         return Allow(str(total), sign_allow(self.session, self.who.domain, self.job, self.k, total))
 
     async def order(self, count: int, allow: int, *, first: int = 0, rounds: int = LIGHT) -> Ordered:
@@ -203,7 +193,7 @@ class HostileAssignment:
                 await self.collect()
 
     async def approve(self) -> int:
-        """Approve what is offered; return how many batches that was."""
+        """Approve all offered batches and return their number."""
         answer = await self.collect(500, flush=True)
         approvals = [
             Approval(offer.root, sign_approval(self.session, self.who.domain, self.job, self.k, offer))
@@ -215,20 +205,20 @@ class HostileAssignment:
 
     @property
     def received(self) -> int:
-        """Price of the results that have come."""
+        """Price of the received results in wei."""
         return sum(int(result.fuel) for result in self.results.values()) * self.price
 
 
 @asynccontextmanager
 async def requester(url: str, key: PrivateKey) -> AsyncIterator[Requester]:
-    """A requester that asks a node; its transport is closed afterwards."""
+    """Yield a requester that uses the node at `url`, then close its transport."""
     async with RpcAccess(url) as access, transport_of(access.genesis_root) as transport:
         yield Requester(access, key, transport)
 
 
 @asynccontextmanager
 async def transport_of(genesis_root: Hash32) -> AsyncIterator[Transport]:
-    """A peer that asks miners."""
+    """Yield a transport for the work protocol."""
     config = TransportConfig(
         network=genesis_root.hex(),
         agent="by-hand",

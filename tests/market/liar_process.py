@@ -1,7 +1,7 @@
-"""A node whose miner lies about jobs: ``python -m tests.market.liar_process LIE node --config FILE``.
+"""A node with a dishonest miner: ``python -m tests.market.dishonest_miner FAULT node --config FILE``.
 
-Everything else of it is the ordinary node: it votes, makes blocks and pays. Lies are the same for all liars,
-so that they agree.
+The node votes, proposes blocks and pays like any other. Faults are deterministic, so dishonest miners agree
+with each other.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from noria.work.worker_units import UnitFuture
 from noria.work.workers import Outcome, WorkerPool
 
 VALUE_BYTES = 9
-"""Before a value in an output."""
+"""Length of the prefix before the value in an output."""
 LATE_SECONDS = 6.0
 PHANTOM = 1 << 40
 """Far above the number of any unit that was ordered."""
 
 
 def random_bit(outcome: Outcome) -> Outcome:
-    """One bit of the output is another."""
+    """Flip one bit of the output."""
     if not outcome.output:
         return outcome
     output = bytearray(outcome.output)
@@ -40,7 +40,7 @@ def random_bit(outcome: Outcome) -> Outcome:
 
 
 def plausible(outcome: Outcome) -> Outcome:
-    """A number next to the right one: nobody can see anything in it."""
+    """Return an off-by-one result that looks valid."""
     try:
         value = decode_result(outcome.output)
     except Exception:
@@ -51,12 +51,12 @@ def plausible(outcome: Outcome) -> Outcome:
 
 
 def fuel(outcome: Outcome) -> Outcome:
-    """The right result, dearer."""
+    """Return the correct result, but overstate the fuel."""
     return dataclasses.replace(outcome, fuel=outcome.fuel + outcome.fuel // 4)
 
 
 def late(outcome: Outcome) -> Outcome:
-    """The right result, when nobody waits for it any more."""
+    """Return the correct result after the requester has stopped waiting."""
     time.sleep(LATE_SECONDS)
     return outcome
 
@@ -70,12 +70,12 @@ OUTCOMES: dict[str, Callable[[Outcome], Outcome]] = {
 
 
 class LyingPool(WorkerPool):
-    """A pool that tells something else than what its workers found."""
+    """A pool that alters the outcomes of its workers."""
 
     change: Callable[[Outcome], Outcome]
 
     def put(self, unit: Any, **settings: Any) -> Any:
-        """Queue a unit, and lie about it."""
+        """Queue a unit and alter its outcome."""
 
         def settle(outcome: Outcome) -> None:
             is_ok = outcome.status is Status.OK
@@ -86,20 +86,20 @@ class LyingPool(WorkerPool):
 
 
 def lie_about_outcomes(change: Callable[[Outcome], Outcome]) -> None:
-    """Let the market's units be told wrongly."""
+    """Apply `change` to the outcome of every successful market unit."""
     LyingPool.change = staticmethod(change)
     market.WorkerPool = LyingPool  # type: ignore[attr-defined]
 
 
 def lie_after_the_seal() -> None:
-    """Show another result than was sealed, as whoever copies must."""
+    """Reveal a result that differs from the commitment, as a miner that copies results would have to."""
     open_units = Assignment.open
 
     def opened(self: Assignment, numbers: Any) -> None:
         for number in numbers:
             unit = self.units.get(number)
             if unit is not None and unit.finished is not None and unit.sealed:
-                output = b"somebody else's"
+                output = b"a copied result"
                 unit.finished = dataclasses.replace(
                     unit.finished, output=output, output_id=blob_id(output), output_bytes=len(output)
                 )
@@ -109,7 +109,7 @@ def lie_after_the_seal() -> None:
 
 
 def bill_for_nothing() -> None:
-    """Give receipts for units that nobody ordered, for all that the allow is worth."""
+    """Issue receipts for units that were never ordered, up to the voucher total."""
     release = Assignment.release
 
     def released(self: Assignment) -> list[ReceiptRecord]:
@@ -139,5 +139,5 @@ if __name__ == "__main__":
     elif lie == "phantoms":
         bill_for_nothing()
     else:
-        raise SystemExit(f"no such lie: {lie}")
+        raise SystemExit(f"unknown fault: {lie}")
     main()

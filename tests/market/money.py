@@ -1,4 +1,4 @@
-"""The money of a real chain, read through a node's RPC and added up to the wei."""
+"""Audit the balances of a real chain to the wei, through a node's RPC."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from noria.primitives.types import Address
 
 
 class At(RpcAccess):
-    """A node that is asked about one block."""
+    """Chain access fixed to one block."""
 
     tag = "latest"
 
@@ -39,11 +39,11 @@ class At(RpcAccess):
         return bytes.fromhex((await self.ask("eth_call", request, self.tag, kind=str))[2:])
 
     async def held(self, account: Address) -> int:
-        """Wei of an account."""
+        """Return an account's balance in wei."""
         return int(await self.ask("eth_getBalance", "0x" + account.hex(), self.tag, kind=str), 16)
 
     async def header(self, number: int) -> dict[str, Any]:
-        """Return a block; an empty one where a reorganisation has left none."""
+        """Return a block, or an empty one if a reorganisation removed it."""
         found: dict[str, Any] | None = await self.ask(
             "eth_getBlockByNumber", hex(number), False, kind=dict[str, Any] | None
         )
@@ -52,7 +52,7 @@ class At(RpcAccess):
 
 @dataclass
 class Money:
-    """What jobs had, and what became of it, by job."""
+    """The budgets, payments and events of each job."""
 
     block: int
     events: list[MarketEvent]
@@ -65,7 +65,7 @@ class Money:
 
     @property
     def jobs(self) -> dict[Address, int]:
-        """The last job of each requester: a number it was told is void where its opening was taken back."""
+        """The latest job of each requester. A reorganisation can change the number that the client saw."""
         return {each.requester: each.job for each in self.events if isinstance(each, Opened)}
 
     def of(self, kind: type[Any], job: int) -> list[Any]:
@@ -74,20 +74,20 @@ class Money:
 
 
 _CHECKED: dict[str, dict[int, tuple[str, int]]] = {}
-"""Base fees that were added up before, by chain, block and its hash."""
+"""Cache of base fees per chain and block number, with the block hash."""
 
 
 async def check_money(url: str, spec: ChainSpec, others: Iterable[Address]) -> Money:
-    """Add up everything at one block; fail where a wei is missing or too much.
+    """Sum all balances at one block, and fail if the total is off by a single wei.
 
     Parameters
     ----------
     url
-        Of a node.
+        RPC endpoint of a node.
     spec
-        Of the chain; accounts that have money at genesis are in it.
+        The chain specification, which lists the accounts funded at genesis.
     others
-        Accounts that have got some since.
+        Accounts funded since genesis.
     """
     while True:
         async with At(url) as access:
@@ -99,7 +99,7 @@ async def check_money(url: str, spec: ChainSpec, others: Iterable[Address]) -> M
                 money = await _check(access, number, spec, set(others))
             except Exception as error:
                 failure = error
-            # What was read of two branches adds up to nothing.
+            # Sums across two branches are meaningless.
             if not block["hash"] or (await access.header(number))["hash"] != block["hash"]:
                 continue
         if failure is not None:
@@ -175,9 +175,9 @@ async def _check(access: At, number: int, spec: ChainSpec, others: set[Address])
 
 
 async def _base_fees(access: At, number: int) -> int:
-    """Wei that base fees have taken out of the world up to a block."""
+    """Return the wei burned as base fees up to a block."""
     known = _CHECKED.setdefault(access.genesis_root.hex(), {})
-    # A reorganisation changes the last blocks; those below are only asked for their names.
+    # A reorganisation changes only recent blocks, so compare older ones by hash.
     burned = 0
     for each in range(1, number + 1):
         if each not in known or each > number - 64:

@@ -1,4 +1,4 @@
-"""A network of real node processes with a market, its users' programs, and miners that lie."""
+"""A market of real node processes, with users' programs and dishonest miners."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ LONG_SECONDS = 300.0
 
 
 class Program:
-    """A user's program that runs; it tells what happens line by line."""
+    """A running user program that prints one report per line."""
 
     def __init__(self, user: User, task: dict[str, Any], node: NodeEntry) -> None:
         environment = {**os.environ, **user.environment, "NORIA_NODE": node.rpc_url}
@@ -65,7 +65,7 @@ class Program:
     def until(
         self, what: str, check: Callable[[dict[str, Any]], bool], seconds: float = SECONDS
     ) -> dict[str, Any]:
-        """Wait until it tells something."""
+        """Wait for a report that satisfies a condition."""
         end = time.monotonic() + seconds
         while True:
             try:
@@ -90,11 +90,11 @@ class Program:
             self.until(f"the job is {state}", lambda told: told.get("state") == state)
 
     def has_done(self, count: int) -> None:
-        """Wait until so many calls have ended."""
+        """Wait until `count` calls have ended."""
         self.until(f"{count} calls are done", lambda told: told.get("done", 0) >= count)
 
     def finish(self, seconds: float = SECONDS) -> dict[str, Any]:
-        """Wait for its end, which it comes to also if it holds its job; return what it told last."""
+        """Let the program close its job, wait for its exit and return its last report."""
         assert self.process.stdin is not None
         self.process.stdin.close()
         last = self.until("the program ends well", lambda told: "view" in told, seconds)
@@ -102,18 +102,18 @@ class Program:
         return last
 
     def interrupt(self) -> int:
-        """Press Ctrl-C, and return how it ends."""
+        """Send Ctrl-C and return the exit status."""
         self.process.send_signal(signal.SIGINT)
         return self.process.wait(SECONDS)
 
     def kill(self) -> None:
-        """End it without warning."""
+        """Kill the process."""
         self.process.kill()
         self.process.wait()
 
 
 class User:
-    """Somebody with a wallet and a journal of jobs."""
+    """A user with a wallet and a job journal."""
 
     def __init__(self, home: Path) -> None:
         home.mkdir()
@@ -133,7 +133,7 @@ class User:
         return open_wallet(self.home / "wallet")
 
     def fund(self, node: NodeEntry, amount: int) -> int:
-        """Give the user money; return the block that has it."""
+        """Fund the user and return the block number of the transfer."""
 
         async def fund() -> int:
             async with RpcAccess(node.rpc_url) as access:
@@ -149,7 +149,7 @@ class User:
         return JobJournal(self.home / "jobs.sqlite")
 
     def tidy(self, node: NodeEntry) -> list[OrphanedJob]:
-        """What the user's next program does about jobs that were left behind."""
+        """Close orphaned jobs, as the user's next program would."""
 
         async def tidy() -> list[OrphanedJob]:
             journal = self.journal()
@@ -163,21 +163,21 @@ class User:
 
 
 class Market:
-    """A network, its users, and what they have paid."""
+    """A network with its users and their payments."""
 
     def __init__(self, network: Network, folder: Path) -> None:
         self.network, self.folder = network, folder
         self.spec = ChainSpec.from_json(network.spec.read_bytes())
         self.users: list[User] = []
         self.others: set[Address] = set()
-        """Further accounts that have had money."""
+        """Other accounts that have been funded."""
 
     def user(self) -> User:
         self.users.append(User(self.folder / f"user-{len(self.users)}"))
         return self.users[-1]
 
     def money(self, node: NodeEntry | None = None) -> Money:
-        """Add everything up."""
+        """Audit all balances."""
         wallets = {user.wallet.address for user in self.users if (user.home / "wallet").exists()}
         url = (node or self.network.nodes[0]).rpc_url
         return asyncio.run(check_money(url, self.spec, wallets | self.others))
@@ -189,7 +189,7 @@ class Market:
         node: NodeEntry | None = None,
         seconds: float = SECONDS,
     ) -> Money:
-        """Wait until the chain is somewhere; all adds up at each look."""
+        """Wait until the chain satisfies a condition, auditing the balances at each poll."""
         end = time.monotonic() + seconds
         while True:
             money = self.money(node)
@@ -203,7 +203,7 @@ class Market:
         return self.money().jobs[user.wallet.address]
 
     def earned(self, job: int, nodes: list[NodeEntry] | None = None) -> int:
-        """What miners say that a job's released receipts are worth, wei."""
+        """Return the wei that the miners report for a job's released receipts."""
         total = 0
         for node in nodes or self.network.nodes:
             for assignment in call(node, "noria_earnings", 1_000)["jobs"]:
@@ -211,17 +211,16 @@ class Market:
         return total
 
     def was_taken_back(self, job: int) -> bool:
-        """Tell whether a reorganisation has drawn a job's miners anew, or has taken several blocks back.
+        """Return whether a reorganisation redrew a job's miners or reverted several blocks.
 
-        What was released at a place that is gone stays unpaid; and commits of a job that had been ended may
-        come too late.
+        Receipts of a removed assignment stay unpaid, and commits for a closed job may arrive too late.
         """
         told = "".join(self.network.log(node).read_text() for node in self.network.nodes)
         drawn_anew = rf'"job": {job}, "k": \d+, "event": "place_taken_back"'
         return re.search(rf'{drawn_anew}|"depth": ([2-9]|\d\d)', told) is not None
 
     def start_liar(self, node: NodeEntry, lie: str) -> None:
-        """Start a node whose miner lies; it is stopped like any other."""
+        """Start a node with a dishonest miner. It stops like any other node."""
         command = [
             sys.executable, "-m", "tests.market.liar_process", lie,
             "node", "--config", str(self.network.config(node)),
@@ -246,7 +245,7 @@ class Market:
             self.start_liar(node, lie)
 
     def answers(self, node: NodeEntry, peers: int) -> None:
-        """Wait until a node is back among the others."""
+        """Wait until a node has reconnected to its peers."""
 
         def back() -> bool:
             return bool(len(call(node, "noria_peers")) >= peers and call(node, "noria_market") is not None)
@@ -254,7 +253,7 @@ class Market:
         wait_for(f"{node.name} is back", back, SECONDS)
 
     def are_level(self) -> None:
-        """Wait until each node is among the others and has the blocks that the first one has now."""
+        """Wait until every node is connected and has reached the first node's current head."""
         first, *rest = self.network.nodes
         for node in rest:
             self.answers(node, len(rest))
@@ -268,7 +267,7 @@ class Market:
 
 
 def summary(money: Money) -> str:
-    """Return where all jobs stand, for people."""
+    """Return a readable summary of all jobs."""
     jobs = [
         f"job {job}: {state.name}, {money.put_in[job]} wei in, {money.committed[job]} committed, "
         f"{money.paid[job]} paid"
@@ -283,7 +282,7 @@ def has_blocks(node: NodeEntry, count: int = 3) -> bool:
 
 @contextmanager
 def market_of(network: Network, folder: Path) -> Iterator[Market]:
-    """A market on a network that runs; its users' programs are ended."""
+    """Yield a market on a running network, then stop its users' programs."""
     market = Market(network, folder)
     for node in network.nodes:
         wait_for(f"{node.name} has blocks", partial(has_blocks, node), SECONDS)
@@ -302,9 +301,9 @@ def market_of(network: Network, folder: Path) -> Iterator[Market]:
 
 
 def all_end(market: Market, jobs: list[int]) -> Money:
-    """Jobs are paid back, and everything that miners released for them was paid.
+    """Wait until the jobs are refunded and all their released receipts are paid.
 
-    What was released at a place that was drawn on a branch that is gone stays in the ledgers, unpaid.
+    Receipts of an assignment from an abandoned branch stay unpaid in the miners' journals.
     """
     node = market.network.nodes[0]
 

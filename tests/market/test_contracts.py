@@ -1,4 +1,4 @@
-"""The market's contracts as Python sees them: calls, answers, events and money fit what is compiled."""
+"""The Python bindings match the compiled market contracts: calls, return values, events and prices."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ def test_every_event_is_one_that_a_contract_logs() -> None:
         names = [part["name"] for part in entry["inputs"] if part["indexed"]]
         names += [part["name"] for part in entry["inputs"] if not part["indexed"]]
         assert names == [field.name for field in dataclasses.fields(kind.make)]  # type: ignore[arg-type]
-    # And nothing that the market logs is left out.
+    # The bindings also cover every event of the market.
     for contract in (JOB_MARKET, SETTLEMENT, PROGRAM_REGISTRY):
         assert set(entries(contract, "event")) <= {bytes(topic) for topic in contract_events._BY_TOPIC}
 
@@ -253,7 +253,7 @@ async def test_a_job_is_read_through_its_life(market: Market, access: EngineAcce
         developer=address(DEVELOPER),
         royalty=3,
     )
-    # Nobody has been drawn.
+    # No miner has been drawn yet.
     assert not job.earns_credit
     assert not job.takes_commits(market.block, CLOSE)
     assert await read_assignment(access, number, 0) is None

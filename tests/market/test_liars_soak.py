@@ -1,4 +1,4 @@
-"""Ten miners, three of which tell the same lies (`make soak`): who is caught, by the formula and in fact."""
+"""Predicted and measured detection rates with three colluding miners out of ten (`make soak`)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SIGMAS = 4.0
 
 @pytest.fixture(scope="module")
 def crowd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
-    """Ten miners, of which three tell the same lies."""
+    """Ten miners, three of which send the same invalid results."""
     python_runtime()
     folder = tmp_path_factory.mktemp("crowd")
     with network_of(folder / "net", 10, units=2) as network:
@@ -44,16 +44,16 @@ def crowd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
 
 
 class Unbanned(Scheduler):
-    """A dispatcher that draws two miners of all for each unit, and sends nobody away."""
+    """A scheduler that draws two miners at random for each unit and never bans one."""
 
     source = random.Random(11)
 
     def tick(self) -> None:
-        """No copies beside: what is measured is a single unit's chance."""
+        """Order no extra replicas, because the test measures the probability for a single unit."""
         self.fill()
 
     def assignment_banned(self, k: int) -> None:
-        """Go on."""
+        """Ignore the ban."""
 
     def _candidates(
         self, state: UnitState, usable: list[AssignmentLink], room: int = 1
@@ -63,7 +63,7 @@ class Unbanned(Scheduler):
 
 
 class Watched(Settling):
-    """Notes who was asked, and which units had a liar that was seen."""
+    """Records each unit's miners and whether an invalid result was detected."""
 
     caught: set[bytes]
     asked: list[list[int]]
@@ -75,7 +75,7 @@ class Watched(Settling):
     def compare_late(self, copy: Replica, key: Key, accepted: Key) -> None:
         if key != accepted:
             type(self).caught.add(bytes(copy.state.unit_id))
-        # As if nobody had seen it, so that it is given more to do.
+        # Accept the result anyway, so that the miner gets more units.
         self._table.accept_copy(copy)
 
 
@@ -90,7 +90,7 @@ def test_thirty_percent_of_liars(
     monkeypatch.setenv("NORIA_NODE", crowd.network.nodes[0].rpc_url)
     with monkeypatch.context() as patched:
         Watched.caught, Watched.asked = set(), []
-        patched.setattr(job_module, "Dispatcher", Unbanned)
+        patched.setattr(job_module, "Scheduler", Unbanned)
         patched.setattr(dispatch, "Settling", Watched)
         patched.setattr(AssignmentSession, "eagerness", lambda self: 0.0)
         with Executor("4 NOR", replicas=replicas, sample=sample, miners=10, progress=False) as executor:
@@ -108,7 +108,7 @@ def test_thirty_percent_of_liars(
         if assignment.miner in {node.address for node in crowd.network.nodes[-3:]}
     }
     assert len(liars) == 3
-    # Who was drawn for each unit is known; by the formula the rest is the sample's chance.
+    # Given each unit's miners, detection depends only on the sampling probability.
     told = [sum(k in liars for k in asked) for asked in Watched.asked]
     all_lie = sum(lying == replicas for lying in told) / units
     expected = all_lie * (1 - sample)
@@ -133,8 +133,8 @@ def test_a_third_of_liars_is_sent_away(crowd: Market) -> None:
     program.has_job()
     told = program.finish(LONG_SECONDS)
     assert told["failed"] == 0
-    # Until they are known two liars may meet, and agree. Were nobody sent away, one in 15 would be wrong, but
-    # for those that are run here, too. It is fewer than half of that.
+    # Two dishonest miners can agree until they are detected. Without bans, one result in 15 would be wrong,
+    # less those re-executed locally. Bans must at least halve that.
     assert told["wrong"] < 400 * (3 * 2) / (10 * 9) * 0.8 / 2
     banned = {assignment["miner"] for assignment in told["view"]["places"] if assignment["state"] == "banned"}
     assert banned == {node.address for node in crowd.network.nodes[-3:]}

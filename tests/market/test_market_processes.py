@@ -1,6 +1,6 @@
-"""The market among real processes: miners and users that die, stand still, lie and do not pay.
+"""The market with real processes: miners and users that crash, stall, cheat or do not pay.
 
-One network serves all tests of this file. Whatever happens on it, each wei of it is accounted for after each.
+All tests share one network, and each ends with an audit of its balances.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from tests.node.networks import network_of, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 ROUNDS = 150_000
-"""Of `spin`: some tenths of a second."""
+"""Rounds of `spin` that take a few tenths of a second."""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
 
 
 def everything_ends(market: Market) -> None:
-    """All jobs are paid back, and everything that miners released was paid."""
+    """Wait until all jobs are refunded and all released receipts are paid."""
     node = market.network.nodes[0]
     closing = [job for job, state in market.money().states.items() if state is not JobState.ENDED]
     asyncio.run(refund_all(node.rpc_url, closing))
@@ -84,7 +84,7 @@ async def test_requesters_that_do_not_pay(market: Market) -> None:
 
 
 async def never_approves(who: Requester) -> None:
-    """The miner commits with the allow, and is paid when the time for challenges is over."""
+    """The miner commits with the voucher and is paid after the challenge period."""
     [assignment, *_] = await who.open(NOR // 4)
     await assignment.hello()
     assert (await assignment.order(6, NOR // 8, rounds=HEAVY)).refused == []
@@ -96,7 +96,7 @@ async def never_approves(who: Requester) -> None:
 
 
 async def closes_early(who: Requester) -> None:
-    """Results are taken and the job is closed: what was released is committed in time."""
+    """The requester closes the job after receiving results. The miner commits them in time."""
     [assignment, *_] = await who.open(NOR // 4)
     await assignment.hello()
     await assignment.order(3, NOR // 8)
@@ -105,13 +105,13 @@ async def closes_early(who: Requester) -> None:
 
 
 async def allows_too_much(who: Requester) -> None:
-    """A session key signs for more than is there, and the same money to two miners."""
+    """The session key signs vouchers above the budget and promises the same money to two miners."""
     probe, *_ = await who.open(NOR // 4)
     await probe.hello()
     await probe.order(1, NOR // 8)
     await probe.has(1)
     fuel = next(iter(probe.results.values())).fuel
-    # Money for two units and a half at each.
+    # Each cap covers two and a half units.
     cap = fuel * probe.price * 5 // 2
     await who.close(probe.job)
     assignments = await who.open(cap)
@@ -134,7 +134,7 @@ async def allows_too_much(who: Requester) -> None:
 
 
 async def allows_nothing(who: Requester) -> None:
-    """Units are run, results are held; nobody is paid for nothing and nothing is told."""
+    """Without a voucher, the miner runs the units but holds the results and charges nothing."""
     [assignment, *_] = await who.open(NOR // 4)
     await assignment.hello()
     await assignment.order(2, 0)
@@ -146,7 +146,7 @@ async def allows_nothing(who: Requester) -> None:
 
 
 async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
-    """Bytes that are no message are refused by name, at a node that goes on."""
+    """The node rejects malformed messages with a named reason and keeps running."""
     dice = random.Random(7)
     true = encode_message(Ask())
     garbage = [b"", b"\x00", b"\xc1" * 100, true[:-1], true + b"\x00", secrets.token_bytes(4_000)]
@@ -160,7 +160,7 @@ async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
             except RequestRefused as error:
                 reason = str(error)
             except TransportError:
-                break  # It has had enough of this peer.
+                break  # The node has dropped this peer.
             assert reason.startswith(("malformed:", "old-version:")), (data, reason)
     assignment = HostileAssignment(who, who.key, 1, 0, who.key.address, 0)
     assignment.peer = await who.dial(node.multiaddress)
@@ -168,11 +168,11 @@ async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
     assert isinstance(answer, Quote)
 
 
-# ---------------------------------------------------------------- a miner that lies
+# ---------------------------------------------------------------- a dishonest miner
 
 
 def test_a_miner_that_lies(market: Market) -> None:
-    """The right results come back; whoever told others is banned, and paid what it was allowed at most."""
+    """Results are correct. The dishonest miner is banned and receives at most its voucher total."""
     node = market.network.nodes[3]
     market.restart(node, lie="plausible")
     market.answers(node, 3)
@@ -188,7 +188,7 @@ def test_a_miner_that_lies(market: Market) -> None:
     assert [assignment["state"] for assignment in told["view"]["places"]].count("banned") == 1
     job = market.job_of(user)
     money = market.wait_money("the job is closing", lambda money: money.states[job] >= JobState.CLOSING)
-    # Without approval it can charge what it was allowed ahead, and no more.
+    # Without approval, it can charge only the outstanding voucher.
     by_liar = [batch for batch in money.batches[job] if batch.miner.hex() == node.address[2:].lower()]
     assert (
         sum(batch.fuel for batch in by_liar) * int(liar["price"]) <= int(liar["allowed"]) <= int(liar["cap"])
@@ -200,13 +200,13 @@ def test_a_miner_that_lies(market: Market) -> None:
 
 def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
     first, second, third, fourth = market.network.nodes
-    # From now on an honest one.
+    # Restart it as an honest miner.
     market.restart(fourth)
     market.answers(fourth, 3)
     one, other, hasty = market.user(), market.user(), market.user()
     settings = {"budget": "1 NOR", "miners": 4, "replicas": 2}
-    # This one's own node is killed when the job is open, and one of its miners when it works. It ends the job
-    # when all are back: who is not there for `T_CLOSE` blocks after that, four here, is not paid.
+    # Kill this user's node once the job is open, and one of its miners during the work. Close the job only
+    # after all nodes are back: a miner that misses the next `T_CLOSE` blocks (four here) is not paid.
     program = one.start(second, units=24, rounds=ROUNDS, settings=settings, holds=True)
     killed = other.start(first, units=400, rounds=ROUNDS, checks=False, settings=settings)
     interrupted = hasty.start(first, units=400, rounds=ROUNDS, checks=False, settings=settings)
@@ -233,20 +233,20 @@ def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
         assert assignment["state"] != "banned", assignment["reason"]
         assert int(assignment["allowed"]) <= int(assignment["cap"])
 
-    # What the killed program left is ended by the user's next one.
+    # The user's next program closes the orphaned job.
     [left] = other.tidy(first)
     assert left.number == market.job_of(other)
     if left.state == "closing":
         last = int(left.message.rpartition(" ")[2])
         market.wait_money("the miners have committed", lambda money: money.block > last, first)
     for user in (one, other, hasty):
-        # A block that pays back may itself be taken back.
+        # A reorganisation may revert the refund.
         wait_for("nothing is left", lambda user=user: user.tidy(first) == [], 60)  # type: ignore[misc]
     money = market.money()
     for user in (one, other, hasty):
         each = market.job_of(user)
         assert money.states[each] is JobState.ENDED
         assert money.committed[each] > 0 or market.was_taken_back(each)
-    # Indices go on over restarts: no batch begins where another one does (the sums are checked each time).
+    # Indices continue across restarts, so no two batches start at the same index. Each audit checks the sums.
     job = market.job_of(one)
     assert len(money.of(Committed, job)) >= 2

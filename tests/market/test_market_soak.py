@@ -1,4 +1,4 @@
-"""The market among real processes for long (`make soak`): every kind of lie, partitions, restarts, size."""
+"""Long market tests with real processes (`make soak`): dishonest miners, partitions, restarts and scale."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
         yield market
 
 
-# ---------------------------------------------------------------- lies
+# ---------------------------------------------------------------- dishonest miners
 
 
 @pytest.mark.parametrize("lie", ["random-bit", "plausible", "fuel", "copies", "phantoms", "late"])
@@ -52,7 +52,7 @@ def test_every_kind_of_lie(market: Market, lie: str) -> None:
     others = [assignment for assignment in told["view"]["places"] if assignment["miner"] != node.address]
     assert all(assignment["state"] != "banned" for assignment in others), others
     if lie == "late":
-        # That is no lie: its units were run elsewhere.
+        # A late result is not invalid. Other miners ran these units.
         assert liar["state"] != "banned"
     else:
         assert liar["state"] == "banned", liar
@@ -70,15 +70,15 @@ def test_every_kind_of_lie(market: Market, lie: str) -> None:
 def test_jobs_survive_a_partition(market: Market) -> None:
     first, second, third, fourth = market.network.nodes
     users = [market.user() for _ in range(5)]
-    # What the faucet gives on both sides is taken back on one.
+    # Fund before the partition, because healing reverts the transfers on one side.
     funded = [user.fund(first, 10 * NOR) for user in users]
     wait_for("the money is final", lambda: final_number(first) >= funded[-1], LONG_SECONDS)
 
     def start(user: User, node: NodeEntry, units: int) -> Program:
         return user.start(node, units=units, rounds=ROUNDS, settings=SETTINGS)
 
-    # At work, being drawn, and about to be opened when the network breaks; on both sides.
-    # The first outlasts that: T_CLOSE is 4 blocks here, and who is cut off for longer is not paid any more.
+    # When the network splits, jobs on both sides are running, being assigned or about to open. The first job
+    # outlasts the partition, because a miner that misses T_CLOSE (4 blocks here) is not paid.
     programs = [start(users[0], first, 250)]
     programs[0].has_done(3)
     programs += [start(user, node, 30) for user, node in zip(users[1:3], (first, third), strict=True)]
@@ -103,14 +103,14 @@ def test_jobs_survive_a_partition(market: Market) -> None:
         assert all(assignment["state"] != "banned" for assignment in each["view"]["places"]), each["view"][
             "places"
         ]
-    # Jobs opened on the branch that is gone have other numbers. One whose client has ended before the
-    # network healed is opened, and paid back, like any other.
+    # Jobs from the abandoned branch get new numbers. A job whose client exited before the network healed is
+    # reopened and refunded like any other.
     requesters = [user.wallet.address for user in users]
     money = market.wait_money(
         "all jobs are open", lambda money: set(requesters) <= set(money.jobs), seconds=LONG_SECONDS
     )
     jobs = [money.jobs[requester] for requester in requesters]
-    # That of the first was drawn before: what was committed on the branch that is gone is committed again.
+    # The first job was assigned before the split, so its miners repeat the reverted commits.
     money = all_end(market, jobs[:1])
     assert money.paid[jobs[0]] > 0
     all_end(market, jobs)

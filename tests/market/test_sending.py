@@ -1,4 +1,4 @@
-"""Transactions that arrive, whatever chain and node do meanwhile."""
+"""Transaction submission under node failures, fee changes and reorganisations."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ async def test_without_money_nothing_is_used_up(chain: FakeChain, sender: Transa
 
 
 class Final(ChainAccessError):
-    """An answer that would be the same again."""
+    """A definitive error, which a retry would not fix."""
 
     is_final = True
 
@@ -259,7 +259,7 @@ async def test_what_stays_without_a_block_pays_more_in_the_end(
 ) -> None:
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(1)
-    # Blocks pass it by although it pays enough.
+    # Blocks skip the transaction although its fee is sufficient.
     monkeypatch.setattr(chain, "_in_order", list)
     await chain.mine(sending.STUCK_BLOCKS)
     await chain.until_sent(2)
@@ -305,7 +305,7 @@ async def test_a_nonce_that_somebody_else_took_is_replaced(
     await chain.until_sent(1)
     await chain.mine()
     await other
-    # The node has not seen that block when it is asked.
+    # The node reports a stale nonce.
     chain.lying_nonces = [0, 0]
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(2)
@@ -330,7 +330,7 @@ async def test_what_was_sent_before_a_restart_may_take_the_nonce_after_all(
     before = start(TransactionSender(elsewhere, KEY).send_call(TO, b"before"))
     await elsewhere.until_sent(1)
     before.cancel()
-    # This node has forgotten it, but not the others: one of them makes the block.
+    # This node has dropped the transaction, but another node includes it.
     task = start(sender.send_call(TO, b"after"))
     await chain.until_sent(1)
     chain.waiting.clear()
@@ -342,7 +342,7 @@ async def test_what_was_sent_before_a_restart_may_take_the_nonce_after_all(
         while not task.done():
             await chain.mine()
             await asyncio.sleep(0.01)
-    # At once, not when it would be taken for stuck: time for the same call under another nonce may be short.
+    # Fail without waiting for `STUCK_BLOCKS`: the caller may have little time to repeat the call.
     assert len(chain.blocks) - blocks <= 2 < STUCK_BLOCKS
     with pytest.raises(TransactionRefused, match="has taken its nonce"):
         await task
@@ -368,9 +368,9 @@ async def test_time_runs_out(chain: FakeChain, sender: TransactionSender) -> Non
     with pytest.raises(TransactionOverdue, match="the node does not answer: connection refused"):
         await sender.send_call(TO, b"data", timeout_seconds=0.05)
     chain.down = False
-    with pytest.raises(TransactionOverdue, match=r"\(nonce 0\) is in no block in time"):
+    with pytest.raises(TransactionOverdue, match=r"\(nonce 0\) not included in time"):
         await sender.send_call(TO, b"data", timeout_seconds=0.05)
-    # It may still come; the next one stands behind it.
+    # It may still be included, so the next transaction uses the following nonce.
     task = start(sender.send_call(TO, b"more"))
     await chain.until_sent(2)
     await chain.mine()

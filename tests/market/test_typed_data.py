@@ -1,4 +1,4 @@
-"""What is signed is EIP-712 as wallets know it, and each hash covers every field."""
+"""Signatures match the EIP-712 of wallets, and each hash covers every field."""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -56,7 +56,7 @@ batches = st.builds(
 
 
 def wallet_digest(domain: Domain, name: str, types: list[tuple[str, str]], values: dict[str, Any]) -> bytes:
-    """The digest that wallets sign, by an implementation of others."""
+    """Compute the digest with an independent implementation."""
     message = encode_typed_data(
         full_message={
             "types": {
@@ -129,7 +129,7 @@ def test_who_signed_is_found() -> None:
     ):
         assert signer_of(digest, signature) == KEY.address
         assert signer_of(Hash32(bytes(32)), signature) != KEY.address
-    # As a wallet signs: the same account.
+    # A wallet's signature recovers to the same account.
     signed = Account.from_key(KEY.secret).unsafe_sign_hash(allow_digest(domain, 1, 2, 3))
     assert bytes(signed.signature)[:64] == sign_allow(KEY, domain, 1, 2, 3)[:64]
 
@@ -160,7 +160,7 @@ def test_no_bytes_are_more_than_nobodys_signature(signature: bytes) -> None:
     ],
 )
 def test_what_does_not_fit_is_refused(make: Any) -> None:
-    with pytest.raises(ValueError, match=r" is 0 to | has \d+ bytes"):
+    with pytest.raises(ValueError, match=r" must be 0 to | must have \d+ bytes"):
         make(Domain(1, Hash32(bytes(32))))
 
 

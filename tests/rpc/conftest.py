@@ -60,7 +60,7 @@ class Rpc:
         return answer["result"]
 
     async def failure(self, method: str, *params: Any) -> RpcFailure:
-        """Call a method that must fail and return how."""
+        """Call a method that must fail, and return the error."""
         with pytest.raises(RpcFailure) as caught:
             await self(method, *params)
         return caught.value

@@ -1,4 +1,4 @@
-"""What only a development node does: signing for its accounts, mining on demand, snapshots, time."""
+"""Development methods: unlocked accounts, mining on demand, snapshots and time."""
 
 from __future__ import annotations
 
@@ -301,7 +301,7 @@ async def test_snapshot_and_revert(rpc: Rpc, chain: ExecutionChain, alice: str, 
     assert await rpc("eth_getTransactionByHash", gone["transactionHash"]) is None
     assert await rpc("eth_getTransactionReceipt", gone["transactionHash"]) is None
     assert await rpc("eth_getTransactionCount", alice, "pending") == "0x1"
-    # Life goes on from there.
+    # The chain continues from the snapshot.
     again = await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x1"}))
     assert again["blockNumber"] == "0x2"
 

@@ -39,7 +39,7 @@ ADDRESS = "0x" + "11" * 20
 
 
 class Calls(list[tuple[str, Any]]):
-    """What has been called, in order; the context of these tests."""
+    """A log of calls, which these tests use as the method context."""
 
 
 registry = Registry()
@@ -54,7 +54,7 @@ def echo(calls: Calls, text: TextArg) -> str:
 
 @registry.method("balance", QUANTITY)
 async def balance(calls: Calls, address: AddressArg, block: BlockArg) -> str:
-    """Return where it was asked."""
+    """Echo the queried location."""
     calls.append(("balance", (address, block)))
     return "0x1"
 
@@ -67,7 +67,7 @@ def call(
     overrides: OverridesArg = None,
     flag: BoolArg = False,
 ) -> list[Any]:
-    """Return what was understood."""
+    """Return the decoded arguments."""
     calls.append(("call", (request, block, overrides, flag)))
     return []
 
@@ -87,7 +87,7 @@ async def wait(calls: Calls) -> None:
 
 @registry.method("spin", TEXT)
 def spin(calls: Calls) -> str:
-    """Hold the loop for longer than a turn."""
+    """Block the event loop for longer than one time slice."""
     end = time.monotonic() + 0.01
     while time.monotonic() < end:
         pass

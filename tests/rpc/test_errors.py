@@ -1,4 +1,4 @@
-"""Reasons of reverts, in words."""
+"""Decoding of revert reasons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blocks, transactions, accounts and fees: shapes and words as geth gives them."""
+"""Blocks, transactions, accounts and fees match geth's formats and messages."""
 
 from __future__ import annotations
 
@@ -163,7 +163,7 @@ async def test_fee_history(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAc
 async def test_fee_history_without_rewards(rpc: Rpc) -> None:
     assert "reward" not in await rpc("eth_feeHistory", 1, "latest")
     assert "reward" not in await rpc("eth_feeHistory", "0x1", "latest", [])
-    # More than there is.
+    # Request more blocks than exist.
     assert (await rpc("eth_feeHistory", "1000000", "latest", None))["oldestBlock"] == "0x0"
     assert await rpc("eth_feeHistory", "0x0", "latest", []) == {"oldestBlock": "0x0", "gasUsedRatio": None}
 

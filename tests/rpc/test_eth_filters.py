@@ -251,7 +251,7 @@ async def test_events_that_the_node_lost_are_not_passed_over(
     heads = await ws("eth_subscribe", "newHeads")
     header = await chain.mine()
     await ws.next(heads)
-    # As if the loop had been held for so long.
+    # Overflow the event queue, as if the loop had been blocked.
     for _ in range(HEADS_CAPACITY + 1):
         chain.events.heads.publish(HeadEvent([], [header], header))
     with pytest.raises(ConnectionClosed, match="lost events: subscribe again"):

@@ -1,4 +1,4 @@
-"""Random bytes and near-requests against a running server: it answers or hangs up, and goes on."""
+"""Random bytes and malformed requests: the server answers or disconnects, and keeps running."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ async def test_random_calls(rpc: Rpc, seed: int) -> None:
             for call, answer in zip(calls, answers, strict=True):
                 assert ("result" in answer) != ("error" in answer)
                 if "error" in answer:
-                    # Whatever is sent, it is never our own failure.
+                    # No input may cause an internal error.
                     assert answer["error"]["code"] != -32603, call
                     assert "Traceback" not in answer["error"]["message"]
     assert not [entry for entry in logged if entry["event"] == "rpc_method_failed"]

@@ -1,4 +1,4 @@
-"""The server over HTTP: what it accepts, what it refuses, how it starts and stops."""
+"""The HTTP server: accepted and rejected requests, start-up and shutdown."""
 
 from __future__ import annotations
 
@@ -289,14 +289,14 @@ async def test_client_that_does_not_read_a_long_answer(
     params = [{"to": NOBODY}, "latest", {NOBODY: {"code": "0x624000005ff3"}}]
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_call", "params": params}).encode()
     async with serve(request_seconds=2, header_seconds=0.5, max_buffered_bytes=12_000_000) as server:
-        # A small buffer, or the kernel would take the whole answer in the client's place.
+        # Use a small buffer, or the kernel would absorb the whole response.
         narrow = socket.socket()
         narrow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         narrow.connect(("127.0.0.1", server.port))
         reader, writer = await asyncio.open_connection(sock=narrow, limit=2**10)
         writer.write(head(len(body)) + body)
         await reader.readuntil(b"\r\n\r\n")
-        # A second one finds no room while the first one waits, and some once it is given up.
+        # A second large response fails until the server gives up on the first.
         rpc = Rpc(server.http_url, http, chain)
         assert (await rpc.post(body)).status_code == 503
         async with asyncio.timeout(WAIT_SECONDS):
@@ -338,7 +338,7 @@ async def test_client_that_goes_away(server: RpcServer, rpc: Rpc) -> None:
     assert await rpc("eth_chainId") == "0x4e4f52"
 
 
-# ---------------------------------------------------------------- life
+# ---------------------------------------------------------------- life cycle
 
 
 async def test_port_that_is_taken(serve: Serve) -> None:

@@ -13,7 +13,7 @@ from noria.rpc.workers import Workers
 
 
 class Clock:
-    """Time that passes only where a test says so, on the wall and in threads alike."""
+    """A manual clock for both wall time and thread CPU time."""
 
     def __init__(self) -> None:
         self.seconds = 100.0
@@ -38,7 +38,7 @@ async def calls(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InlineCalls]:
 
 
 def spin(seconds: float) -> int:
-    """Use the processor for a while and tell in which thread."""
+    """Consume CPU time and return the id of the current thread."""
     CLOCK.seconds += seconds
     return threading.get_ident()
 

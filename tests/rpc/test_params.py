@@ -1,4 +1,4 @@
-"""How arguments are read, and geth's words for those that cannot be."""
+"""Argument decoding, and geth's messages for invalid arguments."""
 
 from __future__ import annotations
 

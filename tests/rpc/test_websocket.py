@@ -88,7 +88,7 @@ async def test_too_many_connections(serve: Serve) -> None:
             await connect(server.websocket_url, proxy=None)
         assert refused.value.response.status_code == 503
         await first.close()
-        # The place is free once the server has seen the first one leave.
+        # A connection is available again once the server notices the disconnect.
         async with asyncio.timeout(WAIT_SECONDS):
             while True:
                 try:
@@ -143,7 +143,7 @@ async def test_client_that_does_not_read(serve: Serve, chain: ExecutionChain) ->
             writer.write(bytes([0x81, 0x80 | len(call)]) + bytes(4) + call)
         await writer.drain()
         async with asyncio.timeout(60):
-            # Each block is told a hundred times, until the sockets' buffers and then the outbox are full.
+            # Each block causes a hundred notifications, which fill the socket buffers and then the outbox.
             while len(server_sessions(server)) == 1:
                 await chain.mine()
         writer.close()
@@ -323,7 +323,7 @@ async def test_reorganisation(
     assert (added["transactionHash"], added["removed"], added["blockHash"]) == (hexed(theirs), False, new[0])
     first = (await ws.next(heads))["hash"]
     if first == hexed(deployed.hash):
-        # The head that was being told when the subscription began.
+        # The head that was being published when the subscription started.
         first = (await ws.next(heads))["hash"]
     assert [first, *[(await ws.next(heads))["hash"] for _ in new]] == [ours_told["blockHash"], *new]
     assert await rpc("eth_getFilterChanges", blocks) == [ours_told["blockHash"], *new]

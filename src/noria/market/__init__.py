@@ -1,1 +1,1 @@
-"""A job's life: the contracts' words, what is said, and each side of it."""
+"""The computing market: contract bindings, the work protocol, and the miner's and requester's sides."""

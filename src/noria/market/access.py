@@ -1,7 +1,7 @@
-"""What both sides of the market need of a chain: read contracts, send transactions, follow the head.
+"""The `ChainAccess` interface: read contracts, send transactions and follow the head.
 
-A miner's node answers from its own state (`noria.node.market_access`), a requester's client asks a node over
-JSON-RPC (`noria.client.rpc_access`). Both are this one seam.
+Both sides of the market access the chain only through it. A miner reads its node's state
+(`noria.node.market_access`), and a requester calls a node over JSON-RPC (`noria.client.rpc_access`).
 """
 
 from __future__ import annotations
@@ -14,25 +14,25 @@ from noria.primitives.types import Address, Hash32, Wei
 
 
 class ChainAccessError(Exception):
-    """The chain could not be asked; the message says why and what to do.
+    """A request to the chain failed.
 
     Attributes
     ----------
     is_final
-        Whether the node has answered and would answer the same again. Without it, asking again may help.
+        Whether the node gave a definitive answer. If False, a retry may succeed.
     """
 
     is_final: bool = False
 
 
 class CallReverted(ChainAccessError):
-    """A contract refused a call; the message is the contract's own reason."""
+    """A call reverted. The message is the contract's revert reason."""
 
     is_final = True
 
 
 class TransactionRefused(ChainAccessError):
-    """A transaction was not taken into the mempool: wrong nonce, fee too low, no money."""
+    """The mempool rejected a transaction, for example for a wrong nonce, a low fee or lack of funds."""
 
     is_final = True
 
@@ -43,16 +43,16 @@ class InsufficientFunds(TransactionRefused):
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """A block that is the chain's head.
+    """The head block of the chain.
 
     Attributes
     ----------
     number, hash
-        Of its payload.
+        Number and hash of the execution payload.
     timestamp
-        Start of its slot, Unix seconds.
+        Start of the block's slot in Unix seconds.
     base_fee
-        Wei per gas.
+        Base fee in wei per gas.
     """
 
     number: int
@@ -63,7 +63,7 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class EventLog:
-    """What a contract logged."""
+    """A log entry emitted by a contract."""
 
     address: Address
     topics: tuple[Hash32, ...]
@@ -74,14 +74,14 @@ class EventLog:
 
 @dataclass(frozen=True, slots=True)
 class TransactionResult:
-    """A transaction in a block of the present chain.
+    """The outcome of a transaction on the canonical chain.
 
     Attributes
     ----------
     ok
-        Whether it took effect.
+        Whether the transaction succeeded.
     fee
-        Gas used times price.
+        Gas used times gas price, in wei.
     """
 
     transaction: Hash32
@@ -95,14 +95,14 @@ class TransactionResult:
 
 @dataclass(frozen=True, slots=True)
 class MinerContact:
-    """Where a miner's node can be reached.
+    """The network location of a miner's node.
 
     Attributes
     ----------
     peer
-        Its name, as registered.
+        The miner's registered peer id.
     addresses
-        Multiaddresses that the asked node knows; may be empty.
+        Multiaddresses known to the queried node; may be empty.
     """
 
     peer: str
@@ -110,16 +110,16 @@ class MinerContact:
 
 
 class ChainAccess(Protocol):
-    """A chain as its users see it. All methods raise `ChainAccessError` where it cannot be asked."""
+    """A client's view of a chain. All methods raise `ChainAccessError` if the chain is unavailable."""
 
     @property
     def chain_id(self) -> int:
-        """Of the chain."""
+        """The EIP-155 chain id."""
         ...
 
     @property
     def genesis_root(self) -> Hash32:
-        """Of the chain."""
+        """The hash that identifies the chain (protocol 1)."""
         ...
 
     async def head(self) -> Head:
@@ -127,7 +127,7 @@ class ChainAccess(Protocol):
         ...
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
-        """Return the head as soon as its number is above ``after``, or what it is when the time is up."""
+        """Wait until the head's number exceeds ``after`` or the timeout expires; return the head."""
         ...
 
     async def finalised_number(self) -> int:
@@ -135,7 +135,7 @@ class ChainAccess(Protocol):
         ...
 
     async def call(self, to: Address, data: bytes, *, sender: Address | None = None, value: int = 0) -> bytes:
-        """Call a contract in the head's state; raise `CallReverted` if it refuses."""
+        """Call a contract on the head state; raise `CallReverted` if it reverts."""
         ...
 
     async def estimate_gas(self, sender: Address, to: Address, data: bytes, value: int) -> int:
@@ -143,11 +143,11 @@ class ChainAccess(Protocol):
         ...
 
     async def send(self, raw: bytes) -> Hash32:
-        """Send a signed transaction; raise `TransactionRefused` if it is not taken. Twice is no error."""
+        """Send a signed transaction (idempotent); raise `TransactionRefused` if the node rejects it."""
         ...
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
-        """Return what became of a transaction, if a block of the present chain has it."""
+        """Return the outcome of a transaction, or None if it is not on the canonical chain."""
         ...
 
     async def logs(
@@ -161,7 +161,7 @@ class ChainAccess(Protocol):
         ...
 
     async def nonce(self, account: Address) -> int:
-        """Return the next nonce, counting what waits in the mempool."""
+        """Return the next nonce, counting transactions in the mempool."""
         ...
 
     async def balance(self, account: Address) -> Wei:
@@ -169,9 +169,9 @@ class ChainAccess(Protocol):
         ...
 
     async def tip(self) -> int:
-        """Return a sensible priority fee, wei per gas."""
+        """Return a suggested priority fee in wei per gas."""
         ...
 
     async def contact(self, miner: Address) -> MinerContact | None:
-        """Return where a registered miner's node is reached; None if it is not registered."""
+        """Return the network location of a miner, or None if it is not registered."""
         ...

@@ -1,4 +1,4 @@
-"""Inputs of the market's contract calls (``docs/market.md``); each says which contract takes it."""
+"""Call data for the market contracts (``docs/market.md``). Each function names its target contract."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.types import SIGNATURE_BYTES, Address, Hash32
 
 LIST_MAX: Final = 64
-"""Batches in one call."""
+"""Most batches in one call."""
 MINERS_MAX: Final = 16
-"""Miners that a job can be opened for."""
+"""Most miners when opening a job."""
 ASSIGNMENTS_MAX: Final = 64
-"""Places that a job can grow to."""
+"""Most assignments per job, including those added by ``extend``."""
 METADATA_BYTES_MAX: Final = 1024
 _PARITIES: Final = {0: 0, 1: 1, 27: 0, 28: 1}
-"""The last byte of a signature; wallets count from 27."""
+"""Maps the last byte of a signature to its y parity. Wallets use 27 and 28."""
 
 _OPEN: Final = "bytes32,bytes32,address,uint256,uint256,uint256,bool,uint256,uint256"
 
 
 def call_data(signature: str, *arguments: object) -> bytes:
-    """Return the input of a call, by a signature such as ``job(uint256)``."""
+    """ABI-encode a call to a function signature such as ``job(uint256)``."""
     selector, types = _signature(signature)
     return selector + encode(types, arguments)
 
@@ -47,28 +47,28 @@ def open_call(
     share: int,
     deadline: int = 0,
 ) -> bytes:
-    """Open a job at `JOB_MARKET`; the budget is the transaction's value.
+    """`JOB_MARKET`: open a job with the transaction's value as its budget.
 
     Parameters
     ----------
     program_id
-        What runs.
+        Id of the program that all units run.
     details_hash
-        `noria.market.typed_data.details_hash` of what else is agreed.
+        `noria.market.typed_data.details_hash` of the job's other terms.
     session_key
-        Who may sign for the job besides the requester; the zero address for nobody.
+        An account that may sign for the job besides the requester, or the zero address.
     max_price
-        Wei per fuel, royalty included, at most.
+        Highest price in wei per fuel, including royalty.
     miners
-        Places to draw, 1 to `MINERS_MAX`.
+        Number of miners to draw, 1 to `MINERS_MAX`.
     replicas
-        Miners that each unit goes to, 1 to `miners`.
+        Number of miners that run each unit, 1 to `miners`.
     public
-        Whether inputs may be shown to anybody; without it there is no credit.
+        Whether miners may publish the inputs. Only public jobs earn credit.
     share
-        First cap of each place, wei.
+        Initial cap of each assignment in wei.
     deadline
-        Unix seconds after which anybody may close the job; 0 for never.
+        Unix time after which any account may close the job; 0 for no deadline.
     """
     return call_data(
         f"open({_OPEN})",
@@ -96,7 +96,7 @@ def open_directed_call(
     named: Sequence[Address],
     deadline: int = 0,
 ) -> bytes:
-    """Open a job at `JOB_MARKET` with miners of one's own choice, as `open_call`; it earns no credit."""
+    """`JOB_MARKET`: like `open_call`, but hire the `named` miners. The job earns no credit."""
     return call_data(
         f"open_directed({_OPEN},address[])",
         program_id,
@@ -113,45 +113,45 @@ def open_directed_call(
 
 
 def assign_call(job: int) -> bytes:
-    """Draw a job's miners, at `JOB_MARKET`; 2 to 64 blocks after it was opened, by anybody."""
+    """`JOB_MARKET`: draw a job's miners. Any account may call it 2 to 64 blocks after the opening."""
     return call_data("assign(uint256)", job)
 
 
 def extend_call(job: int, share: int) -> bytes:
-    """Draw one more miner with a cap of `share` wei, at `JOB_MARKET`; by the requester."""
+    """`JOB_MARKET`: draw one more miner with a cap of `share` wei. Requester only."""
     return call_data("extend(uint256,uint256)", job, share)
 
 
 def top_up_call(job: int) -> bytes:
-    """Add the transaction's value to what is free, at `JOB_MARKET`; by the requester."""
+    """`JOB_MARKET`: add the transaction's value to the free budget. Requester only."""
     return call_data("top_up(uint256)", job)
 
 
 def raise_cap_call(job: int, k: int, amount: int) -> bytes:
-    """Move `amount` wei from what is free to the cap of place k, at `JOB_MARKET`; by the requester."""
+    """`JOB_MARKET`: move `amount` wei of free budget to the cap of assignment `k`. Requester only."""
     return call_data("raise_cap(uint256,uint256,uint256)", job, k, amount)
 
 
 def close_call(job: int) -> bytes:
-    """End a job, at `JOB_MARKET`; by the requester, or by anybody after the deadline."""
+    """`JOB_MARKET`: close a job. Only the requester may call it before the deadline."""
     return call_data("close(uint256)", job)
 
 
 def refund_call(job: int) -> bytes:
-    """Pay the rest back, at `JOB_MARKET`; by anybody, when the time for commits is over."""
+    """`JOB_MARKET`: refund the remaining budget. Any account may call it after the commit period."""
     return call_data("refund(uint256)", job)
 
 
 def claim_call() -> bytes:
-    """Take what could not be paid, at `JOB_MARKET` or `SETTLEMENT`."""
+    """`JOB_MARKET` or `SETTLEMENT`: withdraw the amounts of failed transfers."""
     return call_data("claim()")
 
 
 # ---------------------------------------------------------------- Settlement
 
 
-def commit_call(job: int, k: int, batch: BatchFields, total: int, allow: bytes) -> bytes:
-    """Commit a batch with the latest allow, at `SETTLEMENT`; by the place's miner."""
+def commit_call(job: int, k: int, batch: BatchFields, total: int, voucher: bytes) -> bytes:
+    """`SETTLEMENT`: commit a batch with the latest payment voucher. Assigned miner only."""
     return call_data(
         "commit(uint256,uint256,bytes32,uint256,uint256,uint256,uint256,bytes)",
         job,
@@ -161,12 +161,12 @@ def commit_call(job: int, k: int, batch: BatchFields, total: int, allow: bytes) 
         batch.weight,
         batch.count,
         total,
-        allow,
+        voucher,
     )
 
 
 def commit_approved_call(job: int, k: int, batch: BatchFields, approval: bytes) -> bytes:
-    """Commit a batch with its approval and be paid at once, at `SETTLEMENT`; by the place's miner."""
+    """`SETTLEMENT`: commit an approved batch and pay it immediately. Assigned miner only."""
     return call_data(
         "commit_approved(uint256,uint256,bytes32,uint256,uint256,uint256,bytes)",
         job,
@@ -180,12 +180,12 @@ def commit_approved_call(job: int, k: int, batch: BatchFields, approval: bytes) 
 
 
 def approve_call(job: int, k: int, roots: Sequence[bytes], approvals: Sequence[bytes]) -> bytes:
-    """Have committed batches paid at once, at `SETTLEMENT`; by anybody who has their approvals.
+    """`SETTLEMENT`: pay committed batches immediately. Any account with their approvals may call it.
 
     Raises
     ------
     ValueError
-        Where there are too many, or an approval is no signature of 65 bytes.
+        If there are more than `LIST_MAX` batches, or an approval is not a valid 65-byte signature.
     """
     signatures = [_compact(approval) for approval in _listed(approvals)]
     return call_data(
@@ -194,12 +194,12 @@ def approve_call(job: int, k: int, roots: Sequence[bytes], approvals: Sequence[b
 
 
 def finalize_call(job: int, k: int, roots: Sequence[bytes]) -> bytes:
-    """Have batches paid whose time for challenges is over, at `SETTLEMENT`; by anybody."""
+    """`SETTLEMENT`: pay batches whose challenge period has ended. Any account may call it."""
     return call_data("finalize(uint256,uint256,bytes32[])", job, k, _listed(roots))
 
 
 def credit_call(job: int, k: int, roots: Sequence[bytes]) -> bytes:
-    """Have paid batches credited as weight, at `SETTLEMENT`; by anybody."""
+    """`SETTLEMENT`: credit paid batches as weight. Any account may call it."""
     return call_data("credit(uint256,uint256,bytes32[])", job, k, _listed(roots))
 
 
@@ -207,24 +207,24 @@ def credit_call(job: int, k: int, roots: Sequence[bytes]) -> bytes:
 
 
 def publish_call(program_id: bytes, royalty: int, metadata: bytes) -> bytes:
-    """Publish a program, at `PROGRAM_REGISTRY`: the sender becomes its developer.
+    """`PROGRAM_REGISTRY`: publish a program with the sender as its developer.
 
     Parameters
     ----------
     royalty
-        Wei per fuel.
+        The developer's price in wei per fuel.
     metadata
-        At most `METADATA_BYTES_MAX` bytes for people, in the event alone.
+        A description of at most `METADATA_BYTES_MAX` bytes. It appears only in the event.
     """
     return call_data("publish(bytes32,uint256,bytes)", program_id, royalty, metadata)
 
 
 def set_royalty_call(program_id: bytes, royalty: int) -> bytes:
-    """Change the royalty for jobs opened from now on, at `PROGRAM_REGISTRY`; by the program's developer."""
+    """`PROGRAM_REGISTRY`: change the royalty for future jobs. Developer only."""
     return call_data("set_royalty(bytes32,uint256)", program_id, royalty)
 
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- helpers
 
 
 def _listed(values: Sequence[bytes]) -> list[bytes]:
@@ -234,9 +234,9 @@ def _listed(values: Sequence[bytes]) -> list[bytes]:
 
 
 def _compact(signature: bytes) -> tuple[int, int]:
-    """Return a signature as EIP-2098 writes it: r, and s below the parity of R's y."""
+    """Return a signature in the compact form of EIP-2098: r, and s with the y parity in its top bit."""
     if len(signature) != SIGNATURE_BYTES or signature[-1] not in _PARITIES:
-        raise ValueError(f"{signature.hex()} is no signature of {SIGNATURE_BYTES} bytes")
+        raise ValueError(f"{signature.hex()} is not a valid {SIGNATURE_BYTES}-byte signature")
     s = int.from_bytes(signature[32:64])
     if s >> 255:
         raise ValueError(f"{signature.hex()} is malleable: its s is above half of the group's order")

@@ -1,4 +1,4 @@
-"""What the market's contracts log, by their topics, as values."""
+"""Typed events of the market contracts. The class names are the ABI's event names."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Opened:
 
 @dataclass(frozen=True, slots=True)
 class Assigned:
-    """A miner was drawn (or named) for place k, at a price in wei per fuel. Topics: job, miner."""
+    """A miner was drawn or named for assignment `k`, at `price` wei per fuel. Topics: job, miner."""
 
     job: int
     miner: Address
@@ -38,7 +38,7 @@ class Assigned:
 
 @dataclass(frozen=True, slots=True)
 class ToppedUp:
-    """Wei were added to what is free. Topic: job."""
+    """The free budget grew by `amount` wei. Topic: job."""
 
     job: int
     amount: int
@@ -46,7 +46,7 @@ class ToppedUp:
 
 @dataclass(frozen=True, slots=True)
 class CapRaised:
-    """A place may now charge up to `cap` wei. Topic: job."""
+    """An assignment may now charge up to `cap` wei. Topic: job."""
 
     job: int
     k: int
@@ -55,7 +55,7 @@ class CapRaised:
 
 @dataclass(frozen=True, slots=True)
 class Closing:
-    """A job ends: commits are taken up to and with block `last_block`. Topic: job."""
+    """A job is closing. Miners may commit up to and including `last_block`. Topic: job."""
 
     job: int
     last_block: int
@@ -63,7 +63,7 @@ class Closing:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """A job is over, and this many wei went back. Topic: job."""
+    """A job ended, and `refund` wei returned to the requester. Topic: job."""
 
     job: int
     refund: int
@@ -95,7 +95,7 @@ class Paid:
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """How the batches paid in one call were divided, wei. Topic: job."""
+    """The split in wei of all batches paid in one call. Topic: job."""
 
     job: int
     k: int
@@ -106,7 +106,7 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Credited:
-    """A batch became weight, fuel. Topics: miner, root."""
+    """A batch earned `credit` fuel of weight. Topics: miner, root."""
 
     miner: Address
     root: Hash32
@@ -126,7 +126,7 @@ class Published:
 
 @dataclass(frozen=True, slots=True)
 class RoyaltyChanged:
-    """A developer asks for another royalty, wei per fuel. Topic: program."""
+    """A developer set a new royalty in wei per fuel. Topic: program."""
 
     program_id: Hash32
     royalty: int
@@ -160,7 +160,7 @@ _BY_TOPIC: Final[dict[Hash32, _Kind]] = {}
 
 
 def _event(contract: Address, make: type[Any], topics: tuple[str, ...], data: tuple[str, ...]) -> Hash32:
-    """Note how an event is read; its topics come first among the fields. Return its first topic."""
+    """Register an event type and return its signature topic. Indexed fields must come first."""
     types = ",".join(topics + data)
     topic = keccak256(f"{make.__name__}({types})".encode())
     _BY_TOPIC[topic] = _Kind(contract, make, topics, data)
@@ -187,17 +187,17 @@ ROYALTY_CHANGED_TOPIC: Final = _event(PROGRAM_REGISTRY, RoyaltyChanged, ("bytes3
 
 
 def job_topic(job: int) -> Hash32:
-    """Return the topic by which a job's events are found."""
+    """Encode a job number as an event topic."""
     return Hash32(job.to_bytes(32, "big"))
 
 
 def address_topic(address: Address) -> Hash32:
-    """Return the topic by which a requester's, miner's or developer's events are found."""
+    """Encode an address as an event topic."""
     return Hash32(address.rjust(32, b"\0"))
 
 
 def decode_event(log: EventLog) -> MarketEvent | None:
-    """Return what an event says; None where it is no event of the market's contracts."""
+    """Decode a log entry; return None if it is not an event of the market contracts."""
     kind = _BY_TOPIC.get(log.topics[0]) if log.topics else None
     if kind is None or log.address != kind.contract or len(log.topics) != len(kind.topics) + 1:
         return None

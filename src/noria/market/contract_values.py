@@ -1,4 +1,4 @@
-"""What the market's contracts know of jobs, places, batches and programs, and how a price is divided."""
+"""On-chain records of jobs, assignments, batches and programs, and the split of a batch's price."""
 
 from __future__ import annotations
 
@@ -10,56 +10,58 @@ from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.primitives.types import Address, Hash32, Wei
 
 WEI_MAX: Final = 2**96 - 1
-"""Largest amount, and largest price of a fuel."""
+"""Largest amount, and largest price per fuel."""
 FUEL_MAX: Final = 2**56 - 1
 """Most fuel of a batch."""
 ASSIGN_AFTER_BLOCKS: Final = 2
-"""Blocks after `open` from which on a job can be assigned."""
+"""Earliest block for `assign`, counted from `open`."""
 ASSIGN_WITHIN_BLOCKS: Final = 64
-"""Blocks after `open` until which it can; then it can only be refunded."""
+"""Latest block for `assign`, counted from `open`. After it, the job can only be refunded."""
 REPLICAS_FOR_CREDIT: Final = 2
 _BASIS_POINTS: Final = 10_000
 
 
 class JobState(IntEnum):
-    """Where a job stands."""
+    """The life-cycle state of a job."""
 
     OPEN = 1
     """Waits for `assign`."""
     ASSIGNED = 2
     CLOSING = 3
-    """Miners commit what they were allowed, until `T_CLOSE` blocks have passed."""
+    """Miners have `T_CLOSE` blocks to commit the authorised amounts."""
     ENDED = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Job:
-    """A job as `JobMarket` knows it.
+    """A job as stored in `JobMarket`.
 
     Attributes
     ----------
     number
-        They count from 1.
-    state, requester, session_key, terms
-        As opened; `terms` is `noria.market.typed_data.terms_hash`.
+        The job's id, counted from 1.
+    requester, session_key
+        The account that opened the job, and a second account that may sign for it.
+    terms
+        `noria.market.typed_data.terms_hash` of the program and the details.
     opened_block, closing_block
-        Payload numbers; `closing_block` is 0 before `close`.
-    miners
-        Places asked for.
-    places
-        Places there are.
-    replicas, public, directed
-        As opened.
+        Execution block numbers; `closing_block` is 0 before `close`.
+    miners, assignments
+        Number of assignments requested, and number that exist.
+    replicas
+        Number of miners that run each unit.
+    public, directed
+        Whether miners may publish the inputs, and whether the requester named the miners.
     max_price, royalty
-        Wei per fuel; the royalty is that of the program when the job was opened.
+        Wei per fuel. The royalty is the program's royalty when the job opened.
     free
-        Wei that no place may charge yet.
+        Budget in wei that is not allocated to any cap.
     share
-        First cap of a place, wei.
+        Initial cap of an assignment in wei.
     deadline
-        Unix seconds; 0 for none.
+        Unix time after which any account may close the job; 0 for no deadline.
     developer
-        Who gets the royalty; the zero address where there is none.
+        Recipient of the royalty, or the zero address.
     """
 
     number: int
@@ -83,7 +85,7 @@ class Job:
 
     @property
     def earns_credit(self) -> bool:
-        """Whether its batches can become weight, with the places that it has now."""
+        """Whether the job's batches can earn weight, given its current assignments."""
         return (
             self.public
             and not self.directed
@@ -92,7 +94,7 @@ class Job:
         )
 
     def takes_commits(self, block: int, close_blocks: int) -> bool:
-        """Tell whether a commit in block `block` would come in time; `close_blocks` is ``T_CLOSE``."""
+        """Return whether the job accepts a commit in `block`; `close_blocks` is ``T_CLOSE``."""
         if self.state is JobState.CLOSING:
             return block <= self.closing_block + close_blocks
         return self.state is JobState.ASSIGNED
@@ -100,18 +102,18 @@ class Job:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainAssignment:
-    """A miner's place in a job.
+    """A miner's assignment as stored in `JobMarket`.
 
     Attributes
     ----------
     price
-        Wei per fuel, as the miner asked when it was drawn; without royalty.
+        The miner's ask price when it was drawn, in wei per fuel without royalty.
     cap
-        Most that it may charge, wei.
+        Most wei that the miner may charge.
     committed
-        Price of all batches so far, wei.
+        Price of all committed batches in wei.
     next_index
-        Of its next receipt.
+        Index of the first uncommitted receipt.
     """
 
     job: int
@@ -125,14 +127,14 @@ class ChainAssignment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettledBatch:
-    """A batch that was committed.
+    """A committed batch as stored in `Settlement`.
 
     Attributes
     ----------
     block
-        In which it was committed; ``T_CHALLENGE`` counts from there.
+        Number of the block with the commit, at which ``T_CHALLENGE`` starts.
     paid, credited, void
-        What has become of it.
+        Whether the batch has been paid, credited as weight, or voided.
     """
 
     miner: Address
@@ -151,14 +153,14 @@ class SettledBatch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublishedProgram:
-    """A program that somebody, or the chain's specification, has claimed.
+    """A program that a developer has published or the chain specification pins.
 
     Attributes
     ----------
     developer
-        Who gets the royalty; `PROGRAM_REGISTRY` itself for a program that the specification pins.
+        Recipient of the royalty; `PROGRAM_REGISTRY` itself for a pinned program.
     royalty
-        Wei per fuel for jobs that are opened now.
+        Wei per fuel for new jobs.
     """
 
     program_id: Hash32
@@ -173,20 +175,20 @@ class PublishedProgram:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MinerTerms:
-    """What a registered miner offers.
+    """The registered terms of a miner.
 
     Attributes
     ----------
     capacity
-        Fuel per epoch.
+        Fuel offered per epoch.
     ask_price
-        Wei per fuel, at least.
+        Lowest accepted price in wei per fuel.
     peer
-        Its name on the network.
+        Peer id of the miner's node.
     bond
-        Wei that count.
+        Active bond in wei.
     jailed_until_epoch
-        First epoch in which it can be hired again; 0 if it never was in jail.
+        First epoch in which the miner can be hired again; 0 if it was never jailed.
     """
 
     miner: Address
@@ -199,7 +201,7 @@ class MinerTerms:
 
 @dataclass(frozen=True, slots=True)
 class MarketRules:
-    """A chain's parameters of the market: ``T_CHALLENGE``, ``T_CLOSE``, ``FEE``."""
+    """A chain's market parameters: ``T_CHALLENGE``, ``T_CLOSE`` and ``FEE``."""
 
     challenge_blocks: int
     close_blocks: int
@@ -211,7 +213,7 @@ class MarketRules:
 
 @dataclass(frozen=True, slots=True)
 class PriceSplit:
-    """How the price of a batch is divided, wei."""
+    """The shares of a batch's price in wei."""
 
     miner: Wei
     developer: Wei
@@ -219,20 +221,12 @@ class PriceSplit:
 
     @property
     def total(self) -> Wei:
-        """The price."""
+        """The full price of the batch."""
         return Wei(self.miner + self.developer + self.fee)
 
 
 def batch_price(fuel: int, price: int, royalty: int) -> Wei:
-    """Return what a batch costs, wei.
-
-    Parameters
-    ----------
-    fuel
-        Of the batch.
-    price, royalty
-        Wei per fuel for miner and developer.
-    """
+    """Return the price of a batch in wei. `price` (miner) and `royalty` (developer) are wei per fuel."""
     return Wei(fuel * (price + royalty))
 
 

@@ -1,8 +1,7 @@
-"""The market's contracts as values: what they answer, what their calls take and what they log.
+"""Python bindings of the market contracts.
 
-Calls are made in `noria.market.contract_calls`, events read in `noria.market.contract_events`, and what there
-is to know is in `noria.market.contract_values`; all are offered here again, so that this is the one place to
-look.
+This module reads contract state. It also re-exports the call encoders of `noria.market.contract_calls`, the
+events of `noria.market.contract_events` and the records of `noria.market.contract_values`.
 """
 
 from __future__ import annotations
@@ -175,7 +174,7 @@ __all__ = [
 
 
 class ContractSilent(ChainAccessError):
-    """A contract gave no answer of the expected shape: this chain has no market, or another version of it."""
+    """A contract's return data does not decode: the chain has no market, or an incompatible version."""
 
 
 # ---------------------------------------------------------------- reading
@@ -190,12 +189,12 @@ _MINER: Final = "(uint256,bytes32,bytes16," + "uint256," * 10 + "bytes)"
 
 
 async def read_job(access: ChainAccess, job: int) -> Job | None:
-    """Return a job; None where that number has not been opened.
+    """Return a job, or None if it does not exist.
 
     Raises
     ------
     ChainAccessError
-        As from all readers here, where the chain cannot be asked.
+        If the chain is unavailable. This applies to all readers in this module.
     """
     fields = await _ask(access, JOB_MARKET, "job(uint256)", _JOB, job)
     if fields[0] == 0:
@@ -223,27 +222,27 @@ async def read_job(access: ChainAccess, job: int) -> Job | None:
 
 
 async def read_job_count(access: ChainAccess) -> int:
-    """Return the number of the job that was opened last; 0 where there is none."""
+    """Return the number of the newest job, or 0 if there are no jobs."""
     return int(await _ask(access, JOB_MARKET, "job_count()", "uint256"))
 
 
 async def read_assignment(access: ChainAccess, job: int, k: int) -> ChainAssignment | None:
-    """Return a place; None where the job has no such place (yet)."""
+    """Return assignment `k` of a job, or None if it does not exist yet."""
     fields = await _ask(access, JOB_MARKET, "place(uint256,uint256)", _ASSIGNMENT, job, k)
     assignment = _assignment(job, k, fields)
     return assignment if any(assignment.miner) else None
 
 
 async def read_assignments(access: ChainAccess, job: int) -> list[ChainAssignment]:
-    """Return all places of a job, by k."""
+    """Return all assignments of a job in order of `k`."""
     rows = await _ask(access, JOB_MARKET, "places(uint256)", _ASSIGNMENT + "[]", job)
     return [_assignment(job, k, fields) for k, fields in enumerate(rows)]
 
 
 async def read_batch(access: ChainAccess, miner: Address, root: bytes) -> SettledBatch | None:
-    """Return a batch; None where the miner has committed none with this root.
+    """Return the batch that `miner` committed with this root, or None.
 
-    Two miners may commit the same root: one of them lies, but neither stands in the other's way.
+    Batches are keyed by miner and root, so a miner that copies a root cannot block the original.
     """
     fields = await _ask(access, SETTLEMENT, "batch(address,bytes32)", _BATCH, miner, root)
     if fields[3] == 0:
@@ -274,12 +273,12 @@ async def read_program(access: ChainAccess, program_id: bytes) -> PublishedProgr
 
 
 async def read_floor_price(access: ChainAccess) -> int:
-    """Return the price in wei per fuel at which a fee counts in full."""
+    """Return the lowest price in wei per fuel at which a batch earns its full weight (protocol 4.3)."""
     return int(await _ask(access, WORK_LEDGER, "floor_price()", "uint256"))
 
 
 async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | None:
-    """Return what a miner offers; None where it is not registered."""
+    """Return a miner's terms, or None if it is not registered."""
     fields = await _ask(access, MINER_REGISTRY, "miner(address)", _MINER, miner)
     if fields[0] == 0:
         return None
@@ -294,12 +293,12 @@ async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | 
 
 
 async def read_owed(access: ChainAccess, contract: Address, account: Address) -> Wei:
-    """Return what an account can claim at `JOB_MARKET` or `SETTLEMENT`, wei."""
+    """Return the wei that an account can claim from `JOB_MARKET` or `SETTLEMENT`."""
     return Wei(await _ask(access, contract, "owed(address)", "uint256", account))
 
 
 async def read_rules(access: ChainAccess) -> MarketRules:
-    """Return the chain's parameters of the market."""
+    """Return the chain's market parameters."""
     challenge_blocks, fee = await _ask(access, SETTLEMENT, "rules()", "(uint256,uint256)")
     close_blocks = await _ask(access, JOB_MARKET, "close_blocks()", "uint256")
     return MarketRules(challenge_blocks, close_blocks, fee)

@@ -1,12 +1,14 @@
-"""What a requester and a miner say to each other about one place of a job (protocol 5.2 to 5.4).
+"""Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
-One protocol of requests and answers, MessagePack by schema: a request is one of `Hello`, `Put`, `Order`,
-`Collect`, `Read` and `Ask`, the answer the kind that its docstring names. The requester always asks; results
-reach it as answers to `Collect`, which waits for them. A peer that has said `Hello` with a signature of the
-job's session key speaks for the job from then on; a later `Hello` from another peer takes its place.
+The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
+`Collect`, `Read` and `Ask`; each docstring names the response. Only the requester sends requests, and it
+long-polls for results with `Collect`. A `Hello` signed by the job's session key authorises the sending peer
+until another peer sends a valid `Hello`.
 
-Numbers are bounded by their types, bytes by `MESSAGE_BYTES_MAX` and the constants here; nothing is built that
-the schema does not name.
+On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
+an acknowledgement.
+
+The schema bounds every number and length, and the decoder builds only the types that it names.
 """
 
 from __future__ import annotations
@@ -20,22 +22,22 @@ from msgspec import Meta
 T = TypeVar("T")
 
 VERSION: Final = 1
-"""Of the protocol; a miner refuses a `Hello` of another one and says which it speaks."""
+"""Protocol version. A miner rejects a `Hello` with another version and reports its own."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 INLINE_BYTES_MAX: Final = 256 << 10
-"""Longest part of an input, and longest output, inside a message; what is longer goes piece by piece."""
+"""Largest inline input part or output. Larger data is transferred in pieces."""
 PIECE_BYTES_MAX: Final = 1 << 20
 """Longest piece of a blob or an output in one message."""
 BLOB_BYTES_MAX: Final = 64 << 20
 UNITS_MAX: Final = 256
-"""Units in one `Order`, results and seals in one `Collected`."""
+"""Most units in one `Order`, and most results or failures in one `Collected`."""
 PARTS_MAX: Final = 16
-"""Parts that make one input."""
+"""Most parts per input."""
 NAMES_MAX: Final = 4096
-"""Unit numbers in one list."""
+"""Most unit numbers or result commitments in one list."""
 WAIT_MILLISECONDS_MAX: Final = 20_000
-"""Longest time for which `Collect` waits. The protocol's own limit must be longer."""
+"""Longest wait of a `Collect`. Must be shorter than `WORK_SECONDS`."""
 WORK_SECONDS: Final = 30.0
 """The protocol's time limit for one request."""
 DETAILS_BYTES_MAX: Final = 1024
@@ -48,59 +50,59 @@ Signed: TypeAlias = Annotated[bytes, Meta(min_length=65, max_length=65)]
 Count: TypeAlias = Annotated[int, Meta(ge=0, le=2**53)]
 Fuel: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 WeiText: TypeAlias = Annotated[str, Meta(pattern=r"^(0|[1-9][0-9]{0,28})$")]
-"""An amount in wei as decimal text: MessagePack's integers end at 64 bits."""
+"""An amount in wei as decimal text, because MessagePack integers have at most 64 bits."""
 Name: TypeAlias = Annotated[str, Meta(max_length=128)]
 Reason: TypeAlias = Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
 Numbers: TypeAlias = Annotated[list[Count], Meta(max_length=NAMES_MAX)]
 
 
 class _Message(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Base of everything here."""
+    """Base class of all messages and their parts."""
 
 
 # ---------------------------------------------------------------- parts of messages
 
 
 class Allow(_Message, frozen=True):
-    """Permission to charge a place up to a total, cumulative; signed as in `noria.market.typed_data`."""
+    """A payment voucher: the cumulative total that an assignment may charge. See `typed_data`."""
 
     total: WeiText
     signature: Signed
 
 
 class Approval(_Message, frozen=True):
-    """The requester's consent to one batch, which pays it at once; signed as in `noria.market.typed_data`."""
+    """The requester's signed approval of a batch, which permits immediate payment. See `typed_data`."""
 
     root: Hash
     signature: Signed
 
 
 class BlobPart(_Message, frozen=True, tag="blob"):
-    """A part of an input that was put before; `size` in bytes."""
+    """An input part that refers to an uploaded blob of `size` bytes."""
 
     blob: Hash
     size: Count
 
 
 class BytesPart(_Message, frozen=True, tag="bytes"):
-    """A part of an input that travels with its unit."""
+    """An input part sent inline with its unit."""
 
     data: Annotated[bytes, Meta(max_length=INLINE_BYTES_MAX)]
 
 
 class Unit(_Message, frozen=True):
-    """A unit that is ordered; its program is the job's, its input the parts one after the other.
+    """An order for one call of the job's program.
 
     Attributes
     ----------
     number
-        The requester's name for it, once per place. The same number again with the same unit changes nothing.
+        Id chosen by the requester, unique per assignment. Ordering the same unit again has no effect.
     fuel_limit
-        Of the unit.
+        Most fuel that the unit may use.
     parts
-        Of the input.
+        The input is the concatenation of these parts.
     sealed
-        Whether only a seal is sent at first, and the result once it is asked for with `Collect.open`.
+        Whether the miner first sends a result commitment and reveals the result only on `Collect.open`.
     """
 
     number: Count
@@ -110,11 +112,11 @@ class Unit(_Message, frozen=True):
 
 
 class Refused(_Message, frozen=True):
-    """A unit that was not taken.
+    """The miner's refusal of a unit.
 
-    `reason` is a name: ``full`` (window; send it later), ``unpaid`` (a higher allow is needed first),
-    ``blob-missing`` (put it, then order again), ``blob-size`` (it is not as long as said),
-    ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program``, ``closing``.
+    `reason` is ``full`` (the window is full; retry later), ``unpaid`` (send a higher voucher first),
+    ``blob-missing`` (upload the blob and order again), ``blob-size`` (the declared size is wrong),
+    ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program`` or ``closing``.
     """
 
     number: Count
@@ -123,35 +125,35 @@ class Refused(_Message, frozen=True):
 
 
 class Seal(_Message, frozen=True):
-    """``H("noria/seal/1" ‖ genesis_root ‖ job ‖ unit_id ‖ nonce ‖ status ‖ output_id ‖ fuel ‖ miner)``."""
+    """The result commitment for one unit; see `noria.market.typed_data.result_commitment`."""
 
     number: Count
     seal: Hash
 
 
 class Result(_Message, frozen=True):
-    """How a unit ended, with the miner's receipt of it.
+    """The outcome of a unit, with the miner's receipt.
 
     Attributes
     ----------
     number
-        Of the unit.
+        The unit's number from the order.
     index
-        Of the receipt: they count up by one, in the order in which results are released.
+        Receipt index. Indices are consecutive in order of release.
     status, fuel, weight, output_id
-        Of the receipt.
+        The receipt's fields (protocol 3).
     nonce
-        Of the seal; zeros if there was none.
+        Nonce of the result commitment; zeros if there was no commitment.
     output
-        Absent where it is longer than `INLINE_BYTES_MAX`: `Read` fetches it.
+        The output, or None if it exceeds `INLINE_BYTES_MAX` and must be fetched with `Read`.
     output_bytes
-        Its length.
+        Length of the full output.
     log
-        What the program wrote to stderr.
+        The program's stderr, at most `LOG_BYTES_MAX` bytes.
     milliseconds
-        How long it ran.
+        Run time on the miner.
     signature
-        The miner's account over the receipt's leaf hash.
+        Signature of the miner's account over the receipt's leaf hash.
     """
 
     number: Count
@@ -180,7 +182,7 @@ class Failure(_Message, frozen=True):
 
 
 class BatchOffer(_Message, frozen=True):
-    """A batch that the miner is about to commit and would like approved."""
+    """A batch that the miner offers for approval before committing it."""
 
     root: Hash
     first_index: Count
@@ -193,24 +195,22 @@ class BatchOffer(_Message, frozen=True):
 
 
 class Ask(_Message, frozen=True, tag="ask"):
-    """What would work cost here? Answered with `Quote`; anybody may ask."""
+    """Request the miner's price and load. Any peer may send it. The response is `Quote`."""
 
 
 class Hello(_Message, frozen=True, tag="hello"):
-    """I speak for a job. Answered with `Welcome`.
+    """Authenticate this peer for an assignment. The response is `Welcome`.
 
     Attributes
     ----------
     version
-        `VERSION`.
+        The sender's protocol `VERSION`.
     job, k
-        Which place.
-    program
-        The job's program.
-    details
-        What else the job's terms cover; `noria.market.typed_data.terms_hash` of both must be the job's.
+        Job number and assignment index.
+    program, details
+        The job's program id and other terms. Their `noria.market.typed_data.terms_hash` must match the chain.
     signature
-        Of the session key over `noria.market.typed_data.session_digest`, which names this peer.
+        The session key's signature of `noria.market.typed_data.session_digest`, which names this peer.
     """
 
     version: Count
@@ -222,9 +222,9 @@ class Hello(_Message, frozen=True, tag="hello"):
 
 
 class Put(_Message, frozen=True, tag="put"):
-    """A piece of a blob, in order. Answered with `Stored`; with no data it asks how much is there.
+    """Upload the next piece of a blob, or query the progress with empty `data`. The response is `Stored`.
 
-    `kind` is ``input`` (named by `noria.work.ids.blob_id`) or ``program`` (by `program_id`).
+    `kind` is ``input`` (`blob` is a `noria.work.ids.blob_id`) or ``program`` (`blob` is a `program_id`).
     """
 
     job: Count
@@ -237,7 +237,7 @@ class Put(_Message, frozen=True, tag="put"):
 
 
 class Order(_Message, frozen=True, tag="order"):
-    """Units to run, and money for them. Answered with `Ordered`."""
+    """Order units, optionally with a higher payment voucher. The response is `Ordered`."""
 
     job: Count
     k: Count
@@ -246,25 +246,24 @@ class Order(_Message, frozen=True, tag="order"):
 
 
 class Collect(_Message, frozen=True, tag="collect"):
-    """What has happened? Answered with `Collected`, at the latest after `wait_milliseconds`.
+    """Poll for results. The response is `Collected`, after at most `wait_milliseconds`.
 
-    A newer `Collect` of the same place makes an older one answer at once, empty.
+    A newer `Collect` for the same assignment ends an older one with an empty response.
 
     Attributes
     ----------
     taken
-        Unit numbers whose results or failures have arrived and are safe: the miner may forget them.
+        Units whose results or failures the requester has safely received. The miner may drop them.
     open
-        Sealed units whose results are wanted now.
+        Units whose results the miner should now reveal.
     cancel
-        Units that are not wanted any more; what has not ended costs nothing, but one that has begun stays in
-        the miner's window for a while.
+        Units to cancel. Unreleased units are free, but started ones temporarily stay in the miner's window.
     allow
-        As in `Order`.
+        A higher payment voucher, if any.
     approvals
-        Of batches that were offered.
+        Approvals of offered batches.
     flush
-        No more units come for now: offer what is there as a batch at once.
+        The requester has no more units for now, so the miner should offer a batch immediately.
     """
 
     job: Count
@@ -279,7 +278,7 @@ class Collect(_Message, frozen=True, tag="collect"):
 
 
 class Read(_Message, frozen=True, tag="read"):
-    """A piece of the output of a released result. Answered with `Piece`."""
+    """Download a piece of a released output. The response is `Piece`."""
 
     job: Count
     k: Count
@@ -287,11 +286,11 @@ class Read(_Message, frozen=True, tag="read"):
     offset: Count
 
 
-# ---------------------------------------------------------------- answers
+# ---------------------------------------------------------------- responses
 
 
 class Quote(_Message, frozen=True, tag="quote"):
-    """What a miner asks for, wei per fuel, and how busy it is."""
+    """A miner's ask price in wei per fuel, and its current load."""
 
     version: Count
     miner: Miner
@@ -302,24 +301,22 @@ class Quote(_Message, frozen=True, tag="quote"):
 
 
 class Welcome(_Message, frozen=True, tag="welcome"):
-    """The job is known here and may send units.
+    """The miner has accepted the session and is ready for units.
 
     Attributes
     ----------
     miner
-        Who will be paid.
+        Address of the miner's account, which receives payment.
     workers
-        Units that it runs at once.
+        Number of units that the miner runs in parallel.
     window
-        Most units of this place that may be ordered and not yet released.
+        Most units of this assignment that may be ordered but not yet released.
     next_index
-        Of the next receipt.
-    earned
-        Price of all receipts so far.
-    committed
-        Price of those that are committed on chain.
+        Index of the next receipt.
+    earned, committed
+        Price in wei of all released receipts, and of those committed on chain.
     known
-        Units that are here and not yet taken, whatever their state: only others need be ordered again.
+        Units that are in flight or unacknowledged. The requester does not need to order these again.
     """
 
     version: Count
@@ -333,39 +330,39 @@ class Welcome(_Message, frozen=True, tag="welcome"):
 
 
 class Stored(_Message, frozen=True, tag="stored"):
-    """How many bytes of a blob are here, from its start; all of them if `complete`."""
+    """Upload progress: the miner has the first `have` bytes of the blob, or all of it if `complete`."""
 
     have: Count
     complete: bool
 
 
 class Ordered(_Message, frozen=True, tag="ordered"):
-    """What became of an order: all units that are not refused were taken."""
+    """The refused units of an order. The miner has accepted all others."""
 
     refused: Annotated[list[Refused], Meta(max_length=UNITS_MAX)]
 
 
 class Collected(_Message, frozen=True, tag="collected"):
-    """What has happened at a place; results, seals and failures come again until they are taken or opened.
+    """The results and status of an assignment.
 
     Attributes
     ----------
     results, seals, failures
-        New, or not yet taken.
+        The miner repeats results and failures until acknowledged, and result commitments until revealed.
     running, queued
-        Units of this place in that state.
+        Number of this assignment's units in each state.
     held
-        Results that wait for a higher allow; 0 if none.
+        Number of results that wait for a higher payment voucher.
     needed
-        The total that the allow must have for the next result to be released; 0 if none is held.
+        The voucher total in wei that releases the next result; 0 if no result is held.
     earned
-        Price of all receipts so far.
+        Price of all released receipts in wei.
     offers
         Batches that wait for approval.
     committed, paid
-        Price of what is committed and of what is paid, as the miner's node sees the chain.
+        Price in wei of the committed and of the paid batches, according to the miner's node.
     note
-        Why nothing happens, where that is so, for people: ``compiling python, 40 %``.
+        Human-readable reason for a delay, such as ``compiling the program, 40 %``.
     """
 
     results: Annotated[list[Result], Meta(max_length=UNITS_MAX)]
@@ -397,40 +394,28 @@ _ANSWERS: Final[msgspec.msgpack.Decoder[WorkAnswer]] = msgspec.msgpack.Decoder(W
 
 
 class MalformedWorkMessage(ValueError):
-    """Bytes that are no work message, or one beyond its bounds."""
+    """The bytes are not a valid work message, or the message exceeds a limit."""
 
 
 def encode_message(message: WorkRequest | WorkAnswer) -> bytes:
-    """Return a message's bytes."""
+    """Serialise a message."""
     return _ENCODER.encode(message)
 
 
 def decode_request(data: bytes) -> WorkRequest:
-    """Return the request that a peer sent.
-
-    Raises
-    ------
-    MalformedWorkMessage
-        Where it is none.
-    """
+    """Decode a peer's request; raise `MalformedWorkMessage` if it is invalid."""
     return _decode(_REQUESTS.decode, data)
 
 
 def decode_answer(data: bytes) -> WorkAnswer:
-    """Return the answer that a peer sent.
-
-    Raises
-    ------
-    MalformedWorkMessage
-        Where it is none.
-    """
+    """Decode a peer's response; raise `MalformedWorkMessage` if it is invalid."""
     return _decode(_ANSWERS.decode, data)
 
 
 def _decode(decode: Callable[[bytes], T], data: bytes) -> T:
     if len(data) > MESSAGE_BYTES_MAX:
-        raise MalformedWorkMessage(f"a work message of {len(data)} bytes: at most {MESSAGE_BYTES_MAX}")
+        raise MalformedWorkMessage(f"work message has {len(data)} bytes; the limit is {MESSAGE_BYTES_MAX}")
     try:
         return decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise MalformedWorkMessage(f"no work message: {error}"[:REASON_CHARACTERS_MAX]) from None
+        raise MalformedWorkMessage(f"invalid work message: {error}"[:REASON_CHARACTERS_MAX]) from None

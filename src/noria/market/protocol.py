@@ -1,4 +1,4 @@
-"""What work is called on the wire: the one protocol of `noria.market.messages`, for any transport."""
+"""The name and transport limits of the work protocol, which carries `noria.market.messages`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from noria.primitives.types import Hash32
 WORK_LIMITS: Final = TransportLimits(
     peer_requests=Budget(1_000, 2_000), peer_requests_open=32, validation_seconds=10.0
 )
-"""Limits of a transport that works for others, or has others work: results come one request after the other,
-so that such a peer asks more often than one that only follows a chain."""
+"""Transport limits for miners and requesters. Polling for results needs more requests than chain sync."""
 
 
 def work_protocol(genesis_root: Hash32) -> ProtocolSpec:

@@ -1,7 +1,7 @@
-"""Transactions that arrive: signed here, sent through any `ChainAccess`, watched until a block has them.
+"""Reliable transaction submission: sign, send through a `ChainAccess`, and watch until inclusion.
 
-One `TransactionSender` per key and process. It knows nothing but the chain: after a restart nonces come from
-there.
+Use one `TransactionSender` per key and process. It has no persistent state and reads the next nonce from the
+chain after a restart.
 """
 
 from __future__ import annotations
@@ -32,39 +32,39 @@ from noria.primitives.types import Address, Hash32, Wei
 
 DYNAMIC_FEE_TYPE: Final = b"\x02"
 SEND_SECONDS: Final = 180.0
-"""For how long `send_call` tries."""
+"""Default timeout of `send_call`."""
 GAS_MARGIN_PERCENT: Final = 25
 GAS_MARGIN: Final = 20_000
-"""Added to an estimate: what a call finds may differ from block to block by a word or a miner more."""
+"""Margins on a gas estimate: at inclusion, a call may touch one more storage word or miner."""
 BUMP_PERCENT: Final = 13
-"""By how much a replacement pays more; mempools ask for 10."""
+"""Fee increase of a replacement transaction. Mempools require 10 %."""
 STUCK_BLOCKS: Final = 6
-"""Blocks after which a transaction is sent again with a higher fee, whatever it pays."""
+"""Blocks after which a pending transaction gets a higher fee, even if its fee looks sufficient."""
 BUMPS_MAX: Final = 20
-"""Replacements of one transaction: the last pays twelve times the first."""
+"""Most replacements per transaction. The last pays about twelve times the original fee."""
 KEPT_MAX: Final = 256
-"""Transactions in blocks that are not final, which a reorganisation may drop; older ones are forgotten."""
+"""Most included transactions to track in case a reorganisation drops them. The oldest go first."""
 PAUSE_SECONDS: Final = 0.2
 PAUSE_SECONDS_MAX: Final = 3.0
 HEAD_SECONDS: Final = 2.0
-"""How long one wait for a block lasts."""
+"""Timeout of a single wait for the next block."""
 
 _log = structlog.get_logger(__name__)
 _T = TypeVar("_T")
 
 
 def with_margin(estimate: int, data: bytes) -> int:
-    """Return the gas limit for a transaction whose gas has been estimated on the state before it."""
+    """Return the gas limit for a transaction: its estimate plus the safety margins."""
     return estimate + estimate * GAS_MARGIN_PERCENT // 100 + (GAS_MARGIN if data else 0)
 
 
 class TransactionReverted(ChainAccessError):
-    """A transaction is in a block, but the contract refused it; the message is its reason.
+    """A transaction was included but reverted. The message is the revert reason.
 
     Attributes
     ----------
     result
-        What the block says.
+        The outcome of the transaction, including its fee.
     """
 
     def __init__(self, message: str, result: TransactionResult) -> None:
@@ -73,12 +73,12 @@ class TransactionReverted(ChainAccessError):
 
 
 class TransactionOverdue(ChainAccessError):
-    """No block has taken a transaction in time. It may still come: look before sending the same again."""
+    """A transaction was not included in time. It may still be, so check before repeating the call."""
 
 
 @dataclass(slots=True)
 class _Pending:
-    """A transaction under way, in all its versions."""
+    """A transaction in flight, with the hashes of all its replacements."""
 
     nonce: int
     to: Address
@@ -87,28 +87,28 @@ class _Pending:
     gas: int
     tip: int
     fee: int
-    """Most that it pays per gas, wei."""
+    """Maximum fee in wei per gas."""
     sent_block: int
     raw: bytes = b""
     hashes: list[Hash32] = field(default_factory=list)
     bumps: int = 0
     included: TransactionResult | None = None
     lost: str | None = None
-    """Why it will never be in a block."""
+    """The reason why the transaction can never be included."""
 
 
 class TransactionSender:
-    """Sends transactions of one account; several may be under way at once.
+    """Sends the transactions of one account. Several may be in flight at once.
 
     Parameters
     ----------
     access
-        The chain.
+        The chain to send to.
     key
-        Of the account.
+        Private key of the sending account.
     confirmations
-        Blocks that must follow the transaction's own before `send_call` returns. Whatever it is, transactions
-        that a reorganisation drops are sent again as long as this object sends or waits for anything.
+        Blocks that must follow the including block before `send_call` returns. Independently of this, any
+        running `send_call` resends transactions that a reorganisation dropped.
     """
 
     def __init__(self, access: ChainAccess, key: PrivateKey, *, confirmations: int = 0) -> None:
@@ -117,11 +117,11 @@ class TransactionSender:
         self._confirmations = confirmations
         self._turn = asyncio.Lock()
         self._kept: dict[int, _Pending] = {}
-        """By nonce: under way, or in a block that may still be dropped."""
+        """Transactions by nonce that are in flight or could be dropped by a reorganisation."""
 
     @property
     def address(self) -> Address:
-        """Who sends, and pays."""
+        """The account that sends the transactions and pays for them."""
         return self._key.address
 
     async def send_call(
@@ -133,35 +133,29 @@ class TransactionSender:
         gas: int | None = None,
         timeout_seconds: float = SEND_SECONDS,
     ) -> TransactionResult:
-        """Send a transaction and wait until a block has it.
+        """Send a transaction, wait for its inclusion and return its successful result.
 
         Parameters
         ----------
         to, data, value
-            What it does; `value` in wei.
+            Recipient, call data and amount in wei.
         gas
-            Limit; estimated where it is not given. A call that works only after transactions under way cannot
-            be estimated: give it one.
+            Gas limit, estimated by default. Required if the call depends on transactions still in flight.
         timeout_seconds
-            How long it may take. A node that does not answer meanwhile is asked again.
-
-        Returns
-        -------
-        TransactionResult
-            One that took effect.
+            Overall time limit. Requests to an unresponsive node are retried until it expires.
 
         Raises
         ------
         CallReverted
-            The contract would refuse the call: nothing was sent.
+            If the call reverts during gas estimation. No transaction was sent.
         TransactionReverted
-            It was refused in its block.
+            If the transaction reverts in its block.
         InsufficientFunds
-            The account cannot pay for it.
+            If the account cannot pay for it.
         TransactionRefused
-            The node does not take it, for another reason.
+            If the node rejects it for another reason.
         TransactionOverdue
-            The time is up.
+            If the time limit expires.
         """
         deadline = asyncio.get_running_loop().time() + timeout_seconds
         pending = await self._start(to, data, value, gas, deadline)
@@ -175,7 +169,7 @@ class TransactionSender:
     async def _start(
         self, to: Address, data: bytes, value: int, gas: int | None, deadline: float
     ) -> _Pending:
-        """Sign and send. One at a time, so that a nonce is used only if the one before it was taken."""
+        """Sign and send under the lock, so that each nonce follows one that the node has accepted."""
         if gas is None:
             try:
                 gas = await self._estimate(to, data, value, deadline)
@@ -198,23 +192,23 @@ class TransactionSender:
                 try:
                     await self._patiently(lambda raw=pending.raw: self._access.send(raw), deadline)  # type: ignore[misc]
                 except TransactionRefused as error:
-                    # Anything but a nonce that is used already is final.
+                    # Only a used nonce is worth a retry.
                     if await self._chain_nonce(deadline) <= nonce:
                         raise await self._refusal(error, value, gas * fee) from None
                     if await self._result(pending, deadline) is None:
-                        # Somebody else with this key was faster: take the next one.
+                        # Another process with this key used the nonce first. Try the next one.
                         continue
-                    # It was this transaction itself, taken by a node whose answer was lost.
+                    # This transaction used the nonce itself: the response to an earlier attempt was lost.
                 self._keep(pending)
                 return pending
 
     async def _refusal(self, error: ChainAccessError, value: int, fees: int) -> ChainAccessError:
-        """Return what to raise for a refused transaction. Nodes word a lack of money in many ways."""
+        """Classify a rejection by the balance, because nodes word a lack of funds in different ways."""
         try:
             balance = await self._access.balance(self.address)
         except ChainAccessError:
             return error
-        # Fees are 0 before the gas is known, but something always has to be paid.
+        # `fees` is 0 before gas estimation, but no transaction is free.
         if balance >= value + max(fees, 1):
             return error if isinstance(error, TransactionRefused) else TransactionRefused(str(error))
         most = f" and at most {format_amount(Wei(fees))} for gas" if fees else " and the gas"
@@ -229,7 +223,7 @@ class TransactionSender:
             async with asyncio.timeout_at(deadline):
                 await self._turn.acquire()
         except TimeoutError:
-            raise self._overdue("others were being sent") from None
+            raise self._overdue("earlier transactions blocked it") from None
         try:
             yield
         finally:
@@ -262,8 +256,8 @@ class TransactionSender:
 
     def _keep(self, pending: _Pending) -> None:
         self._kept[pending.nonce] = pending
-        settled = [nonce for nonce, kept in self._kept.items() if kept.included is not None]
-        for nonce in sorted(settled)[: max(len(self._kept) - KEPT_MAX, 0)]:
+        included = [nonce for nonce, kept in self._kept.items() if kept.included is not None]
+        for nonce in sorted(included)[: max(len(self._kept) - KEPT_MAX, 0)]:
             del self._kept[nonce]
 
     # ------------------------------------------------------------ watching
@@ -283,12 +277,12 @@ class TransactionSender:
             head = await self._next_head(head, pending, deadline)
 
     async def _revive(self, pending: _Pending, head: Head, deadline: float) -> None:
-        """See to it that a transaction without a block is waiting somewhere, and pays enough."""
+        """Resend a pending transaction if the node has dropped it, and raise its fee if necessary."""
         async with self._turn_before(deadline):
             await self._send_dropped(deadline)
             waited = head.number - pending.sent_block
             if pending.lost is None and waited > 0:
-                # Another one with its nonce may be in a block: this must not take until it looks stuck.
+                # Detect a competing transaction with this nonce now, without waiting for `STUCK_BLOCKS`.
                 pending.lost = await self._replaced(pending, deadline)
             if pending.lost is not None:
                 return
@@ -305,14 +299,14 @@ class TransactionSender:
             try:
                 await self._patiently(lambda: self._access.send(pending.raw), deadline)
             except TransactionRefused as error:
-                # The former version is still there, or in a block by now.
+                # The previous version is still pending, or has been included.
                 pending.raw = former
                 _log.info("fee.not_raised", transaction=pending.hashes[-1].hex(), reason=str(error))
 
     async def _replaced(self, pending: _Pending, deadline: float) -> str | None:
-        """Tell why no version of a transaction can come any more: a block has another one with its nonce.
+        """Return an error message if a different transaction has used this nonce, otherwise None.
 
-        That may be one that this account sent before a restart.
+        The account may have sent that transaction before a restart.
         """
         try:
             await self._patiently(lambda: self._access.send(pending.raw), deadline)
@@ -324,7 +318,7 @@ class TransactionSender:
         return None
 
     async def _send_dropped(self, deadline: float) -> None:
-        """Send again what neither mempool nor chain has any more, in order."""
+        """Resend, in nonce order, the transactions that are neither in the mempool nor on the chain."""
         chain_nonce = await self._chain_nonce(deadline)
         for nonce in sorted(nonce for nonce in self._kept if nonce >= chain_nonce):
             kept = self._kept[nonce]
@@ -333,10 +327,10 @@ class TransactionSender:
                 await self._patiently(lambda raw=kept.raw: self._access.send(raw), deadline)  # type: ignore[misc]
             except TransactionRefused as error:
                 if await self._chain_nonce(deadline) > nonce:
-                    continue  # A block has come in between.
-                # Nothing comes of it, nor of those after it, and their nonces are free again.
+                    continue  # A new block has used the nonce.
+                # This transaction and all later ones are lost, and their nonces are free again.
                 for later in [later for later in self._kept if later >= nonce]:
-                    self._kept.pop(later).lost = f"{error} (dropped from the chain and not taken again)"
+                    self._kept.pop(later).lost = f"{error} (dropped from the chain and rejected when resent)"
                 return
 
     async def _result(self, pending: _Pending, deadline: float) -> TransactionResult | None:
@@ -359,10 +353,10 @@ class TransactionSender:
         except CallReverted as error:
             return f"{error} ({where})"
         except ChainAccessError as error:
-            return f"{where} was refused, and the node does not say why: {error}"
-        return f"{where} was refused, for a reason that is gone by now: send it again"
+            return f"{where} reverted, and the reason is unavailable: {error}"
+        return f"{where} reverted, but the call would now succeed: send it again"
 
-    # ------------------------------------------------------------ the chain, with patience
+    # ------------------------------------------------------------ chain requests with retries
 
     async def _chain_nonce(self, deadline: float) -> int:
         return await self._patiently(lambda: self._access.nonce(self.address), deadline)
@@ -373,16 +367,16 @@ class TransactionSender:
     async def _next_head(self, head: Head, pending: _Pending, deadline: float) -> Head:
         left = deadline - asyncio.get_running_loop().time()
         if left <= 0:
-            raise self._overdue("no block has taken it", pending)
+            raise self._overdue("it is still pending", pending)
         wait = min(left, HEAD_SECONDS)
         return await self._patiently(lambda: self._access.wait_head(head.number, wait), deadline, pending)
 
     async def _patiently(
         self, ask: Callable[[], Awaitable[_T]], deadline: float, pending: _Pending | None = None
     ) -> _T:
-        """Ask a node that may be away for a while; what it refuses is raised at once.
+        """Retry a request with backoff until the deadline. A definitive error is raised immediately.
 
-        A transaction that was sent is watched until the time is up, whatever the node says: it may come.
+        With `pending`, definitive errors are retried too, because that transaction may still be included.
         """
         loop, pause = asyncio.get_running_loop(), PAUSE_SECONDS
         while True:
@@ -401,9 +395,9 @@ class TransactionSender:
 
     def _overdue(self, why: str, pending: _Pending | None = None) -> TransactionOverdue:
         if pending is None:
-            return TransactionOverdue(f"a transaction of 0x{self.address.hex()} is not sent in time: {why}")
+            return TransactionOverdue(f"a transaction of 0x{self.address.hex()} was not sent in time: {why}")
         return TransactionOverdue(
-            f"transaction 0x{pending.hashes[-1].hex()} (nonce {pending.nonce}) is in no block in time: {why}"
+            f"transaction 0x{pending.hashes[-1].hex()} (nonce {pending.nonce}) not included in time: {why}"
         )
 
 

@@ -1,7 +1,7 @@
-"""What requesters and miners sign and hash about a job, so that contract, miner and requester mean the same.
+"""Signed messages and hashes that the contracts, miners and requesters must compute identically.
 
-Signatures that a contract may see are EIP-712 (``docs/market.md``); the domain's salt is the genesis root, so
-that nothing signed for one chain is good on another, even under the same chain id.
+Signatures that a contract may verify use EIP-712 (``docs/market.md``). The domain's salt is the genesis root,
+so a signature is invalid on any other chain, even one with the same chain id.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ _SESSION_TYPE: Final = keccak256(b"Session(uint256 job,uint32 k,string peer)")
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    """The chain for which something is signed.
+    """The EIP-712 domain of one chain.
 
     Raises
     ------
     ValueError
-        Where the root is not 32 bytes or the id does not fit 256 bits.
+        If the root is not 32 bytes or the id does not fit in 256 bits.
     """
 
     chain_id: int
@@ -60,7 +60,7 @@ class Domain:
 
     def __post_init__(self) -> None:
         if len(self.genesis_root) != HASH_BYTES:
-            raise ValueError(f"a genesis root has {HASH_BYTES} bytes, not {len(self.genesis_root)}")
+            raise ValueError(f"genesis_root must have {HASH_BYTES} bytes, not {len(self.genesis_root)}")
         _integer("chain_id", self.chain_id, UINT256_MAX)
 
     @property
@@ -70,31 +70,31 @@ class Domain:
 
 
 class BatchFields(Protocol):
-    """What an approval says about a batch: of a `BatchCommitment`, a `BatchOffer` or a `SettledBatch`."""
+    """The fields that an approval signs, common to `BatchCommitment`, `BatchOffer` and `SettledBatch`."""
 
     @property
     def root(self) -> bytes:
-        """Of its sum tree."""
+        """Root of the batch's Merkle-sum tree."""
         ...
 
     @property
     def first_index(self) -> int:
-        """Of its first receipt."""
+        """Index of the first receipt."""
         ...
 
     @property
     def count(self) -> int:
-        """Of its receipts."""
+        """Number of receipts."""
         ...
 
     @property
     def fuel(self) -> int:
-        """Their sum."""
+        """Total fuel of the receipts."""
         ...
 
     @property
     def weight(self) -> int:
-        """Their sum."""
+        """Total weight of the receipts."""
         ...
 
 
@@ -102,12 +102,12 @@ class BatchFields(Protocol):
 
 
 def allow_digest(domain: Domain, job: int, k: int, total: int) -> Hash32:
-    """Return what an allow signs: the place may charge up to `total` wei, everything before included.
+    """Return the digest of a payment voucher: assignment `k` may charge a cumulative `total` in wei.
 
     Raises
     ------
     ValueError
-        As from all functions here, where a field does not fit.
+        If a field is out of range. This applies to all digests and hashes in this module.
     """
     return _digest(
         domain,
@@ -119,7 +119,7 @@ def allow_digest(domain: Domain, job: int, k: int, total: int) -> Hash32:
 
 
 def approval_digest(domain: Domain, job: int, k: int, batch: BatchFields) -> Hash32:
-    """Return what an approval signs: this batch of the place is right and may be paid at once."""
+    """Return the digest of an approval: the batch is correct and may be paid immediately."""
     return _digest(
         domain,
         _APPROVAL_TYPE
@@ -134,13 +134,7 @@ def approval_digest(domain: Domain, job: int, k: int, batch: BatchFields) -> Has
 
 
 def session_digest(domain: Domain, job: int, k: int, peer: str) -> Hash32:
-    """Return what a session signs: this peer speaks for the job with the miner of place k.
-
-    Parameters
-    ----------
-    peer
-        The requester's peer id on the network, as text.
-    """
+    """Return the digest that authorises `peer`, the requester's peer id, for assignment `k`."""
     return _digest(
         domain,
         _SESSION_TYPE
@@ -169,7 +163,7 @@ def sign_session(key: PrivateKey, domain: Domain, job: int, k: int, peer: str) -
 
 
 def signer_of(digest: Hash32, signature: bytes) -> Address | None:
-    """Return whose signature this is; None where it is nobody's: malformed, high ``s``, wrong length."""
+    """Recover the signer; return None if the signature is malformed, mis-sized or has a high ``s``."""
     try:
         return recover_address(digest, signature)
     except InvalidKey:
@@ -185,15 +179,7 @@ def details_hash(details: bytes) -> Hash32:
 
 
 def terms_hash(program_id: bytes, details: Hash32) -> Hash32:
-    """Return a job's terms: ``K("noria/terms/1" ‖ program_id ‖ details_hash)``.
-
-    Parameters
-    ----------
-    program_id
-        Of the job's program.
-    details
-        `details_hash` of whatever else is agreed.
-    """
+    """Return a job's terms, ``K("noria/terms/1" ‖ program_id ‖ details)``; `details` is a `details_hash`."""
     return keccak256(
         TERMS_TAG + _bytes("program_id", program_id, HASH_BYTES) + _bytes("details_hash", details, HASH_BYTES)
     )
@@ -209,15 +195,15 @@ def seal(
     fuel: int,
     miner: bytes,
 ) -> Hash32:
-    """Return the seal of a result (protocol 5.3), which a miner tells before the result.
+    """Return the commitment that a miner sends before it reveals a result (protocol 5.3).
 
-    ``H("noria/seal/1" ‖ genesis_root ‖ job ‖ unit_id ‖ nonce ‖ status ‖ output_id ‖ fuel ‖ miner)``; job in
-    256 bits, status in 8, fuel in 64.
+    ``H("noria/seal/1" ‖ genesis_root ‖ job ‖ unit_id ‖ nonce ‖ status ‖ output_id ‖ fuel ‖ miner)``, with 256
+    bits for `job`, 8 for `status` and 64 for `fuel`.
 
     Parameters
     ----------
     nonce
-        32 random bytes, so that nobody finds the result by trying.
+        32 unpredictable bytes that prevent guessing the result from the commitment.
     """
     return blake3(
         _SEAL.pack(
@@ -234,7 +220,7 @@ def seal(
     )
 
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- helpers
 
 
 @lru_cache(maxsize=64)
@@ -255,11 +241,11 @@ def _digest(domain: Domain, struct_bytes: bytes) -> Hash32:
 
 def _integer(name: str, value: int, most: int) -> bytes:
     if not 0 <= value <= most:
-        raise ValueError(f"{name} is 0 to {most}, not {value}")
+        raise ValueError(f"{name} must be 0 to {most}, not {value}")
     return value.to_bytes(_WORD, "big")
 
 
 def _bytes(name: str, value: bytes, length: int) -> bytes:
     if len(value) != length:
-        raise ValueError(f"{name} has {length} bytes, not {len(value)}")
+        raise ValueError(f"{name} must have {length} bytes, not {len(value)}")
     return value

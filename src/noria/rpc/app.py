@@ -28,7 +28,7 @@ _DISCARD_IDLE_SECONDS: Final = 0.5
 
 
 class _Refused(Exception):
-    """A request that is answered without being dispatched; the connection cannot be used again."""
+    """The server rejects a request before dispatch and closes the connection."""
 
     def __init__(self, status: int, body: bytes) -> None:
         super().__init__(status)
@@ -38,7 +38,7 @@ class _Refused(Exception):
 
 @dataclass(slots=True)
 class RpcApp:
-    """Serves one node. Lifespan events are not used: `noria.rpc.RpcServer` owns the life of its parts."""
+    """The ASGI application of one node. `noria.rpc.RpcServer` manages its parts, so it ignores lifespan."""
 
     services: Services
     dispatcher: Dispatcher
@@ -67,7 +67,7 @@ class RpcApp:
             elif name == b"content-type":
                 content_type = value
         if content_type not in _JSON_TYPES and content_type.split(b";")[0].strip().lower() not in _JSON_TYPES:
-            # Demanding this type makes browsers ask before they send anything from a page of another origin.
+            # Requiring this content type forces browsers to send a CORS preflight request.
             refusal = errors.invalid_request("invalid content type, only application/json is supported")
             await _respond(send, 415, failure(refusal), close=True)
             return
@@ -87,7 +87,7 @@ class RpcApp:
             await _respond(send, 200, answer)
 
     async def _told(self, scope: Scope, send: Send) -> bool:
-        """Answer whoever watches over the node, if this is such a request."""
+        """Serve ``/health`` and ``/metrics``; return whether the request was for one of them."""
         view = self.services.consensus
         if view is None or scope["method"] not in ("GET", "HEAD"):
             return False
@@ -102,13 +102,13 @@ class RpcApp:
         return False
 
     async def _body(self, receive: Receive, length: int) -> bytes | None:
-        """Read the body; ``None`` if the client has gone."""
+        """Read the body; return ``None`` if the client has disconnected."""
         limit = self.services.config.max_body_bytes
         if length > limit:
             raise self._too_large()
         message = await receive() if length else None
         if message is not None and not message.get("more_body", False):
-            # The usual case: it has all arrived with the head.
+            # Fast path: the whole body arrived with the headers.
             if message["type"] == "http.disconnect":
                 return None
             whole: bytes = message["body"]
@@ -142,9 +142,9 @@ class RpcApp:
             self._buffered -= held
 
     async def _respond_in_pieces(self, send: Send, answer: bytes) -> None:
-        """Send a long answer no faster than the client reads, for as long as a request may take."""
+        """Send a large response with backpressure, within the request time limit."""
         if self._buffered + len(answer) > self.services.config.max_buffered_bytes:
-            busy = errors.limit_exceeded("server busy: too many large answers, try again later")
+            busy = errors.limit_exceeded("server busy: too many large responses, try again later")
             await _respond(send, 503, failure(busy))
             return
         self._buffered += len(answer)
@@ -154,10 +154,10 @@ class RpcApp:
                 for start in range(0, len(answer), _PIECE_BYTES):
                     piece, last = answer[start : start + _PIECE_BYTES], start + _PIECE_BYTES >= len(answer)
                     await send({"type": "http.response.body", "body": piece, "more_body": not last})
-                    # The transport writes, and notices a client that does not read, in the loop's next turn.
+                    # Yield, so that the transport can write and detect a stalled client.
                     await asyncio.sleep(0)
         except TimeoutError:
-            # uvicorn closes the connection, because the answer is not complete.
+            # uvicorn closes the connection because the response is incomplete.
             _log.debug("rpc_client_does_not_read")
         finally:
             self._buffered -= len(answer)
@@ -194,17 +194,17 @@ class RpcApp:
             await send({"type": "websocket.accept"})
             await WebSocketSession(self.services, self.dispatcher, receive, send).serve()
         except OSError:
-            # The client has gone while we were talking to it.
+            # The client disconnected during a send.
             _log.debug("rpc_websocket_lost")
         finally:
             self._websockets -= 1
 
 
 async def _discard(receive: Receive) -> None:
-    """Read what a client is still sending, within bounds.
+    """Read and discard a bounded amount of the remaining request body.
 
-    Many clients look for an answer only when they have sent all, and find a closed connection instead of it
-    if the rest is left unread.
+    Many clients read the response only after sending the whole body. If the server left the body unread, they
+    would see a closed connection instead of the error.
     """
     discarded = 0
     while discarded < _DISCARD_BYTES:
@@ -233,13 +233,13 @@ def _headers(length: int, content_type: bytes = b"application/json") -> list[tup
 
 
 async def _other_request(scope: Scope, send: Send) -> None:
-    """Answer what is not a call: a health check, or a mistake."""
+    """Answer a request other than a JSON-RPC call: a liveness probe, or a wrong path or method."""
     if scope["path"] not in ("/", ""):
-        status, body = 404, failure(errors.invalid_request("nothing here: calls are POSTed to /"))
+        status, body = 404, failure(errors.invalid_request("not found: POST requests to /"))
     elif scope["method"] in ("GET", "HEAD"):
         status, body = 200, b""
     else:
-        status, body = 405, failure(errors.invalid_request("method not allowed: calls are POSTed"))
+        status, body = 405, failure(errors.invalid_request("method not allowed: use POST"))
     await _respond(send, status, body, close=scope["method"] not in ("GET", "HEAD"))
 
 

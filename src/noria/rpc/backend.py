@@ -1,4 +1,4 @@
-"""What the RPC needs from a node: the seam towards `noria.chain` and `noria.node`."""
+"""The interface between the RPC server and the node that it serves."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class FinalityTags(Protocol):
-    """Where the ``safe`` and ``finalized`` block tags point."""
+    """Resolves the ``safe`` and ``finalized`` block tags."""
 
     def safe(self) -> bytes:
         """Return the hash of the newest block that is safe from reorganisation under honest majority."""
@@ -25,7 +25,7 @@ class FinalityTags(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class HeadIsFinal:
-    """The tags of a chain with one node: nobody else could reorganise it, so the head is final."""
+    """Finality tags for a single-node chain. No peer can reorganise it, so the head is final."""
 
     chain: ExecutionChain
 
@@ -53,20 +53,20 @@ class DevAccounts:
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """One node as the RPC sees it.
+    """The node behind an RPC server.
 
     Attributes
     ----------
     chain
-        The chain service.
+        The node's execution chain.
     version
-        Answer of ``web3_clientVersion``.
+        The result of ``web3_clientVersion``.
     accounts
-        Unlocked accounts; with them the server also has the development methods. ``None`` on any other node.
+        Unlocked accounts, which enable the development methods. ``None`` except on a development node.
     finality
-        The ``safe`` and ``finalized`` tags; by default the head (`HeadIsFinal`).
+        Resolves ``safe`` and ``finalized``. Defaults to `consensus` if set, otherwise to `HeadIsFinal`.
     consensus
-        What a node of a network tells; with it the server has ``noria_*``, metrics and health.
+        The view of a full node, which enables ``noria_*``, ``/metrics`` and ``/health``.
     """
 
     chain: ExecutionChain

@@ -1,4 +1,4 @@
-"""What the RPC server listens on and the limits that it puts on its clients."""
+"""The RPC server's listen address and client limits."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Final
 MIB: Final = 1024 * 1024
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
-"""Host names that a request may always name; any other must be configured (DNS rebinding)."""
+"""Always accepted in the ``Host`` header. Other names must be configured, to prevent DNS rebinding."""
 
 
 class InvalidRpcConfig(ValueError):
-    """A setting of the RPC server has a value that cannot work; the message names it."""
+    """An RPC server setting has an invalid value."""
 
 
 def _default_workers() -> int:
@@ -32,15 +32,15 @@ class RpcConfig:
 
     host: str = "127.0.0.1"
     port: int = 8545
-    """0 takes any free port; `noria.rpc.RpcServer.port` tells which."""
+    """0 selects a free port; read it from `noria.rpc.RpcServer.port`."""
     cors_origins: tuple[str, ...] = ()
     """Web origins whose pages may call, ``("*",)`` for all; none by default."""
     allowed_hosts: tuple[str, ...] = ()
-    """Host names accepted beside the local ones; ``*.example.org`` and ``*`` are understood."""
+    """Host names accepted besides the local ones. Supports the wildcards ``*.example.org`` and ``*``."""
 
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB
-    """HTTP bodies that are still arriving and long answers that are still leaving, all together."""
+    """Limit for all partly received HTTP bodies and partly sent responses together."""
     max_response_bytes: int = 25 * MIB
     max_websocket_message_bytes: int = 10 * MIB
     max_batch: int = 1_000
@@ -48,33 +48,33 @@ class RpcConfig:
     request_seconds: float = 30.0
     """Time for one HTTP request or WebSocket message, a whole batch included."""
     header_seconds: float = 10.0
-    """Time for a client to send a request's head."""
+    """Time for a client to send the request headers."""
     idle_connection_seconds: float = 30.0
     shutdown_seconds: float = 5.0
 
     max_connections: int = 1_024
     max_websockets: int = 256
     max_websocket_calls: int = 32
-    """Messages of one WebSocket connection that are worked on at a time; further ones wait unread."""
+    """Most concurrent messages per WebSocket connection. Further messages stay unread."""
     max_outbox_bytes: int = 32 * MIB
-    """Unread bytes that a WebSocket client may leave with us before it is disconnected."""
+    """Most bytes queued for a WebSocket client before the server disconnects it."""
     max_subscriptions: int = 128
-    """Per WebSocket connection."""
+    """Most subscriptions per WebSocket connection."""
     max_filters: int = 128
-    """Per WebSocket connection, or per client address over HTTP."""
+    """Most filters per WebSocket connection, or per client address over HTTP."""
     max_total_filters: int = 4_096
     filter_idle_seconds: float = 300.0
     max_waiting_jobs: int = 4_096
-    """Calls that wait for a worker thread; beyond it a call is refused as ``server busy``."""
+    """Most calls that wait for a worker thread. Further calls fail with ``server busy``."""
 
     max_log_blocks: int = 100_000
     """Blocks that one ``eth_getLogs`` may span."""
     max_logs: int = 10_000
     max_fee_history_blocks: int = 1_024
     call_gas_cap: int = 50_000_000
-    """Gas of ``eth_call``, ``eth_estimateGas`` and traces, whatever the request asks for."""
+    """Upper bound on the gas of ``eth_call``, ``eth_estimateGas`` and traces."""
     workers: int = field(default_factory=_default_workers)
-    """Threads for calls that take longer than the event loop may be held."""
+    """Number of threads for calls that would block the event loop."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.port <= 65535:

@@ -1,4 +1,4 @@
-"""What a method is given beside its arguments."""
+"""The context that every RPC method receives as its first argument."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class DevState:
-    """What the development methods remember.
+    """State of the development methods.
 
     Attributes
     ----------
     snapshots
-        Number of a snapshot to the head's hash at that time, in the order in which they were taken.
+        Maps each snapshot number to the head hash at that time, oldest first.
     sending
         Held while ``eth_sendTransaction`` chooses a nonce and submits.
     """
@@ -43,7 +43,7 @@ class DevState:
 
 @dataclass(slots=True)
 class Services:
-    """What all methods of one server share."""
+    """The node and the server components that all methods share."""
 
     chain: ExecutionChain
     engine: Engine
@@ -59,7 +59,7 @@ class Services:
     dev: DevState | None = None
     consensus: NodeView | None = None
     tip: tuple[bytes, int] | None = None
-    """The last suggested tip and the head that it followed from."""
+    """Cache of the suggested tip: (head hash, wei per gas)."""
 
     @classmethod
     def of(
@@ -71,7 +71,7 @@ class Services:
         filters: Filters,
         registry: Registry,
     ) -> Services:
-        """Join a node with the parts of the server."""
+        """Combine a backend with the server components."""
         return cls(
             chain=backend.chain,
             engine=backend.chain.engine,
@@ -89,12 +89,12 @@ class Services:
         )
 
     def block_hash(self, ref: BlockRef) -> bytes | None:
-        """Return the hash of the block that is meant, ``None`` where there is none.
+        """Resolve a block reference to a hash, or ``None`` if the block is unknown.
 
         Raises
         ------
         RpcError
-            -32000 if the reference requires a canonical block and the block is not.
+            -32000 if the reference requires a canonical block and the block is not canonical.
         """
         tag = ref.tag
         if tag is not None:
@@ -114,7 +114,7 @@ class Services:
         return ref.hash
 
     def state_hash(self, ref: BlockRef) -> bytes:
-        """Return the hash of the block whose state is meant.
+        """Resolve a block reference for a state query.
 
         Raises
         ------
@@ -127,7 +127,7 @@ class Services:
         return found
 
     def number_of(self, ref: BlockRef) -> int:
-        """Return the number of the block that a tag or number means; a number is not looked up."""
+        """Resolve a block reference to a number. An explicit number is returned unchecked."""
         if ref.number is not None:
             return ref.number
         return self.header(self.state_hash(ref)).number
@@ -150,20 +150,20 @@ class Services:
 
 
 def unknown_block(ref: BlockRef) -> RpcError:
-    """Return geth's error for a block that is not there."""
+    """Return geth's error for an unknown block."""
     return server_error("header for hash not found" if ref.hash is not None else "header not found")
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """One caller.
+    """The context of one client.
 
     Attributes
     ----------
     node
-        The node and the shared parts of the server.
+        The node and the shared server components.
     owner
-        Whose filters these are: a WebSocket connection or an address that calls over HTTP.
+        Identifies the client for filter limits: its WebSocket connection, or its address over HTTP.
     subscriptions
         The subscriptions of a WebSocket connection, ``None`` over HTTP.
     """

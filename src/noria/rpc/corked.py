@@ -1,4 +1,4 @@
-"""A transport that sends what is written in one turn of the event loop together."""
+"""A transport that coalesces the writes of one event loop iteration."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Any
 
 
 class CorkedTransport(asyncio.Transport):
-    """Joins writes until the loop's next turn.
+    """Buffers writes until the next iteration of the event loop.
 
-    uvicorn writes head and body of an answer one after the other. As two system calls they cost more than all
-    else that is done for a small answer.
+    uvicorn writes the headers and the body of a response separately. For a small response, two system calls
+    cost more than all other processing.
     """
 
     def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
@@ -20,7 +20,7 @@ class CorkedTransport(asyncio.Transport):
         self._held: list[bytes | bytearray | memoryview] = []
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send the data with whatever else is written in this turn."""
+        """Buffer the data and schedule a flush."""
         if not self._held:
             self._loop.call_soon(self._flush)
         self._held.append(data)
@@ -31,21 +31,21 @@ class CorkedTransport(asyncio.Transport):
             self._transport.write(held[0] if len(held) == 1 else b"".join(held))
 
     def close(self) -> None:
-        """Send what is held and close."""
+        """Flush the buffer and close."""
         self._flush()
         self._transport.close()
 
     def abort(self) -> None:
-        """Close at once; what is held is lost."""
+        """Close immediately and discard the buffer."""
         self._held.clear()
         self._transport.abort()
 
     def is_closing(self) -> bool:
-        """Tell whether the transport is closing or closed."""
+        """Return whether the transport is closing or closed."""
         return self._transport.is_closing()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return what the underlying transport knows."""
+        """Return information from the underlying transport."""
         return self._transport.get_extra_info(name, default)
 
     def pause_reading(self) -> None:
@@ -53,13 +53,13 @@ class CorkedTransport(asyncio.Transport):
         self._transport.pause_reading()
 
     def resume_reading(self) -> None:
-        """Receive again."""
+        """Resume receiving."""
         self._transport.resume_reading()
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Let another protocol receive."""
+        """Switch the underlying transport to another protocol."""
         self._transport.set_protocol(protocol)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """Return the protocol that receives."""
+        """Return the current protocol."""
         return self._transport.get_protocol()

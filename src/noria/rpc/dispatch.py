@@ -1,4 +1,4 @@
-"""From the bytes of a request to the bytes of its answer: parsing, batches, limits, errors."""
+"""JSON-RPC dispatch: parse requests and batches, enforce limits, call methods and encode responses."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class _Call(msgspec.Struct, frozen=True):
 
 
 class _Refused(msgspec.Struct, frozen=True):
-    """A request that is answered with an error without calling anything."""
+    """An invalid request, which gets an error response without a method call."""
 
     id: Raw | None
     error: RpcError
@@ -76,14 +76,14 @@ _id_only: Final = msgspec.json.Decoder(dict[str, Raw])
 
 
 def failure(error: RpcError, request_id: Raw = _NULL) -> bytes:
-    """Encode an error answer."""
+    """Encode an error response."""
     body = _ErrorBody(error.code, error.message, error.data)
     return _encoder.encode(_Failure("2.0", request_id, body))
 
 
 @dataclass(frozen=True, slots=True)
 class Dispatcher:
-    """Answers requests from a registry within the limits."""
+    """Dispatches requests to the methods of a registry, with size and time limits."""
 
     registry: Registry
     max_batch: int
@@ -91,7 +91,7 @@ class Dispatcher:
     request_seconds: float
 
     async def answer(self, body: bytes | str, context: Any) -> bytes | None:
-        """Answer one request or batch; ``None`` when it held notifications only. Raises no `Exception`."""
+        """Answer a request or batch; return ``None`` if it has only notifications. Raises no `Exception`."""
         if has_too_many_values(body):
             return failure(errors.invalid_request(f"request too large: at most about {MAX_VALUES} values"))
         if not is_simple(body) and await asyncio.to_thread(is_deep, body):
@@ -177,12 +177,12 @@ class Dispatcher:
                             size += len(answer) + 1
                     place += run
                     if size > self.max_response_bytes:
-                        # What was too much is dropped, so that the answer as a whole stays below the limit.
+                        # Drop the last responses until the batch fits the limit.
                         while answers and size > self.max_response_bytes:
                             size -= len(answers.pop()) + 1
                         return self._cut_short(calls, answers, errors.response_too_large())
                     if time.monotonic() > let_others_run_at:
-                        # Quick calls never wait for anything; many of them must not hold the loop together.
+                        # Synchronous calls never yield, so a long batch would block the event loop.
                         await asyncio.sleep(0)
                         let_others_run_at = time.monotonic() + _TURN_SECONDS
         except TimeoutError:
@@ -215,13 +215,13 @@ class Dispatcher:
     def _cut_short(
         self, calls: Sequence[_Call | _Refused], done: list[bytes], error: RpcError
     ) -> bytes | None:
-        """Answer what is left of a batch with one error each."""
+        """Answer each remaining call of a batch with `error`."""
         wanted = [call.id for call in calls if call.id is not None]
         answers = done + [failure(error, request_id) for request_id in wanted[len(done) :]]
         return b"[" + b",".join(answers) + b"]" if answers else None
 
     def _batch_too_large(self, items: Sequence[Raw]) -> bytes:
-        # As geth: one answer, in a list, with the id of the first call that has one.
+        # Like geth, return a list with one error that carries the first id in the batch.
         error = errors.invalid_request(f"batch too large: {len(items)} requests, at most {self.max_batch}")
         for item in items[: self.max_batch]:
             found = _id_of(bytes(item))
@@ -246,7 +246,7 @@ def _run_length(calls: Sequence[_Call | _Refused], place: int) -> int:
 def _valid_id(text: bytes) -> bool:
     if text[:1] == b'"':
         try:
-            # The JSON scanner passes strings on unseen; they come back to the client in our answer.
+            # The JSON scanner does not validate raw strings, and the response echoes the id.
             msgspec.json.decode(text, type=str)
         except _PARSE_FAILURES:
             return False
@@ -255,10 +255,10 @@ def _valid_id(text: bytes) -> bool:
 
 
 def _explain(body: bytes | str) -> tuple[RpcError, Raw]:
-    """Say why JSON is not a request, with its id if that can be found."""
+    """Return the error for an invalid request, and the request's id if it has a valid one."""
     text = body.encode() if isinstance(body, str) else body
     try:
-        # The typed decoder stops at the first mismatch; what follows may still break the syntax.
+        # The typed decoder stops at the first mismatch, so the rest may still have a syntax error.
         msgspec.json.decode(text, type=Raw)
     except _PARSE_FAILURES as error:
         return errors.parse_error(_parse_reason(error)), _NULL
@@ -283,7 +283,7 @@ def _parse_reason(error: Exception) -> str:
 
 
 def rpc_error(error: Exception, method: str) -> RpcError:
-    """Translate what a method raised; anything unexpected is logged and becomes an internal error."""
+    """Convert a method's exception to an RPC error. Log unexpected ones and report an internal error."""
     match error:
         case RpcError():
             return error
@@ -310,7 +310,7 @@ def rpc_error(error: Exception, method: str) -> RpcError:
 
 
 def _not_understood(words: str, method: str) -> RpcError:
-    """Translate the engine's refusal of a call object or of overrides, which it reads itself."""
+    """Convert the engine's parse error for a call object or overrides to an RPC error."""
     options = method == "debug_traceCall"
     for what, place in (("call object", 0), ("state override", 2), ("block override", 2 if options else 3)):
         if words.startswith(what):

@@ -1,4 +1,4 @@
-"""JSON-RPC errors: codes and words as geth gives them, and what an engine's refusal becomes."""
+"""JSON-RPC errors with geth's codes and messages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ EXECUTION_REVERTED: Final = 3
 
 
 class RpcError(Exception):
-    """An error that a client is told: ``code``, ``message`` and optional JSON ``data``."""
+    """An error for the client: ``code``, ``message`` and optional JSON ``data``."""
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
@@ -29,7 +29,7 @@ class RpcError(Exception):
 
 
 class ParamError(ValueError):
-    """One argument has a value that its type does not allow; the dispatcher adds which argument it was."""
+    """An argument is invalid for its type. The dispatcher adds the argument's position."""
 
 
 def parse_error(reason: str) -> RpcError:
@@ -59,12 +59,12 @@ def server_error(reason: str) -> RpcError:
 
 
 def limit_exceeded(reason: str) -> RpcError:
-    """Return the error for a request of more than this node gives at once (-32005)."""
+    """Return the error for a request that exceeds a resource limit (-32005)."""
     return RpcError(LIMIT_EXCEEDED, reason)
 
 
 def internal_error() -> RpcError:
-    """Return the error for our own failure (-32603); the log has the details, the client gets none."""
+    """Return the error for a server fault (-32603). Only the log has the details."""
     return RpcError(INTERNAL_ERROR, "internal error")
 
 
@@ -74,12 +74,12 @@ def timed_out() -> RpcError:
 
 
 def response_too_large() -> RpcError:
-    """Return the error for an answer above `noria.rpc.RpcConfig.max_response_bytes` (-32003)."""
+    """Return the error for a response above `noria.rpc.RpcConfig.max_response_bytes` (-32003)."""
     return RpcError(RESPONSE_TOO_LARGE, "response too large")
 
 
 def reverted(output: bytes) -> RpcError:
-    """Return the error of an execution that reverted (3): the reason in words, the output as data."""
+    """Return the error for a revert (3), with the decoded reason as message and the output as data."""
     reason = revert_reason(output)
     message = f"execution reverted: {reason}" if reason is not None else "execution reverted"
     return RpcError(EXECUTION_REVERTED, message, "0x" + output.hex())

@@ -1,4 +1,4 @@
-"""What has happened on the chain lately, kept once for all filters and subscriptions."""
+"""Recent chain events, buffered once for all filters and subscriptions."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class HeadChange:
 
 
 class RecentEntries(Generic[T]):
-    """The last entries of a sequence, numbered from 0; a reader remembers a position, not entries."""
+    """A ring buffer whose entries are numbered from 0, so that a reader only stores its position."""
 
     __slots__ = ("_entries", "end")
 
@@ -44,17 +44,17 @@ class RecentEntries(Generic[T]):
         self.end = 0
 
     def append(self, entry: T) -> None:
-        """Add an entry; beyond the capacity the oldest one is forgotten."""
+        """Append an entry, evicting the oldest one if the buffer is full."""
         self._entries.append(entry)
         self.end += 1
 
     def forget(self) -> None:
-        """Forget everything, because entries are missing: `since` returns ``None`` to who has not read it."""
+        """Clear the buffer after lost events. `since` then returns ``None`` for all earlier positions."""
         self._entries.clear()
         self.end += 1
 
     def since(self, position: int) -> list[T] | None:
-        """Return the entries from ``position`` on, ``None`` if some of them are forgotten."""
+        """Return the entries from ``position`` on, or ``None`` if some have been evicted."""
         wanted = self.end - position
         if wanted > len(self._entries):
             return None
@@ -64,7 +64,7 @@ class RecentEntries(Generic[T]):
 
 
 class ChainFeed:
-    """Follows a chain's events: keeps a journal for the polled filters and tells the subscriptions."""
+    """Buffers a chain's events for polled filters and forwards them to subscriptions."""
 
     def __init__(self, chain: ExecutionChain) -> None:
         self._chain = chain
@@ -78,7 +78,7 @@ class ChainFeed:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin to follow; events from now on are seen."""
+        """Subscribe to the chain's events."""
         self._heads = self._chain.events.subscribe_heads()
         self._pending = self._chain.events.subscribe_pending()
         loop = asyncio.get_running_loop()
@@ -88,7 +88,7 @@ class ChainFeed:
         ]
 
     async def stop(self) -> None:
-        """Stop following."""
+        """Unsubscribe from the chain's events."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -123,10 +123,10 @@ class ChainFeed:
         self._gap_listeners.discard(listener)
 
     def catch_up(self) -> None:
-        """Take in what the chain has told but the loop has not yet brought here.
+        """Process the events that the chain has published but the event loop has not yet delivered.
 
-        Whoever asks for what happens from now on must not be told what happened before, and whoever polls
-        must be told what he already knows otherwise.
+        A new filter or subscription must not receive earlier events, and a poll must include every event that
+        the client could have observed through other methods.
         """
         for moved in self._heads.drain() if self._heads is not None else ():
             self._head_changed(moved)
@@ -166,7 +166,7 @@ class ChainFeed:
             listener(event.transactions)
 
     def _goes_on(self, topic: str, journal: RecentEntries[Any], ended: SubscriptionClosed) -> bool:
-        """Tell whether to subscribe again, because the loop was held for so long that events were lost."""
+        """Report a gap if the subscription overflowed; return whether to subscribe again."""
         if ended.reason != "slow-subscriber":
             return False
         _log.warning("rpc_events_lost", topic=topic)

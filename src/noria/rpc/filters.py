@@ -1,7 +1,6 @@
-"""Filters that clients poll (``eth_newFilter`` and its kin).
+"""Filters that clients poll (``eth_newFilter`` and related methods).
 
-A filter is a position in the feed's journal, not a list of what it has seen, so that one that is never polled
-costs nothing but its entry.
+A filter stores only a position in the feed's buffer, so an unpolled filter uses constant memory.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ class _Filter:
     expires: float
     logs: LogFilter | None
     place: LogPlace = BEGINNING
-    """How much of the change at `position` was told."""
+    """Progress within the head change at `position`."""
     reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -42,7 +41,7 @@ class Filters:
     Parameters
     ----------
     max_per_owner, max_total
-        Filters that may be installed at a time.
+        Most installed filters per client and per server.
     idle_seconds
         A filter that is not polled for this long is uninstalled.
     now
@@ -63,7 +62,7 @@ class Filters:
         return len(self._filters)
 
     def install(self, node: Services, owner: str, kind: Kind, logs: LogFilter | None = None) -> str:
-        """Install a filter that sees what happens from now on, and return its identifier.
+        """Install a filter for future events and return its identifier.
 
         Raises
         ------
@@ -77,13 +76,13 @@ class Filters:
         if len(self._filters) >= self._max_total:
             raise limit_exceeded("too many filters on this node, try again later")
         position = node.feed.pending.end if kind == "pending" else node.feed.heads.end
-        # Clients over HTTP share no connection with their filters: the identifier is what keeps others out.
+        # HTTP filters are not tied to a connection, so only an unguessable id protects them.
         name = hex(secrets.randbits(127) | 1 << 127)
         self._filters[name] = _Filter(kind, owner, position, self._now() + self._idle_seconds, logs)
         return name
 
     def uninstall(self, name: str) -> bool:
-        """Remove a filter; false if there is none of this name."""
+        """Remove a filter; return whether it existed."""
         return self._filters.pop(name, None) is not None
 
     def forget_owner(self, owner: str) -> None:
@@ -92,18 +91,18 @@ class Filters:
             del self._filters[name]
 
     def expire(self) -> None:
-        """Remove the filters that nobody has polled."""
+        """Remove the filters that have exceeded the idle time."""
         now = self._now()
         for name in [name for name, one in self._filters.items() if one.expires <= now]:
             del self._filters[name]
 
     async def changes(self, node: Services, name: str) -> list[str] | list[Raw]:
-        """Return what a filter has seen since it was last asked; of many logs the first, and then the next.
+        """Return a filter's changes since the last poll. Large log results are paged over several polls.
 
         Raises
         ------
         RpcError
-            -32000 ``filter not found``, also for a filter so far behind that its changes are forgotten.
+            -32000 ``filter not found``, also if the filter's changes have left the buffer.
         """
         one = self._find(name)
         node.feed.catch_up()
@@ -139,7 +138,7 @@ class Filters:
             if place is not None:
                 break
             position += 1
-        # Only now: what a request that failed has read is told to the next one.
+        # Advance last, so that the next poll repeats the logs if this one fails.
         one.position, one.place = position, place or BEGINNING
         return found
 
@@ -149,7 +148,7 @@ class Filters:
         Raises
         ------
         RpcError
-            -32000 ``filter not found``, also for a filter of another kind; those of `query_logs`.
+            -32000 ``filter not found``, also for a filter of another kind. See `query_logs` for other errors.
         """
         one = self._find(name)
         if one.logs is None:
@@ -167,5 +166,5 @@ class Filters:
     def _lost(self, name: str) -> Exception:
         self._filters.pop(name, None)
         return server_error(
-            "filter not found: some of its changes are forgotten, install it again and poll it more often"
+            "filter not found: some of its changes have expired, install it again and poll it more often"
         )

@@ -1,4 +1,4 @@
-"""uvicorn's HTTP protocol with bounds on the request head, which it does not have itself."""
+"""uvicorn's HTTP protocol, extended with limits on request headers."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ _TOO_LARGE: Final = (
 )
 
 _CHUNK_OVERHEAD: Final = 8
-"""Bytes on the wire for a byte of body, in the smallest chunks."""
+"""Upper bound on wire bytes per body byte in chunked encoding."""
 
 
 class BoundedHttpProtocol(HttpToolsProtocol):
-    """HTTP/1.1 over httptools, whose request heads are limited in bytes and in time.
+    """HTTP/1.1 over httptools, with size and time limits for request headers.
 
-    The time limit is kept by a sweep over all connections (`is_stuck`), not by a timer for each request.
+    A periodic sweep over all connections (`is_stuck`) enforces the time limit, which avoids a timer per
+    request.
     """
 
     def __init__(
@@ -46,22 +47,22 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._head_since: float | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Begin to wait for the first head."""
+        """Start the time limit for the first request's headers."""
         super().connection_made(CorkedTransport(transport, self.loop))
         self._head_since = self.loop.time()
 
     def data_received(self, data: bytes) -> None:
-        """Feed the parser, and end the connection if a head grows too long."""
+        """Feed the parser, and close the connection if the request exceeds a size limit."""
         was_in_head = self._in_head
         self._heads_in_data = 0
         super().data_received(data)
         if not self._in_head:
-            # Counted here too, because what surrounds the chunks of a body never reaches the application.
+            # Count wire bytes too, because the application never sees chunk framing or trailers.
             self._request_bytes += len(data)
             if self._request_bytes > self._max_request_bytes:
                 self.transport.abort()
-        # What follows a head or body that ends within this data is no longer than one read from the socket,
-        # and the limit on idle connections ends it.
+        # Bytes after the end of a request in the same read are not counted. The read size bounds them, and
+        # the idle timeout closes the connection.
         elif was_in_head and not self._heads_in_data and self.parser is not None:
             self._head_bytes += len(data)
             if self._head_since is None:
@@ -80,19 +81,19 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         super().on_headers_complete()
 
     def on_message_complete(self) -> None:
-        """Finish the request's body; a further head may follow."""
+        """Finish the body and expect the next request's headers."""
         self._in_head = True
         super().on_message_complete()
 
     def is_stuck(self, limit_seconds: float) -> bool:
-        """Tell whether a head has been arriving, or a closing connection's rest leaving, for too long."""
+        """Return whether receiving headers, or flushing a closing connection, has taken too long."""
         if self._head_since is None and self.transport.is_closing():
             self._head_since = self.loop.time()
         return self._head_since is not None and self.loop.time() - self._head_since > limit_seconds
 
 
 def bounded(max_head_bytes: int, max_body_bytes: int) -> Callable[..., asyncio.Protocol]:
-    """Return what uvicorn calls for each connection."""
+    """Return a protocol factory for uvicorn."""
 
     def protocol(**arguments: Any) -> asyncio.Protocol:
         return BoundedHttpProtocol(**arguments, max_head_bytes=max_head_bytes, max_body_bytes=max_body_bytes)

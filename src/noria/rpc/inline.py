@@ -1,9 +1,8 @@
-"""Which engine calls may run on the event loop itself.
+"""Run fast engine calls directly on the event loop.
 
-To hand a call to a thread and take its result back costs about five times as much as a typical ``eth_call``.
-So a kind of call that was quick the last time runs inline. A caller who makes one that is suddenly slow gains
-little: a slow inline call closes this way for a hundred times as long as it took, so that never more than
-about one per cent of the loop's time is lost.
+A round trip to a worker thread costs about five times as much as a typical ``eth_call``. A kind of call that
+was fast last time therefore runs inline. A slow inline call disables inlining for a hundred times its
+duration, so an attacker can block the loop for only about one per cent of the time.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 QUICK_SECONDS: Final = 0.000_5
-"""Processor time below which a kind of call counts as quick."""
+"""CPU time below which a kind of call counts as fast."""
 HELD_SECONDS: Final = 0.005
-"""Time on the loop from which on the inline way is closed."""
+"""An inline call that blocks the loop for longer than this disables inlining."""
 CLOSED_FACTOR: Final = 100
 _KINDS_KEPT: Final = 4_096
 
 
 class InlineCalls:
-    """Runs engine calls on the loop or in a thread, by what is known of their kind."""
+    """Runs each engine call inline or in a thread, based on earlier calls of its kind."""
 
     __slots__ = ("_open_from", "_quick", "_workers")
 
@@ -36,11 +35,11 @@ class InlineCalls:
         self._open_from = 0.0
 
     def may_run(self, kind: Hashable) -> bool:
-        """Tell whether a call of this kind runs on the loop now."""
+        """Return whether a call of this kind runs on the loop now."""
         return kind in self._quick and time.monotonic() >= self._open_from
 
     async def run(self, kind: Hashable, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call ``function``; ``kind`` stands for calls that are likely to take as long as each other."""
+        """Call ``function``. ``kind`` is a key that groups calls of similar duration."""
         if self.may_run(kind):
             began, processor = time.monotonic(), time.thread_time()
             try:
@@ -61,7 +60,7 @@ class InlineCalls:
         return result
 
     def _ran_inline(self, kind: Hashable, held_seconds: float, processor_seconds: float) -> None:
-        # A busy machine can take the processor away for a while; that says nothing about the kind of call.
+        # Use CPU time: on a busy machine, wall time includes preemption.
         if processor_seconds > QUICK_SECONDS:
             self._quick.pop(kind, None)
         if held_seconds > HELD_SECONDS and processor_seconds > QUICK_SECONDS:

@@ -23,9 +23,9 @@ _raw_list = msgspec.json.Decoder(list[Raw])
 _TRUE = Raw(b"true")
 _NO_LOGS = bytes(256)
 _EVERY_LOG: Final = 2**63 - 1
-"""The gas of a block bounds its logs."""
+"""No explicit limit: the block gas limit already bounds the number of logs."""
 PIECE_BYTES: Final = 4 << 20
-"""Size of a piece of a change's logs."""
+"""Approximate size limit for one page of logs."""
 
 
 async def query_logs(node: Services, wanted: LogFilter) -> Raw:
@@ -68,7 +68,7 @@ async def query_logs(node: Services, wanted: LogFilter) -> Raw:
 
 @dataclass(frozen=True, slots=True)
 class LogPlace:
-    """Where reading the logs of a head change goes on: so many blocks, and logs of the next one, are done."""
+    """A position in a head change: the number of blocks read, and of logs read in the next block."""
 
     blocks: int = 0
     logs: int = 0
@@ -80,10 +80,10 @@ BEGINNING: Final = LogPlace()
 async def change_logs(
     node: Services, change: HeadChange, wanted: LogFilter, place: LogPlace = BEGINNING, *, most: int
 ) -> tuple[list[Raw], LogPlace | None]:
-    """Return the next matching logs of a head change, and where to go on; ``None`` after the last one.
+    """Return the next page of matching logs in a head change, and the next cursor (``None`` at the end).
 
-    First come the logs that were taken back, newest first, with ``removed: true``, then the new ones. A piece
-    has at most ``most`` logs, and ends early after about `PIECE_BYTES`.
+    Reverted logs come first, newest first and with ``removed: true``, then the new logs. A page has at most
+    ``limit`` logs and about `PIECE_BYTES` bytes.
     """
     blocks = [(block, True) for block in change.removed]
     blocks += [(header.hash, False) for header in change.added if header.logs_bloom != _NO_LOGS]
@@ -109,7 +109,7 @@ def _read_piece(
         for number in range(first, len(logs)):
             if len(found) >= most or size >= PIECE_BYTES:
                 return found, LogPlace(index, number)
-            # Without a copy each log would hold all that was read.
+            # Copy, because a `Raw` slice keeps the whole buffer alive.
             log = _taken_back(logs[number]) if is_removed else logs[number].copy()
             size += len(log)
             found.append(log)
@@ -117,7 +117,7 @@ def _read_piece(
 
 
 def _is_in_range(engine: Engine, block: bytes, wanted: LogFilter) -> bool:
-    """Tell whether a block lies in a filter's range, if that has one by number."""
+    """Return whether a block is within a filter's numeric bounds. Tags do not restrict the range."""
     first = None if wanted.first is None else wanted.first.number
     last = None if wanted.last is None else wanted.last.number
     if first is None and last is None:

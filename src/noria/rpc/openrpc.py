@@ -1,4 +1,4 @@
-"""The OpenRPC description of the server, made from what is registered."""
+"""Generate the server's OpenRPC document from the method registry."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from noria.rpc.registry import Method, Registry
 
 _OPENRPC: Final = "1.3.2"
 _ERRORS: Final = {
-    errors.INVALID_PARAMS: "an argument is missing, superfluous or of the wrong kind",
-    errors.SERVER_ERROR: "the chain refuses the request; the message says why",
+    errors.INVALID_PARAMS: "an argument is missing, unexpected or invalid",
+    errors.SERVER_ERROR: "the chain rejected the request; the message gives the reason",
     errors.TIMED_OUT: "request timed out",
     errors.RESPONSE_TOO_LARGE: "response too large",
-    errors.LIMIT_EXCEEDED: "more than this node gives at once",
+    errors.LIMIT_EXCEEDED: "the request exceeds a limit of this node",
     errors.INTERNAL_ERROR: "internal error",
 }
 _REVERTED: Final = "execution reverted; data holds the returned bytes"

@@ -1,4 +1,4 @@
-"""Who may call from a browser: the Host header against DNS rebinding, the Origin header of WebSockets."""
+"""Browser protections: ``Host`` checks against DNS rebinding, and ``Origin`` checks for WebSockets."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def header(scope: Scope, name: bytes) -> bytes | None:
 
 
 class HostGate:
-    """Refuses requests that name a host which is not ours.
+    """Rejects requests whose ``Host`` header is not allowed.
 
-    Starlette decides; a ``Host`` value that it let through once is remembered, since nearly all requests of a
-    server carry the same one.
+    Starlette does the check. This class caches accepted values, because nearly all requests have the same
+    one.
     """
 
     def __init__(self, app: ASGIApp, allowed: Iterable[str]) -> None:
@@ -49,9 +49,9 @@ class HostGate:
 
 
 def origin_allowed(origin: bytes | None, allowed: tuple[str, ...]) -> bool:
-    """Tell whether a page of this origin may open a WebSocket; browsers do not guard that themselves.
+    """Return whether this origin may open a WebSocket. Browsers do not apply CORS to WebSockets.
 
-    Programs send no origin. Pages served from this machine are allowed, others must be configured.
+    Non-browser clients send no origin and are allowed, as are local pages. Other origins must be configured.
     """
     if origin is None or "*" in allowed:
         return True

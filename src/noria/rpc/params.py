@@ -1,7 +1,7 @@
-"""Arguments of the methods: from their JSON to typed values, or to geth's words about what is wrong.
+"""Decode JSON method arguments to typed values, with geth's error messages.
 
-A method's parameter is annotated with one of the ``...Arg`` types below. Each carries a `Codec`: what msgspec
-decodes from the wire, how that becomes the value, and the JSON schema that ``rpc_discover`` shows.
+Annotate a method's parameters with the ``...Arg`` types below. Each carries a `Codec`: the wire type for
+msgspec, a conversion function, and the JSON schema for ``rpc_discover``.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ MAX_UINT64: Final = 2**64 - 1
 MAX_UINT256: Final = 2**256 - 1
 MAX_TOPICS: Final = 4
 MAX_FILTER_CHOICES: Final = 1_000
-"""Addresses of a log filter, and alternatives of one of its topics."""
+"""Most addresses per log filter, and most alternatives per topic."""
 MAX_PROOF_SLOTS: Final = 1_024
 
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """How one kind of argument is read.
+    """The decoder for one argument type.
 
     ``wire`` is the type that msgspec decodes, ``convert`` turns that into the value or raises `ParamError`.
     """
@@ -86,7 +86,7 @@ def fixed_data(text: str, size: int, what: str) -> bytes:
 
 
 def address(text: str) -> bytes:
-    """Read a 20-byte address; upper and lower case are not checked."""
+    """Read a 20-byte address without verifying its checksum."""
     return fixed_data(text, 20, "address")
 
 
@@ -116,7 +116,7 @@ def hex_or_decimal(value: str | int) -> int:
 
 
 def _hex_int(digits: str) -> int:
-    # int() takes "_" and surrounding spaces; isalnum keeps them out.
+    # int() accepts "_" and surrounding spaces; isalnum rejects them.
     if not (digits.isascii() and digits.isalnum()):
         raise ParamError("invalid hex string")
     try:
@@ -130,7 +130,7 @@ def _hex_int(digits: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class BlockRef:
-    """A block as a request names it: exactly one of ``tag``, ``number`` and ``hash`` is set."""
+    """A block reference. Exactly one of ``tag``, ``number`` and ``hash`` is set."""
 
     tag: str | None = None
     number: int | None = None
@@ -189,7 +189,7 @@ class FilterObject(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class LogFilter:
-    """Which logs are meant: no addresses means any; ``None`` at a topic's place means any."""
+    """Criteria for logs. Empty `addresses` match any address, and ``None`` in `topics` any topic."""
 
     first: BlockRef | None = None
     last: BlockRef | None = None
@@ -205,22 +205,22 @@ def log_filter(value: FilterObject) -> LogFilter:
     names = [value.address] if isinstance(value.address, str) else value.address or []
     if len(names) > MAX_FILTER_CHOICES:
         raise ParamError(f"exceed max addresses: {len(names)}, at most {MAX_FILTER_CHOICES}")
-    places = value.topics or []
-    if len(places) > MAX_TOPICS:
-        raise ParamError(f"exceed max topics: {len(places)}, at most {MAX_TOPICS}")
+    topics = value.topics or []
+    if len(topics) > MAX_TOPICS:
+        raise ParamError(f"exceed max topics: {len(topics)}, at most {MAX_TOPICS}")
     return LogFilter(
         first=None if value.fromBlock is None else block_number(value.fromBlock),
         last=None if value.toBlock is None else block_number(value.toBlock),
         block_hash=None if value.blockHash is None else hash32(value.blockHash),
         addresses=tuple(address(name) for name in names),
-        topics=tuple(_topic_choices(place) for place in places),
+        topics=tuple(_topic_choices(topic) for topic in topics),
     )
 
 
-def _topic_choices(place: str | list[str | None] | None) -> tuple[bytes, ...] | None:
-    if place is None:
+def _topic_choices(topic: str | list[str | None] | None) -> tuple[bytes, ...] | None:
+    if topic is None:
         return None
-    choices = [place] if isinstance(place, str) else place
+    choices = [topic] if isinstance(topic, str) else topic
     if len(choices) > MAX_FILTER_CHOICES:
         raise ParamError(f"exceed max topics: {len(choices)} alternatives, at most {MAX_FILTER_CHOICES}")
     # As in geth, an empty list or a null among the alternatives matches anything.

@@ -1,4 +1,4 @@
-"""The methods of the server: registered once with their typed signature, looked up per call."""
+"""The registry of RPC methods and their typed signatures."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Param:
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A method and everything that is known about it."""
+    """An RPC method: handler, parameters, result schema and argument decoder."""
 
     name: str
     handler: Handler
@@ -52,7 +52,7 @@ class Method:
         Raises
         ------
         RpcError
-            -32602, in geth's words, naming the argument.
+            -32602 with geth's message, which names the invalid argument.
         """
         if not self._required and bytes(params) in (b"", b"null", b"[]"):
             return tuple(param.default for param in self.params)
@@ -77,7 +77,7 @@ class Method:
         return tuple(values)
 
     def _explain(self, text: bytes) -> RpcError:
-        """Find which argument the fast decoder stumbled over."""
+        """Find the argument that made the fast decoder fail, and return its error."""
         try:
             given = msgspec.json.decode(text or b"[]", type=list[Raw])
         except (msgspec.MsgspecError, UnicodeDecodeError):
@@ -113,9 +113,9 @@ class Registry:
     ) -> Callable[[Handler], Handler]:
         """Register the decorated function as ``name``.
 
-        Its first parameter is the call's context; the others are annotated with types of `noria.rpc.params`.
-        The first line of its docstring is the summary. ``batch``, if given, answers together a run of
-        consecutive calls of this method in one batch.
+        Its first parameter is the context, and the others have types from `noria.rpc.params`. The first line
+        of its docstring becomes the summary in ``rpc_discover``. The optional ``batch`` handler answers
+        consecutive calls of this method in a batch together.
         """
 
         def register(handler: Handler) -> Handler:
@@ -127,7 +127,7 @@ class Registry:
         return register
 
     def include(self, other: Registry) -> None:
-        """Take over all methods of another registry."""
+        """Add all methods of another registry."""
         for method in other:
             if method.name in self.methods:
                 raise ValueError(f"method {method.name} is registered twice")

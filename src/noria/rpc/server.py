@@ -1,4 +1,4 @@
-"""The life of an RPC server: listening, serving, shutting down."""
+"""The RPC server: start-up, serving and shutdown."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _WILDCARDS: Final = ("0.0.0.0", "::", "")
 
 
 class CannotListen(OSError):
-    """The address cannot be listened on; the message says why and what to do."""
+    """The server cannot bind its address."""
 
 
 class RpcServer:
@@ -45,7 +45,7 @@ class RpcServer:
     backend
         The node to serve.
     config
-        Address and limits.
+        Listen address and client limits.
     registry
         The methods; by default all that the backend supports.
 
@@ -82,7 +82,7 @@ class RpcServer:
 
     @property
     def port(self) -> int:
-        """The port that is listened on."""
+        """The bound port."""
         if self._socket is None:
             raise RuntimeError("the RPC server is not running")
         port: int = self._socket.getsockname()[1]
@@ -104,10 +104,10 @@ class RpcServer:
         Raises
         ------
         CannotListen
-            If the port is taken, the address is not ours, or listening there is not allowed.
+            If the port is in use, the address is not local, or permission is denied.
         """
         self._socket = _listen(self._config.host, self._config.port)
-        # Not `serve`: that one would take over the process's signals.
+        # Avoid `uvicorn.Server.serve`, which installs process-wide signal handlers.
         self._server = uvicorn.Server(self._uvicorn_config())
         self._server.config.load()
         self._server.lifespan = self._server.config.lifespan_class(self._server.config)
@@ -136,7 +136,7 @@ class RpcServer:
         self._socket = None
 
     async def _end_connections(self, server: uvicorn.Server) -> None:
-        # As `uvicorn.Server.shutdown`, which polls where one can wait.
+        # Like `uvicorn.Server.shutdown`, but without polling.
         for listening in server.servers:
             listening.close()
         state = server.server_state
@@ -151,14 +151,14 @@ class RpcServer:
             connection.transport.abort()
 
     async def __aenter__(self) -> Self:
-        """Start."""
+        """Start the server."""
         await self.start()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Stop."""
+        """Stop the server."""
         await self.stop()
 
     def _uvicorn_config(self) -> uvicorn.Config:
@@ -173,19 +173,19 @@ class RpcServer:
             ws_per_message_deflate=False,
             lifespan="off",
             log_config=None,
-            # uvicorn's lower levels tell of clients' mistakes; our own failures are logged in dispatch.
+            # uvicorn logs client errors at lower levels. The dispatcher logs server faults.
             log_level="critical",
             access_log=False,
             proxy_headers=False,
             server_header=False,
             date_header=False,
-            # uvicorn refuses at its limit, not beyond it.
+            # uvicorn's limit is exclusive.
             limit_concurrency=config.max_connections + 1,
             timeout_keep_alive=math.ceil(config.idle_connection_seconds),
         )
 
     async def _sweep(self) -> None:
-        """End connections that do not get on, and filters that nobody polls."""
+        """Periodically close stalled connections and remove idle filters."""
         limit = self._config.header_seconds
         while self._server is not None:
             await asyncio.sleep(min(limit / 2, 5.0))
@@ -204,7 +204,7 @@ def _in_url(host: str) -> str:
 
 
 def _guarded(app: ASGIApp, config: RpcConfig) -> ASGIApp:
-    """Wrap the application in the checks that are configured; the host check always is."""
+    """Wrap the application in the configured CORS and host checks."""
     guarded: ASGIApp = app
     if config.cors_origins:
         guarded = CORSMiddleware(

@@ -1,4 +1,4 @@
-"""``eth_subscribe``: what a WebSocket connection has asked to be told."""
+"""The ``eth_subscribe`` subscriptions of a WebSocket connection."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _header_json(header: Header) -> bytes:
 
 
 def notification(name: str, result: bytes) -> bytes:
-    """Return the message that tells a subscriber one result."""
+    """Encode one notification for a subscription."""
     return (
         b'{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"'
         + name.encode()
@@ -52,7 +52,7 @@ class _Subscription:
 
 @dataclass(slots=True)
 class _Held:
-    """What has come for a subscription whose identifier is not sent yet, and the task that will send it."""
+    """Notifications buffered until the client has the subscription id, and the task that sends the id."""
 
     answering: asyncio.Task[Any] | None
     messages: list[bytes] = field(default_factory=list)
@@ -63,18 +63,18 @@ class _Held:
 class Subscriptions:
     """The subscriptions of one connection.
 
-    Nothing is sent for a subscription before `release`: the client must learn its identifier first. JSON-RPC
-    for Ethereum has no message for a subscription that the server ends, so a client that would miss something
-    is disconnected with the reason.
+    A subscription sends nothing before `release`, because the client must receive its id first. Ethereum
+    JSON-RPC has no message for a server to end a subscription. If a client would miss an event, the server
+    therefore closes the connection and gives the reason.
 
     Attributes
     ----------
     send
-        Queues a message for the client and never waits.
-    room
-        Waits until the client has read most of what was queued.
+        Queues a message for the client without waiting.
+    drain
+        Waits until the client has read most of the queued messages.
     disconnect
-        Ends the connection with a reason.
+        Closes the connection with a reason.
     """
 
     node: Services
@@ -85,7 +85,7 @@ class Subscriptions:
     _active: dict[str, _Subscription] = field(default_factory=dict)
     _held: dict[str, _Held] = field(default_factory=dict)
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held while logs are read and queued, so that only one piece of them waits for the client."""
+    """Held while reading and queueing logs, so that only one page waits for the client."""
 
     def __post_init__(self) -> None:
         self.node.feed.on_gap(self._gap)
@@ -121,17 +121,17 @@ class Subscriptions:
         return name
 
     def logs(self, wanted: LogFilter) -> str:
-        """Subscribe to logs of new blocks and, after a reorganisation, to those taken back."""
+        """Subscribe to the logs of new blocks, and to logs that a reorganisation removes."""
         name = self._new_name()
-        # Logs are read in a thread, one head change after the other, so that their order is the chain's. Of
-        # many logs the next are read once the client has taken the last ones.
+        # A thread reads one head change at a time to preserve chain order. It reads the next page only after
+        # the client has consumed the previous one.
         changes: asyncio.Queue[HeadChange] = asyncio.Queue(_CHANGES_WAITING)
 
         def changed(change: HeadChange) -> None:
             try:
                 changes.put_nowait(change)
             except asyncio.QueueFull:
-                self.disconnect("the client takes its logs too slowly: subscribe again")
+                self.disconnect("the client reads logs too slowly: subscribe again")
 
         async def follow() -> None:
             if name in self._held:
@@ -165,7 +165,7 @@ class Subscriptions:
         return name
 
     def syncing(self, view: NodeView | None) -> str:
-        """Subscribe to the beginnings and ends of catching up with other nodes."""
+        """Subscribe to changes of the sync status."""
         name = self._new_name()
 
         async def follow() -> None:
@@ -177,7 +177,7 @@ class Subscriptions:
         return name
 
     def finality(self, view: NodeView) -> str:
-        """Subscribe to what becomes justified and final."""
+        """Subscribe to newly justified and finalised checkpoints."""
         name = self._new_name()
         events = view.subscribe_finality()
 
@@ -198,7 +198,7 @@ class Subscriptions:
         return name
 
     def release(self) -> None:
-        """Send what has come for the subscriptions of this task's request, and hold nothing back any more."""
+        """Flush and stop buffering the subscriptions that the current task created."""
         task = asyncio.current_task()
         for name in [name for name, held in self._held.items() if held.answering is task]:
             held = self._held.pop(name)
@@ -207,7 +207,7 @@ class Subscriptions:
             held.released.set()
 
     def cancel(self, name: str) -> bool:
-        """End a subscription; false if this connection has none of this name."""
+        """End a subscription of this connection; return whether it existed."""
         found = self._active.pop(name, None)
         if found is None:
             return False
@@ -241,4 +241,4 @@ class Subscriptions:
         elif len(held.messages) < _CHANGES_WAITING:
             held.messages.append(message)
         else:
-            self.disconnect("too much has happened before the subscription was answered: subscribe again")
+            self.disconnect("too many events arrived before the subscription was confirmed: subscribe again")

@@ -1,4 +1,4 @@
-"""What ``eth_syncing`` and its subscription tell: whether the node is still catching up with its peers."""
+"""The node's sync status for ``eth_syncing`` and the ``syncing`` subscription."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _LOOK_SECONDS: Final = 0.5
 
 
 def sync_status(view: NodeView | None) -> Literal[False] | dict[str, str]:
-    """Return the object of Ethereum's JSON-RPC while a node catches up, otherwise false."""
+    """Return the ``eth_syncing`` progress object, or False if the node is in sync."""
     progress = None if view is None else view.sync_progress()
     if progress is None:
         return False
@@ -25,7 +25,7 @@ def sync_status(view: NodeView | None) -> Literal[False] | dict[str, str]:
 
 
 async def sync_changes(view: NodeView | None) -> AsyncIterator[bool | dict[str, Any]]:
-    """Yield what a subscriber to ``syncing`` is told, as by geth: the state now, and each change of it."""
+    """Yield the sync status in geth's format, now and each time syncing starts or ends."""
     told: bool | None = None
     while True:
         status = sync_status(view)

@@ -1,4 +1,4 @@
-"""One WebSocket connection: calls, answers and notifications."""
+"""One WebSocket connection: requests, responses and notifications."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from noria.rpc.subscriptions import Subscriptions
 
 _numbers: Final = itertools.count(1)
 _READ_AGAIN_BELOW: Final = 1024 * 1024
-"""Unread bytes in the outbox above which no further message is read."""
+"""The server stops reading requests while the outbox holds more bytes than this."""
 _TRY_AGAIN_LATER: Final = 1013
 
 
@@ -40,7 +40,7 @@ class WebSocketSession:
         self._context = Context(services, f"websocket-{next(_numbers)}", self._subscriptions)
 
     async def serve(self) -> None:
-        """Read calls and write answers until either side closes; leave nothing behind."""
+        """Serve requests until either side closes, then remove all subscriptions, filters and tasks."""
         loop = asyncio.get_running_loop()
         ends = [
             loop.create_task(self._read(), name="rpc-websocket-read"),
@@ -60,7 +60,7 @@ class WebSocketSession:
             await asyncio.gather(*ends, *self._calls, return_exceptions=True)
 
     def queue(self, message: bytes) -> None:
-        """Queue a message for the client; one that leaves too much unread is disconnected."""
+        """Queue a message, or disconnect the client if its outbox is full."""
         if self._end.is_set():
             return
         if self._outbox and self._outbox_bytes + len(message) > self._config.max_outbox_bytes:
@@ -71,7 +71,7 @@ class WebSocketSession:
         self._changed.set()
 
     def _disconnect(self, reason: str) -> None:
-        """End the connection with a reason; what the client has not read by now is dropped."""
+        """Close the connection with a reason and discard the outbox."""
         if not self._end.is_set():
             self._outbox.clear()
             self._end_reason = reason
@@ -115,7 +115,7 @@ class WebSocketSession:
             self._emptier.set()
 
     async def _close(self, reason: str) -> None:
-        # The transport is stuck, that is why we are here: the close frame must not wait behind it for long.
+        # The transport may be stalled, so limit the wait for the close frame.
         try:
             async with asyncio.timeout(1):
                 await self._send({"type": "websocket.close", "code": _TRY_AGAIN_LATER, "reason": reason})

@@ -1,4 +1,4 @@
-"""Threads for work that would hold the event loop too long."""
+"""A thread pool for calls that would block the event loop."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _Outcome = tuple[asyncio.Future[Any], Any, BaseException | None]
 class Workers:
     """A few threads that share one queue.
 
-    Unlike `concurrent.futures`, a busy event loop is woken once for all results that have come in since it
-    last looked: under load, the wake-ups are what a short engine call would mostly cost.
+    Unlike `concurrent.futures`, the pool wakes the event loop once for all pending results. Under load, one
+    wake-up per result would dominate the cost of short engine calls.
     """
 
     def __init__(self, threads: int, max_waiting: int) -> None:
@@ -39,7 +39,7 @@ class Workers:
 
     @property
     def threads(self) -> int:
-        """Calls that can run at a time."""
+        """Number of calls that can run in parallel."""
         return self._threads
 
     def start(self) -> None:
@@ -51,9 +51,9 @@ class Workers:
             self._running.append(thread)
 
     async def stop(self, limit_seconds: float) -> None:
-        """End the threads after the calls that they have begun; those still waiting are cancelled.
+        """Cancel queued calls and wait up to `limit_seconds` for running ones.
 
-        A call that takes longer than the limit is left to end by itself; its result goes nowhere.
+        A call that takes longer keeps running, and its result is discarded.
         """
         while True:
             try:
@@ -104,8 +104,8 @@ class Workers:
 
     def _deliver(self, outcome: _Outcome) -> None:
         self._outcomes.append(outcome)
-        # `_resolve` lowers the flag before it empties the queue, so no outcome is left behind; two threads
-        # that raise it together cost a spare wake-up.
+        # `_resolve` clears the flag before it drains the queue, so it misses no outcome. A race between two
+        # threads only causes an extra wake-up.
         if not self._wakeup_sent and self._loop is not None:
             self._wakeup_sent = True
             # The loop may have closed while a call ran on past the shutdown.

@@ -1,4 +1,4 @@
-"""More jobs than a miner takes care of at once: which of them stay."""
+"""Eviction when a miner has more assignments than it can keep active."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.work.modules import turns
 
 ENOUGH = 10**13
 DEAR = 10**9
-"""A gas price at which nothing here is worth its commit."""
+"""A gas price at which no batch in these tests covers its commit."""
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,7 @@ async def test_places_that_earn_nothing_keep_nobody_out(miner: Miner, echo: Prog
     new = await with_result(miner, echo, 4)
     assert jobs(miner) == [2, 3, 4]
     assert await declined(idle[0].collect(0)) == "no-session"
-    # Coming back does not make it worth more than the others.
+    # Reconnecting does not raise its rank.
     assert await declined(idle[0].hello()) == "busy"
     await greeted(miner, echo, 5)
     await greeted(miner, echo, 6)
@@ -72,7 +72,7 @@ async def test_a_place_to_which_money_is_owed_stays(miner: Miner, echo: ProgramI
     miner.chain.open(4, program=echo)
     late = Boss(miner, echo, job=4)
     assert await declined(late.hello()) == "busy"
-    # Also between the commit and the end of its block's time.
+    # This also holds between the commit and its finality.
     async with asyncio.timeout(20):
         while len(miner.chain.state.batches) < 3:
             miner.chain.mine()
@@ -96,7 +96,7 @@ async def test_what_is_not_worth_its_gas_keeps_nobody_out(miner: Miner, echo: Pr
     middle = await with_result(miner, echo, 3, units=3)
     new = await greeted(miner, echo, 4)
     assert jobs(miner) == [1, 3, 4]
-    # What it has earned is worth more than nothing.
+    # Its earnings rank it above the idle assignments.
     await least.hello()
     assert jobs(miner) == [1, 2, 3]
     assert await declined(new.hello()) == "busy"
@@ -104,7 +104,7 @@ async def test_what_is_not_worth_its_gas_keeps_nobody_out(miner: Miner, echo: Pr
         total = sum(int(result.fuel) for result in boss.results.values()) * PRICE
         answer = await boss.collect(0)
         assert answer.earned == str(total)
-    # A number that has a receipt keeps it.
+    # The number of a released unit stays reserved.
     assert await least.order(least.unit(0, b"other")) == [(0, "number-taken")]
 
 
@@ -118,7 +118,7 @@ async def test_after_a_restart_those_come_first_to_whom_something_is_owed(
     monkeypatch.setattr(assignments, "ASSIGNMENTS_MAX", 2)
     await miner.restart()
     assert jobs(miner) == [1, 3]
-    # Numbers of places go on.
+    # Assignment ids continue after the restart.
     monkeypatch.setattr(assignments, "ASSIGNMENTS_MAX", 3)
     await greeted(miner, echo, 4)
     assert jobs(miner) == [1, 3, 4]

@@ -1,4 +1,4 @@
-"""Money before results: nothing is released beyond what is allowed, and all of that is paid."""
+"""A miner releases only results that the payment voucher covers, and is paid for all of them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ENOUGH = 10**13
 
 
 async def one_price(boss: Boss) -> int:
-    """Run a unit, and return what one like it costs."""
+    """Run a unit and return its price."""
     await boss.order(boss.unit(1_000, b"same"), allow=ENOUGH)
     await boss.collect_all(1)
     return int(boss.results.pop(1_000).fuel) * PRICE
@@ -38,7 +38,7 @@ async def test_results_are_held_until_they_are_allowed(miner: Miner, echo: Progr
         await boss.collect(1_000)
     assert boss.results == {}
     assert (boss.last.needed, boss.last.earned) == (str(each), "0")
-    # One wei less than the second one costs releases the first alone.
+    # One wei less than the price of two units releases only the first.
     await boss.collect(5_000, allow=boss.allow(2 * each - 1))
     await boss.collect_all(1)
     answer = await boss.collect(0)
@@ -82,7 +82,7 @@ async def test_an_allow_beyond_the_cap_is_worth_the_cap(miner: Miner, echo: Prog
         await boss.collect(1_000)
     assert boss.last.earned == str(2 * each)
     assert await boss.order(boss.unit(9, b"same")) == [(9, "unpaid")]
-    # More is put behind the place, and the third comes.
+    # A higher cap releases the third result.
     miner.chain.change_assignment(2, cap=10**15)
     await boss.collect_all(3)
     assert await boss.order(boss.unit(9, b"same")) == []
@@ -123,7 +123,7 @@ async def test_a_job_that_closes_has_what_was_allowed_and_no_more(miner: Miner, 
         await boss.collect(1_000)
     miner.chain.close(2)
     await miner.settled(lambda: miner.chain.state.assignments[2, 0].committed == 3 * each)
-    # Money that comes now comes too late.
+    # This voucher arrives too late.
     await boss.collect(0, allow=boss.allow(10 * each))
     answer = await boss.collect(0)
     assert boss.failures == {n: "closing" for n in range(10) if n not in boss.results}
@@ -181,6 +181,6 @@ async def test_only_drawn_public_jobs_with_replicas_carry_weight(miner: Miner, e
         await boss.order(boss.unit(1, b"x"), boss.unit(2, b"x", limit=2 * 10**8), allow=ENOUGH)
         await boss.collect_all(2)
         assert boss.results[1].weight == (boss.results[1].fuel if weighs else 0)
-        # A limit above U_MAX carries none anywhere.
+        # A unit with a fuel limit above U_MAX never carries weight.
         assert boss.results[2].weight == 0
     assert miner.chain.state.jobs[1].state is JobState.ASSIGNED

@@ -1,4 +1,4 @@
-"""Long outputs of a place that is let go or taken on again while its units end in other threads."""
+"""Large outputs of an assignment that is evicted or reactivated while its units end in other threads."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def outputs(store: BlobStore) -> Outputs:
 
 
 def before_it_is_stored(monkeypatch: pytest.MonkeyPatch, store: BlobStore, event: Callable[[], Any]) -> None:
-    """Let something happen once an output is counted and before it is stored."""
+    """Call `event` after an output is counted and before it is stored."""
     put = store.put
 
     def late(data: bytes, **options: Any) -> BlobId:
@@ -88,7 +88,7 @@ def test_what_an_earlier_turn_drops_late_stays_for_the_results_of_this_one(
     outputs.resume(1, second, [(NAME, len(DATA))])
     outputs.drop(1, first, NAME)
     assert store.holders(NAME) == ["output/1"]
-    # An output that a unit of this turn has too.
+    # A unit of the current generation has the same output.
     outputs.keep(1, second, NAME, DATA)
     outputs.drop(1, first, NAME)
     outputs.drop(1, second, NAME)
@@ -123,7 +123,7 @@ async def test_a_place_that_is_taken_on_again_holds_the_outputs_of_its_results_a
             await boss.hello()
         finally:
             go_on.set()
-        # By the time that the next unit has run, whatever the one before had to drop is dropped.
+        # Run another unit to let the clean-up of the previous one finish.
         await boss.order(boss.unit(2, LONG + b"2"))
         await boss.collect_all(2, taken=[])
         await miner.settled(lambda: len(assignments._tasks) == len(list(assignments)))

@@ -1,4 +1,4 @@
-"""What a miner does not take on, each by its name; and bytes that are no message."""
+"""The miner's named rejections of invalid requests and malformed messages."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: P
     assert await declined(replace(boss, k=1).hello()) == "unknown-job"
     assert await declined(replace(boss, job=2).hello()) == "unknown-job"
     assert await declined(replace(boss, key=STRANGER).hello()) == "wrong-signature"
-    # A signature for one peer is worth nothing from another one.
+    # A session signature is valid only for the peer that it names.
     good = await boss.hello()
     assert good.known == []
     signed_for_boss = Hello(1, 1, 0, echo, b"details", bytes(65))
@@ -97,7 +97,7 @@ async def test_nobody_says_anything_without_a_session(miner: Miner, echo: Progra
     await boss.hello()
     other = replace(boss, peer="other")
     assert await declined(other.collect(0)) == "no-session"
-    # Whoever says hello last speaks for the job.
+    # The latest `Hello` takes over the session.
     await other.hello()
     await other.collect(0)
     assert await declined(boss.collect(0)) == "no-session"
@@ -141,7 +141,7 @@ async def test_a_blob_that_is_not_as_long_as_it_is_said_to_be(miner: Miner, echo
     data = bytes(100_000)
     name = blob_id(data)
     assert (await boss.put(name, data)).complete
-    # Sizes are summed up before anything is joined: what is said must be what is here.
+    # The input limit applies to declared sizes, so they must match the stored blobs.
     understated = boss.unit(1, *[BlobPart(name, 0)] * 16)
     overstated = boss.unit(2, BlobPart(name, len(data)), BlobPart(name, len(data) + 1))
     right = boss.unit(3, BlobPart(name, len(data)))
@@ -191,7 +191,7 @@ async def test_a_service_that_stops_says_so(miner: Miner, echo: ProgramId) -> No
     assert await declined(miner.ask(Ask())) == "not-mining"
 
 
-# ---------------------------------------------------------------- bytes from anybody
+# ---------------------------------------------------------------- arbitrary bytes
 
 
 def raw(data: bytes) -> Request:

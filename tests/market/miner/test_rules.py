@@ -56,7 +56,7 @@ IDLE = Situation(
 UNAPPROVED_GAS = COMMIT_GAS + pay_gas(1)
 WORTHY = WORTH * UNAPPROVED_GAS
 PAYS, PAYS_APPROVED = GAS_MARGIN * UNAPPROVED_GAS, GAS_MARGIN * COMMIT_GAS
-"""What a batch must bring at least, without approval and with it."""
+"""Minimum income of a batch, without and with approval."""
 
 
 @pytest.mark.parametrize(
@@ -70,17 +70,17 @@ PAYS, PAYS_APPROVED = GAS_MARGIN * UNAPPROVED_GAS, GAS_MARGIN * COMMIT_GAS
         ({"ready": 1, "flush": True}, Step.OFFER),
         ({"ready": 1, "closing": True}, Step.OFFER),
         ({"ready": BATCH_RECEIPTS_MAX}, Step.OFFER),
-        # Offered, worth its gas: approval is waited for, then the allow must do.
+        # A valuable offer waits for approval, then falls back to the voucher.
         ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "approved": True}, Step.COMMIT),
         ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": PATIENCE_BLOCKS - 1}, Step.WAIT),
         ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": PATIENCE_BLOCKS}, Step.COMMIT),
         ({"ready": 9, "offered": 5, "offered_wei": WORTHY, "approved": True}, Step.COMMIT),
-        # Offered and worth little: approved or not, it waits to grow.
+        # A small offer waits to grow, even if approved.
         ({"ready": 5, "offered": 5, "offered_wei": PAYS, "approved": True, "age_blocks": 99}, Step.WAIT),
         ({"ready": 9, "offered": 5, "offered_wei": 9, "approved": True, "ready_wei": WORTHY}, Step.OFFER),
         ({"ready": 9, "offered": 5, "offered_wei": 9, "flush": True}, Step.OFFER),
         ({"ready": 9, "offered": 5, "offered_wei": 9}, Step.WAIT),
-        # A job that closes has everything committed that is worth its gas; the rest waits for cheaper gas.
+        # A closing job commits every batch that covers its gas. The rest waits for cheaper gas.
         ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS}, Step.COMMIT),
         ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS - 1}, Step.WAIT),
         ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS_APPROVED}, Step.WAIT),
@@ -94,10 +94,10 @@ PAYS, PAYS_APPROVED = GAS_MARGIN * UNAPPROVED_GAS, GAS_MARGIN * COMMIT_GAS
         ),
         ({"ready": 9, "offered": 5, "closing": True, "offered_wei": PAYS, "approved": True}, Step.COMMIT),
         ({"ready": 9, "offered": 5, "closing": True}, Step.OFFER),
-        # Approved and worth less than its gas: only together with what follows it is it paid.
+        # An approved batch that does not cover its gas merges with later receipts.
         ({"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS}, Step.OFFER),
         ({"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS - 1}, Step.WAIT),
-        # What may have been sent keeps its borders.
+        # A batch that may have been sent keeps its range.
         ({"ready": 9, "offered": 5, "fixed": True, "closing": True, "offered_wei": PAYS}, Step.COMMIT),
         ({"ready": 9, "offered": 5, "fixed": True, "offered_wei": PAYS}, Step.COMMIT),
         ({"ready": 9, "offered": 5, "fixed": True, "flush": True, "offered_wei": 1}, Step.WAIT),
@@ -111,7 +111,7 @@ def test_when_a_batch_is_offered_and_when_committed(changes: dict[str, Any], ste
 
 @st.composite
 def situations(draw: st.DrawFn) -> Situation:
-    """Whatever a place may have got to."""
+    """Generate any reachable batching state."""
     ready = draw(st.integers(0, BATCH_RECEIPTS_MAX))
     flags = {name: draw(st.booleans()) for name in ("approved", "fixed", "credits", "flush", "closing")}
     return Situation(
@@ -161,7 +161,7 @@ def test_numbers_that_are_scattered_take_so_much_room_and_no_more(monkeypatch: p
         assert found.has_room()
         found.add(value)
     assert not found.has_room()
-    with pytest.raises(TooScattered, match="one by one"):
+    with pytest.raises(TooScattered, match="use consecutive numbers"):
         found.add(30)
     found.add(11)
     assert 11 in found
@@ -172,11 +172,11 @@ def test_numbers_that_are_scattered_take_so_much_room_and_no_more(monkeypatch: p
     [b"", b"\xc0", b"\x91\x92\x05\x04", b"\x92\x92\x00\x01\x92\x02\x03", b"\x91\x92\xff\x00", b"\x91\x05"],
 )
 def test_bytes_that_are_no_set_of_numbers(data: bytes) -> None:
-    with pytest.raises(ValueError, match="no set of numbers"):
+    with pytest.raises(ValueError, match="invalid interval set"):
         decode_numbers(data)
 
 
-# ---------------------------------------------------------------- one place
+# ---------------------------------------------------------------- one assignment
 
 PRICE, CAP = 3, 5_000
 JOB = Job(
@@ -223,7 +223,7 @@ def test_a_place_is_named_by_all_that_was_agreed() -> None:
         )
     }
     assert len(marks) == 12
-    # What changes as the job goes on does not.
+    # Fields that change during the job do not affect the hash.
     later = replace(ASSIGNMENT, cap=Wei(9), committed=Wei(3), next_index=7)
     assert agreement_hash(replace(JOB, state=JobState.CLOSING, free=Wei(1)), later) == agreement_hash(
         JOB, ASSIGNMENT
@@ -256,12 +256,12 @@ def record() -> AssignmentRecord:
     )
 
 
-def session() -> Assignment:
+def new_assignment() -> Assignment:
     return Assignment(record(), JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
 
 
 def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: bytes | None = None) -> Finished:
-    """What came of a unit; with a long output where there is one."""
+    """Build a unit's outcome, optionally with a large output."""
     output = b"output" if long is None else long
     return Finished(
         unit=UnitId(Hash32(unit.number.to_bytes(32, "big"))),
@@ -279,7 +279,7 @@ def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: byte
 
 def test_numbers_have_their_room_before_their_units_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(number_sets, "RANGES_MAX", 4)
-    assignment = session()
+    assignment = new_assignment()
     assignment.record.allow_total = CAP
     assignment.record.spent.add(1_000)
     orders = [assignment.order(Unit(number, 100, [])) for number in (10, 20, 30, 40)]
@@ -290,7 +290,7 @@ def test_numbers_have_their_room_before_their_units_run(monkeypatch: pytest.Monk
     made = assignment.release()
     assert [each.index for each in made] == [0, 1, 2]
     assert len(list(assignment.record.spent.ranges())) == 4
-    # What is taken back makes room again.
+    # Cancelling a unit frees its reserved range.
     monkeypatch.setattr(number_sets, "RANGES_MAX", 5)
     assignment.released(made)
     assert assignment.order(Unit(50, 100, [])) is None
@@ -311,19 +311,19 @@ def run_all(assignment: Assignment, seconds: float, long: bytes | None = None) -
 @pytest.mark.parametrize("sealed", [False, True])
 def test_units_that_were_taken_back_after_they_had_run_are_still_a_risk(sealed: bool) -> None:
     now = [1_000.0]
-    assignment = session()
+    assignment = new_assignment()
     assignment._abandoned = Abandoned(lambda: now[0])
     for number in range(200):
         assert assignment.order(Unit(number, 100, [], sealed)) is None
     assert run_all(assignment, 10) == UNRELEASED_MAX
     assignment.cancel(range(UNRELEASED_MAX))
-    # Nothing is paid for: nothing more is run.
+    # Without payment, no further unit starts.
     assert (assignment.unreleased, assignment.abandoned) == (UNRELEASED_MAX, UNRELEASED_MAX)
     assert run_all(assignment, 10) == 0
-    # Whoever had good reasons can go on after some time,
+    # Elapsed time lets an honest requester continue.
     now[0] += 10 * WAIT_FACTOR + 1
     assert run_all(assignment, 10) == 1
-    # … and what is paid for makes up for the rest, one by one.
+    # Paid work offsets the remaining units one by one.
     assignment.record.allow_total = CAP
     assignment.open(range(200))
     assert len(assignment.release()) == 1
@@ -333,7 +333,7 @@ def test_units_that_were_taken_back_after_they_had_run_are_still_a_risk(sealed: 
 
 
 def test_units_that_are_taken_back_before_they_run_cost_nothing() -> None:
-    assignment = session()
+    assignment = new_assignment()
     for number in range(3):
         assignment.order(Unit(number, 100, []))
     waits, runs = assignment.begin(), assignment.begin()
@@ -361,12 +361,12 @@ def test_little_that_is_paid_for_does_not_make_up_for_much() -> None:
 
 
 def test_a_long_output_is_let_go_by_each_unit_that_had_it() -> None:
-    assignment = session()
+    assignment = new_assignment()
     for number in range(4):
         assignment.order(Unit(number, 100, [], number == 3))
     last = assignment.begin()
     run_all(assignment, 1, long=b"long")
-    # Held, sealed, and given up while it runs.
+    # Cancel a held unit, an unrevealed unit and a running unit.
     assignment.cancel([1, 3, last.number])
     assert assignment.unwanted == [blob_id(b"long")] * 2
     assignment.finish(last, finished(last, long=b"long"))
@@ -379,7 +379,7 @@ def test_a_long_output_is_let_go_by_each_unit_that_had_it() -> None:
 
 
 class OneAssignment(RuleBasedStateMachine):
-    """Whatever a requester says and however units end, in any order."""
+    """Applies requests and unit outcomes to one assignment in any order."""
 
     @initialize()
     def begin(self) -> None:
@@ -456,7 +456,7 @@ class OneAssignment(RuleBasedStateMachine):
 
     @invariant()
     def nothing_beyond_the_allow(self) -> None:
-        if hasattr(self, "session"):
+        if hasattr(self, "assignment"):
             made = [each for group in self.unwritten for each in group]
             price = self.session.price
             assert self.record.earned == sum(each.fuel for each in self.written + made) * price
@@ -465,7 +465,7 @@ class OneAssignment(RuleBasedStateMachine):
 
     @invariant()
     def receipts_are_consecutive_and_of_different_units(self) -> None:
-        if hasattr(self, "session"):
+        if hasattr(self, "assignment"):
             made = self.written + [each for group in self.unwritten for each in group]
             assert [each.index for each in made] == list(range(len(made)))
             assert len({each.number for each in made}) == len(made)
@@ -475,19 +475,19 @@ class OneAssignment(RuleBasedStateMachine):
 
     @invariant()
     def the_counts_are_right(self) -> None:
-        if hasattr(self, "session"):
+        if hasattr(self, "assignment"):
             session = self.session
             assert session.running == len(self.running)
             assert session.unreleased <= UNRELEASED_MAX + session.running
             assert session._inline_bytes == sum(unit.inline_bytes for unit in session.units.values())
             assert session._untaken_bytes == sum(each.size for each in session.results.values())
             held = [unit for unit in session.units.values() if unit.state.value == "held"]
-            sealed = [unit for unit in session.units.values() if unit.state.value == "sealed"]
+            sealed = [unit for unit in session.units.values() if unit.state.value == "unrevealed"]
             assert (session.held, session._sealed) == (len(held), len(sealed))
             assert session.queued == sum(u.state.value == "queued" for u in session.units.values())
 
     def teardown(self) -> None:
-        if not hasattr(self, "session") or not self.written:
+        if not hasattr(self, "assignment") or not self.written:
             return
         receipts = [
             Receipt(

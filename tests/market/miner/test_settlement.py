@@ -1,4 +1,4 @@
-"""Batches on their way to money: whoever stops, restarts or takes blocks back loses nothing."""
+"""Settlement loses no payment across shutdowns, restarts and reorganisations."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ENOUGH = 10**13
 
 
 async def done(miner: Miner, program: ProgramId, units: int = 5, number: int = 1) -> Boss:
-    """A job with so many results, none of which is offered yet, because gas is dear."""
+    """Create a job with `units` results. Gas is too expensive for the miner to offer them."""
     if number not in miner.chain.state.jobs:
         miner.chain.open(number, program=program)
     boss = Boss(miner, program, job=number)
@@ -44,7 +44,7 @@ async def done(miner: Miner, program: ProgramId, units: int = 5, number: int = 1
 
 
 async def offered(boss: Boss) -> None:
-    """Have everything offered in one batch."""
+    """Make the miner offer all receipts as one batch."""
     async with asyncio.timeout(20):
         while True:
             answer = await boss.collect(1_000, flush=True)
@@ -57,7 +57,7 @@ def earned(boss: Boss) -> int:
 
 
 async def all_paid(miner: Miner, boss: Boss) -> None:
-    """Once gas is cheap: to the last wei, once, and what weighs is credited and can be shown."""
+    """Make gas cheap, then check that each receipt is paid exactly once, credited and archived."""
     chain = miner.chain
     chain.gas_price_wei = 0
     chain.mine()
@@ -85,7 +85,7 @@ async def all_paid(miner: Miner, boss: Boss) -> None:
 
 
 async def over(miner: Miner) -> None:
-    """Wait until everything is final and nothing is left."""
+    """Wait until settlement is final and no assignment is active."""
     async with asyncio.timeout(20):
         while miner.service.status().sessions:
             miner.chain.mine(1, final=True)
@@ -152,7 +152,7 @@ async def test_gas_is_not_spent_on_what_is_worth_little(miner: Miner, echo: Prog
     chain.mine(20)
     await asyncio.sleep(0.3)
     assert (await boss.collect(0)).offers == []
-    # With some more it is worth it.
+    # With more receipts, the batch is worth its gas.
     await boss.order(*[boss.unit(n, b"%d" % n) for n in range(5, 8)])
     await boss.collect_all(8)
     chain.mine()
@@ -239,7 +239,7 @@ async def test_credit_is_not_paid_for_with_more_than_the_place_has_earned(
     chain.mine(RULES.challenge_blocks)
     await asyncio.sleep(0.3)
     assert chain.calls == ["commit_approved"]
-    # It is tried again, at longer and longer intervals.
+    # The miner retries at increasing intervals.
     chain.gas_price_wei = 0
     chain.mine(CREDIT_PAUSE_BLOCKS)
     await miner.settled(lambda: chain.calls == ["commit_approved", "credit"])
@@ -284,7 +284,7 @@ async def test_a_restart_after_any_step_loses_nothing_that_was_released(
         assert sorted((await boss.hello()).known) == [0, 1, 2, 3]
         boss.results.clear()
         await boss.collect_all(4)
-        # The very same receipts: nothing has run or was numbered twice.
+        # The receipts are identical: no unit ran or was indexed twice.
         assert boss.results == before
     await boss.collect(0)
     if step == "taken":
@@ -322,7 +322,7 @@ async def test_a_restart_after_any_step_loses_nothing_that_was_released(
         await miner.restart()
     await all_paid(miner, boss)
     assert chain.calls == ["commit_approved", "credit"]
-    # And numbers and indices go on.
+    # Unit numbers and receipt indices continue.
     await boss.hello()
     await boss.order(boss.unit(9, b"9"), allow=ENOUGH)
     await boss.collect_all(5)
@@ -358,7 +358,7 @@ async def test_a_place_that_cannot_be_settled_stops_and_goes_on_when_it_can(
         miner.chain.mine()
         await miner.settled(lambda: session.problem)
         assert await boss.order(boss.unit(7, b"x")) == [(7, "full")]
-        # What it has is told all the same.
+        # The miner still answers polls.
         assert (await boss.collect(0)).results == []
     miner.chain.mine()
     await miner.settled(lambda: not session.problem)
@@ -392,7 +392,7 @@ async def test_commits_that_are_taken_back_are_made_again(miner: Miner, echo: Pr
     await miner.settled(lambda: miner.service.status().sessions[0].credited)
     miner.chain.revert(1)
     await miner.settled(lambda: miner.chain.calls[2:] == ["credit"] * 2)
-    # Everything, from the commit on.
+    # Revert the commit and all later blocks.
     miner.chain.revert(len(miner.chain.blocks) - 2)
     await all_paid(miner, boss)
     assert miner.chain.calls[4:] == ["commit_approved", "credit"]
@@ -430,7 +430,7 @@ async def test_another_job_under_the_same_number_is_another_job(miner: Miner, ec
     assert (welcome.next_index, welcome.earned, welcome.known) == (0, "0", [])
     await other.order(other.unit(0, b"0"), allow=ENOUGH)
     await other.collect_all(1)
-    # The first one comes back, and is the first one again.
+    # The original job returns with its original state.
     chain.state.jobs[1], chain.state.assignments[1, 0] = old_job, old_assignment
     chain.mine()
     await miner.settled(lambda: [s.is_here for s in miner.service.status().sessions] == [True, False])
@@ -439,7 +439,7 @@ async def test_another_job_under_the_same_number_is_another_job(miner: Miner, ec
     assert int(welcome.earned) == earned(boss)
     chain.close()
     await all_paid(miner, boss)
-    # What was done on the other branch is given up once that is final.
+    # The miner drops the other branch's assignment once its removal is final.
     async with asyncio.timeout(20):
         while len(miner.service.status().sessions) == 2:
             chain.mine(1, final=True)
@@ -457,7 +457,7 @@ async def test_a_place_that_comes_back_is_taken_care_of_once(miner: Miner, echo:
         await boss.collect(1_000)
     chain, assignments = miner.chain, miner.service._assignments
     mine, assignment = assignments.at(1, 0), chain.state.assignments[1, 0]
-    # Another branch and back, before anybody has looked.
+    # Switch branches and back before the miner reads the chain.
     chain.state.assignments[1, 0] = replace(assignment, price=PRICE + 1)
     await Boss(miner, echo, price=PRICE + 1).hello()
     assert assignments.at(1, 0) is not mine
@@ -466,7 +466,7 @@ async def test_a_place_that_comes_back_is_taken_care_of_once(miner: Miner, echo:
     assert assignments.at(1, 0) is mine
     assert len(miner.service.status().sessions) == 2
     assert int(welcome.earned) == earned(boss)
-    # What was under way is told of, whatever has become of it.
+    # The miner reports an outcome for every unit that was in flight.
     async with asyncio.timeout(20):
         while 50 not in boss.results and 50 not in boss.failures:
             await boss.collect(1_000, open=[50])
@@ -529,7 +529,7 @@ async def test_a_place_is_not_taken_on_again_before_everything_of_it_is_let_go(
 
 
 async def test_a_chain_that_is_behind_takes_nothing_apart(miner: Miner, echo: ProgramId) -> None:
-    """A node whose store was lost catches up from genesis, while its miner knows what is final."""
+    """A node syncs from genesis after losing its store, while the miner's journal is up to date."""
     boss = await done(miner, echo, 3)
     await offered(boss)
     miner.chain.gas_price_wei = 0
@@ -580,7 +580,7 @@ async def test_batches_that_nobody_can_ask_for_are_forgotten(
             miner.service.status().sessions[0].record, 0, 5
         )
         verify_draw(batch.commitment, certificate.proof, 0)
-        # It is in the journal, then in the window, then in neither.
+        # The batch is first in the journal, then in the weight window, then in neither.
         await miner.service._forget_old()
         assert miner.work.roots() == [root]
         counting.add(root)

@@ -1,4 +1,4 @@
-"""Units on their way: sealed, opened, cancelled, put together from blobs, shared out between jobs."""
+"""Unit processing: commitments, reveals, cancellation, blob inputs and fairness between jobs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ COPIES = command(
 
 
 def custom_section(number: int) -> bytes:
-    """What makes another program of a module, without a difference."""
+    """Return a section that changes a module's id but not its behaviour."""
     return bytes([0, 2, 1, number])
 
 
@@ -63,7 +63,7 @@ async def test_results_come_again_until_they_are_taken(miner: Miner, echo: Progr
     again = await boss.collect(0, taken=[0])
     assert [result.number for result in again.results] == [1, 2]
     assert [result.index for result in again.results] == sorted(result.index for result in again.results)
-    # A hello of whoever comes back has everything told again, at once.
+    # A new `Hello` makes the miner resend all results immediately.
     assert sorted((await boss.hello()).known) == [1, 2]
     assert len((await boss.collect(20_000, taken=[])).results) == 2
     assert (await boss.collect(0, taken=[1, 2])).results == []
@@ -114,7 +114,7 @@ async def test_a_unit_that_fails_is_a_result_and_is_billed(
         assert int(boss.last.earned) == sum(result.fuel for result in boss.results.values()) * PRICE
 
 
-# ---------------------------------------------------------------- seals
+# ---------------------------------------------------------------- result commitments
 
 
 async def test_sealed_units_show_their_seal_first(miner: Miner, echo: ProgramId) -> None:
@@ -177,7 +177,7 @@ async def test_a_unit_that_was_sealed_before_a_restart_opens_that_seal_after_it(
     await miner.restart()
     assert (await boss.hello()).known == []
     await boss.order(*units)
-    # The requester has seen the seals: it asks for the results before any unit can have run again.
+    # The requester has the commitments and asks for the reveal before the units have run again.
     await boss.collect_all(20, open=list(range(20)))
     for number, result in boss.results.items():
         receipt = boss.receipt(result)
@@ -226,7 +226,7 @@ async def test_sealed_and_held_results_cost_nothing_when_they_are_cancelled(
     answer = await boss.collect(0, cancel=[1, 2], allow=boss.allow(ENOUGH))
     assert (answer.earned, answer.held, answer.needed) == ("0", 0, "0")
     assert boss.failures == {1: "cancelled", 2: "cancelled"}
-    # A number whose failure is taken may be used again.
+    # A number can be reused once its failure is acknowledged.
     await boss.collect(0)
     await boss.order(boss.unit(1, b"z"))
     await boss.collect_all(1)
@@ -267,7 +267,7 @@ async def test_parts_of_inputs_are_put_once_and_used_often(miner: Miner, echo: P
     name = blob_id(shared)
     ordered = boss.unit(1, BlobPart(name, len(shared)), b"1")
     assert await boss.order(ordered, allow=ENOUGH) == [(1, "blob-missing")]
-    # Piece by piece, in order; one that does not follow changes nothing.
+    # Pieces must arrive in order. The miner ignores others.
     assert (await boss.put(name, b"", size=len(shared))).have == 0
     assert (await boss.put(name, shared[:500], size=len(shared))).have == 500
     assert (await boss.put(name, shared[700:], offset=700, size=len(shared))).have == 500
@@ -282,7 +282,7 @@ async def test_parts_of_inputs_are_put_once_and_used_often(miner: Miner, echo: P
     await boss.collect_all(3)
     assert boss.results[2].output == shared + b"2"
     assert boss.results[3].output == shared + shared
-    # It is still here after a restart.
+    # The blob survives a restart.
     await miner.restart()
     await boss.hello()
     await boss.order(boss.unit(4, part))
@@ -296,7 +296,7 @@ async def test_a_long_input_is_put_together_outside_the_event_loop(miner: Miner,
     assert (await boss.put(name, shared)).complete
     part = BlobPart(name, len(shared))
     assert await boss.order(boss.unit(1, b"1", part, part), allow=ENOUGH) == []
-    # The bytes are in memory, and still nothing has been joined before the order was answered.
+    # The blob is cached, but the miner answers the order before it assembles the input.
     (session,) = miner.service.status().sessions
     assert session.running == 1
     assert session.units[1].future is None
@@ -311,7 +311,7 @@ async def test_what_is_put_must_be_what_it_is_called(miner: Miner, echo: Program
     assert (await boss.put(bytes(32), b"", size=100)).have == 0
     assert await declined(boss.put(bytes(32), b"x", kind="secret")) == "malformed"
     assert await declined(boss.put(bytes(32), b"x", kind="program", size=5 << 20)) == "malformed"
-    # More than the size that was told is not taken.
+    # The miner ignores a piece that exceeds the declared size.
     assert (await boss.put(blob_id(b"abc"), b"abcdef", size=3)).have == 0
     empty = await boss.put(blob_id(b""), b"")
     assert empty.complete
@@ -329,7 +329,7 @@ async def test_a_place_has_so_much_room_and_no_more(
         other = Boss(miner, echo, job=2)
         await other.hello()
         assert (await other.put(blob_id(blobs[1]), blobs[1])).complete
-        # When the job is over its blobs make room.
+        # The end of the job frees its blobs.
         miner.chain.close()
         miner.chain.mine(10, final=True)
         await miner.settled(lambda: len(miner.service.status().sessions) == 1)
@@ -349,7 +349,7 @@ async def test_a_program_that_is_not_pinned_comes_from_the_requester(
         assert await boss.order(unit) == []
         await boss.collect_all(1)
         assert boss.results[1].output == turns(2) * 2
-        # Only what the chain pins weighs anything.
+        # Only pinned programs earn weight.
         assert boss.results[1].weight == 0
         await miner.restart()
         await boss.hello()
@@ -389,12 +389,12 @@ async def test_programs_of_other_jobs_are_not_taken_and_never_thrown_out(
         folder = tmp_path / "deliveries" / "programs"
         for boss, module in zip(bosses[:3], modules, strict=False):
             assert (await boss.put(boss.program, module, kind="program")).complete
-        # There are more than are kept, and each is still of use.
+        # The store exceeds its limit because every program is in use.
         assert len([*folder.iterdir()]) == 3
         for boss in bosses[:3]:
             assert await boss.order(boss.unit(1, turns(2)), allow=ENOUGH) == []
             await boss.collect_all(1)
-        # The jobs are over: their programs make room.
+        # The programs of ended jobs can be evicted.
         for number in (1, 2):
             miner.chain.close(number)
         async with asyncio.timeout(20):
@@ -444,7 +444,7 @@ async def copying(miner: Miner, program: ProgramId, job: int = 1) -> Boss:
 async def copier(
     tmp_path: Path, pool: WorkerPool, pinned: dict[ProgramId, Path]
 ) -> AsyncIterator[tuple[Miner, ProgramId]]:
-    """A miner with little room, and a program with long outputs."""
+    """A miner with a small quota, and a program with large outputs."""
     program = program_id(COPIES)
     path = tmp_path / "copies.wasm"
     path.write_bytes(COPIES)
@@ -469,7 +469,7 @@ async def test_a_long_output_stays_while_another_unit_has_it(copier: tuple[Miner
     store = miner.deliveries._store
     await boss.collect(0, taken=[0])
     await boss.collect(0, taken=[1], cancel=[3])
-    # By the time that another output has come and gone, these are let go.
+    # Process another output to let the clean-up of these finish.
     await boss.order(boss.unit(4, LONG + b"4"))
     await boss.collect_all(4, taken=[])
     await boss.collect(0, taken=[4])
@@ -520,7 +520,7 @@ async def test_long_outputs_are_part_of_a_places_share(copier: tuple[Miner, Prog
     assert miner.deliveries._store.usage().pinned_bytes <= begun * (LONG_BYTES + (8 << 10))
     blob = bytes(share // 2)
     assert await declined(boss.put(blob_id(blob), blob)) == "busy"
-    # What is taken makes room for the rest.
+    # Acknowledging results frees space for the rest.
     await boss.collect_all(20)
     await boss.collect(0)
     await miner.settled(lambda: not miner.deliveries._store.usage().pinned_bytes)

@@ -1,4 +1,4 @@
-"""What requesters put at a miner: how much of it there may be, and what stays when a place is let go."""
+"""Upload quotas, and clean-up after an assignment is deactivated."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ async def test_a_place_has_so_many_blobs_however_short(
     monkeypatch.setattr(module, "BLOBS_MAX", 3)
     for number in range(3):
         await bring(here, FIRST, bytes([number]))
-    with pytest.raises(Declined, match=r"^busy: this job has 3 blobs here"):
+    with pytest.raises(Declined, match=r"^busy: this job has reached the limit of 3 blobs"):
         await bring(here, FIRST, b"one more")
-    # Those that are here may be named again; another place has its own number.
+    # Stored blobs can be referenced again, and the limit is per assignment.
     await bring(here, FIRST, b"\x00")
     here.begin(SECOND)
     await bring(here, SECOND, b"one more")
@@ -54,7 +54,7 @@ async def test_a_place_has_so_many_blobs_however_short(
 
 async def test_a_place_has_a_quarter_of_all_bytes(here: UploadStore) -> None:
     await bring(here, FIRST, b"a" * (200 << 10))
-    with pytest.raises(Declined, match=r"^busy: this job has more than 262144 bytes"):
+    with pytest.raises(Declined, match=r"^busy: this job would exceed its quota of 262144 bytes"):
         await bring(here, FIRST, b"b" * (100 << 10))
     here.let_go(FIRST)
     here.release(FIRST)
@@ -100,7 +100,7 @@ async def test_what_arrives_while_its_place_is_let_go_is_not_held(
 
     monkeypatch.setattr(here._store, call, late)
     coming = bring(here, FIRST, b"late") if call == "put" else here.hold(FIRST, blob_id(b"there already"))
-    with pytest.raises(Declined, match=r"^closed: this miner has let the job go"):
+    with pytest.raises(Declined, match=r"^closed: the assignment is not active"):
         await coming
     assert holders(here, b"late") == []
     assert len(holders(here, b"there already")) == 1
@@ -122,7 +122,7 @@ async def test_what_arrives_when_its_place_has_its_next_turn_does_not_count_ther
         return found
 
     monkeypatch.setattr(here._store, "put", late)
-    with pytest.raises(Declined, match=r"^busy: this job has been taken on anew"):
+    with pytest.raises(Declined, match=r"^busy: the assignment was reactivated"):
         await bring(here, FIRST, b"late")
     assert (holders(here, b"late"), here._here[FIRST], here._bytes(FIRST)) == ([], {}, 0)
     await bring(here, FIRST, b"late")

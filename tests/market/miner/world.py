@@ -1,4 +1,4 @@
-"""A miner's service over a chain in memory, and a requester that speaks to it."""
+"""A miner service on an in-memory chain, and a scripted requester for it."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ T = TypeVar("T")
 
 @dataclass
 class State:
-    """What a block leaves behind."""
+    """The contract state after a block."""
 
     jobs: dict[int, Job] = field(default_factory=dict)
     assignments: dict[tuple[int, int], ChainAssignment] = field(default_factory=dict)
@@ -94,16 +94,16 @@ class State:
 
 
 class FakeChain:
-    """The market's contracts as `docs/market.md` has them, with blocks that tests make and take back.
+    """A model of the market contracts (`docs/market.md`) whose blocks a test mines and reverts.
 
     Attributes
     ----------
     automine
-        Whether a transaction makes a block at once.
+        Whether each transaction is mined immediately.
     gas_price_wei
-        What gas costs.
+        Current price per gas.
     calls
-        Transactions that have taken effect, in order.
+        Successful transactions, in order.
     """
 
     chain_id = DOMAIN.chain_id
@@ -133,17 +133,17 @@ class FakeChain:
         self._moved.set()
 
     def revert(self, blocks: int) -> None:
-        """Take blocks back, and have another branch be longer by one."""
+        """Replace the last blocks with a branch that is one block longer."""
         del self.blocks[-blocks:]
         for _ in range(blocks + 1):
             self.blocks.append(copy.deepcopy(self.state))
         self.times.append(self.times[-1] + 1)
         self._moved.set()
 
-    # ------------------------------------------------------------ what others do
+    # ------------------------------------------------------------ actions of other accounts
 
     def open(self, number: int = 1, *, cap: int = 10**15, price: int = PRICE, **changes: Any) -> Job:
-        """Have a job that is assigned, with one place for the miner."""
+        """Create a job with one assignment for the miner."""
         program: bytes = changes.pop("program", b"")
         made = Job(
             number=number,
@@ -340,7 +340,7 @@ def _require(condition: bool, message: str) -> None:
 
 @dataclass
 class Miner:
-    """A miner's service with what it stands on; it can be stopped, killed and started again."""
+    """A miner service with its stores, which a test can stop, kill and restart."""
 
     folder: Path
     chain: FakeChain
@@ -403,7 +403,7 @@ class Miner:
         return decode_answer(answer)
 
     async def settled(self, check: Callable[[], T | None], seconds: float = 20.0) -> T:
-        """Wait until something is so; the service acts on its own events, this only looks."""
+        """Poll until `check` returns a true value, without driving the service."""
         end = asyncio.get_running_loop().time() + seconds
         while True:
             found = check()
@@ -431,7 +431,7 @@ async def a_miner(
 
 @dataclass
 class Boss:
-    """A requester with one job on one miner, who checks everything that it is told."""
+    """A requester with one job on one miner. It verifies every response."""
 
     miner: Miner
     program: ProgramId
@@ -471,7 +471,7 @@ class Boss:
         return [(refused.number, refused.reason) for refused in answer.refused]
 
     async def collect(self, wait: int = 5_000, *, take: bool = True, **fields: Any) -> Collected:
-        """Ask for news; results that are there are taken with the next question."""
+        """Poll for results. The next poll acknowledges them."""
         if take and "taken" not in fields:
             fields["taken"] = [*self.results, *self.failures][-4096:]
         answer = await self.miner.ask(Collect(self.job, self.k, wait, **fields), self.peer)
@@ -537,7 +537,7 @@ def _changed(message: Any, changes: dict[str, Any]) -> Any:
 
 
 async def declined(work: Any) -> str:
-    """Return the kind of refusal that something ends with."""
+    """Await a request that must fail, and return its rejection name."""
     with pytest.raises(Declined) as caught:
         await work
     assert str(caught.value).startswith(caught.value.kind + ": ")
@@ -545,5 +545,5 @@ async def declined(work: Any) -> str:
 
 
 def programs(folder: Path) -> tuple[ProgramSource, ProgramSource]:
-    """Two programs: one says what it was told, the other burns fuel."""
+    """Build two programs: one echoes its input, and the other burns fuel."""
     return place(folder, ECHO), place(folder, SPIN)

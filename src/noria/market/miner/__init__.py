@@ -1,1 +1,1 @@
-"""The miner's side of a job's life: what it takes on, runs, releases, has paid, and can show for it."""
+"""The miner's side of the market: accept assignments, run units, release results and settle batches."""

@@ -1,4 +1,4 @@
-"""Work that nobody pays for, because its units were taken back after they had begun."""
+"""Accounting for unpaid work: units that the requester cancelled after they had started."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from collections.abc import Callable
 from typing import Final
 
 WAIT_FACTOR: Final = 8
-"""How many times its own length a unit that was given up is remembered where nothing is paid for."""
+"""Without paid work, an abandoned unit expires after this multiple of its run time."""
 
 
 class Abandoned:
-    """Units of one place that were given up after they had begun, oldest first, until they are made up for.
+    """The units of one assignment that were cancelled after they had started, oldest first.
 
-    Work that is paid for makes up for as much worker time; otherwise time does, `WAIT_FACTOR` times as
-    slowly, so that a requester who had good reasons can go on, and one who has none gets a small share of
-    one worker.
+    Paid work offsets an equal amount of abandoned worker time. Elapsed time offsets it too, but `WAIT_FACTOR`
+    times more slowly. An honest requester can therefore continue, while an abusive one gets only a small
+    share of one worker.
 
     Parameters
     ----------
     clock
-        Seconds, from anywhere.
+        Monotonic clock in seconds.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
@@ -31,22 +31,22 @@ class Abandoned:
         self._looked = clock()
 
     def __len__(self) -> int:
-        """Return how many there are now."""
+        """Return the number of abandoned units that are not yet offset."""
         now = self._clock()
         waited, self._looked = now - self._looked, now
         self.make_up(waited / WAIT_FACTOR)
         return len(self._seconds)
 
     def add(self, seconds: float) -> None:
-        """Note that a unit that has had so much worker time was given up."""
+        """Record a unit that was cancelled after `seconds` of worker time."""
         len(self)
         self._seconds.append(seconds)
 
     def make_up(self, seconds: float) -> None:
-        """Count so much worker time as paid."""
+        """Offset `seconds` of abandoned worker time."""
         self._made_up += seconds
         while self._seconds and self._made_up >= self._seconds[0]:
             self._made_up -= self._seconds.popleft()
         if not self._seconds:
-            # What was paid for before gives no right to take anything back.
+            # Paid work does not build up credit for later cancellations.
             self._made_up = 0.0

@@ -1,4 +1,4 @@
-"""What a miner takes on, as pure rules: sessions, allows, approvals, units."""
+"""Pure admission checks for sessions, payment vouchers, approvals and units."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Signature
 
 UNIT_FUEL_MAX: Final = 5 * 10**12
-"""Highest fuel limit that is taken: about half an hour of a worker at the slowest ordinary speed."""
+"""Highest accepted fuel limit: about half an hour of worker time at the slowest ordinary speed."""
 INPUT_BYTES_MAX: Final = BLOB_BYTES_MAX
 REASON_BYTES_MAX: Final = 256
 
 
 class Declined(Refusal):
-    """A request that is refused; its message begins with one of the names of ``docs/market.md``."""
+    """The miner refuses a request. The message starts with a rejection name from ``docs/market.md``."""
 
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(f"{kind}: {message}"[:REASON_BYTES_MAX])
@@ -49,7 +49,7 @@ class Declined(Refusal):
 
 
 def check_version(hello: Hello) -> None:
-    """Refuse another version of the protocol."""
+    """Raise `Declined` (``old-version``) if the peer uses a different protocol version."""
     if hello.version != VERSION:
         raise Declined("old-version", f"this miner speaks version {VERSION}, not {hello.version}")
 
@@ -57,29 +57,29 @@ def check_version(hello: Hello) -> None:
 def check_assignment(
     job: Job | None, assignment: ChainAssignment | None, miner: Address, number: int, k: int
 ) -> ChainAssignment:
-    """Return this miner's place, if it has one.
+    """Check that assignment `k` of job `number` belongs to `miner`, and return it.
 
     Raises
     ------
     Declined
-        ``unknown-job``.
+        ``unknown-job`` if the assignment does not exist or belongs to another miner.
     """
     if job is None:
         raise Declined("unknown-job", f"there is no job {number} at this node's head")
     if assignment is None or job.state is JobState.OPEN:
-        raise Declined("unknown-job", f"job {number} has no place {k} at this node's head")
+        raise Declined("unknown-job", f"job {number} has no assignment {k} at this node's head")
     if assignment.miner != miner:
-        raise Declined("unknown-job", f"place {k} of job {number} is not this miner's")
+        raise Declined("unknown-job", f"assignment {k} of job {number} belongs to another miner")
     return assignment
 
 
 def check_running(job: Job, now: int) -> None:
-    """Refuse a job that is over.
+    """Check that a job still accepts work at Unix time `now`.
 
     Raises
     ------
     Declined
-        ``closed``.
+        ``closed`` if the job is closing, has ended or is past its deadline.
     """
     if job.state is not JobState.ASSIGNED:
         raise Declined(
@@ -90,64 +90,59 @@ def check_running(job: Job, now: int) -> None:
 
 
 def check_hello(domain: Domain, job: Job, hello: Hello, peer: str) -> None:
-    """Check that a peer speaks for a job, and about the job that it means.
+    """Check that a `Hello` matches the job's terms and that the session key authorises `peer`.
 
     Raises
     ------
     Declined
-        ``wrong-terms``, ``wrong-signature``.
+        ``wrong-terms`` or ``wrong-signature``.
     """
     if terms_hash(hello.program, details_hash(hello.details)) != job.terms:
-        raise Declined("wrong-terms", f"these are not the program and the details of job {hello.job}")
+        raise Declined("wrong-terms", f"program and details do not match the terms of job {hello.job}")
     signer = signer_of(session_digest(domain, hello.job, hello.k, peer), hello.signature)
     if signer != job.session_key:
-        raise Declined("wrong-signature", f"not job {hello.job}'s session key speaks for peer {peer}")
+        raise Declined("wrong-signature", f"the session key of job {hello.job} did not sign for peer {peer}")
 
 
 def check_allow(
     domain: Domain, job: Job, k: int, allow: Allow, held: HeldVoucher | None
 ) -> HeldVoucher | None:
-    """Return an allow that is higher than the one held; None where it is not.
+    """Verify and return a payment voucher; return None if its total does not exceed that of `held`.
 
     Raises
     ------
     Declined
-        ``wrong-signature``.
+        ``wrong-signature`` if neither the session key nor the requester signed it.
     """
     total = int(allow.total)
     if held is not None and total <= held.total:
         return None
     signer = signer_of(allow_digest(domain, job.number, k, total), allow.signature)
     if signer not in (job.session_key, job.requester):
-        raise Declined("wrong-signature", f"the allow of {total} wei is not signed for job {job.number}")
+        raise Declined("wrong-signature", f"the voucher for {total} wei is not signed for job {job.number}")
     return HeldVoucher(total, Signature(allow.signature))
 
 
 def is_approved(domain: Domain, job: Job, k: int, batch: BatchFields, approval: Approval) -> bool:
-    """Tell whether an approval is the requester's."""
+    """Return whether the session key or the requester signed this approval of `batch`."""
     signer = signer_of(approval_digest(domain, job.number, k, batch), approval.signature)
     return signer in (job.session_key, job.requester)
 
 
 def check_unit(unit: Unit, fuel_limit_max: int = UNIT_FUEL_MAX) -> Refused | None:
-    """Return why a unit is not taken, whoever orders it; None where it may be."""
+    """Return a refusal if a unit exceeds the fuel or input limit, otherwise None."""
     if unit.fuel_limit > fuel_limit_max:
-        return Refused(unit.number, "fuel-limit", f"at most {fuel_limit_max} fuel are taken here")
+        return Refused(unit.number, "fuel-limit", f"this miner's fuel limit is {fuel_limit_max}")
     size = input_bytes(unit)
     if size > INPUT_BYTES_MAX:
-        return Refused(unit.number, "input-too-large", f"{size} bytes; at most {INPUT_BYTES_MAX}")
+        return Refused(unit.number, "input-too-large", f"{size} bytes exceed the limit of {INPUT_BYTES_MAX}")
     return None
 
 
 def check_blobs(unit: Unit, sizes: Mapping[bytes, int]) -> Refused | None:
-    """Return why a unit is not taken whose parts are not here, or not as long as it says; None if they are.
+    """Return a refusal if a blob of the unit is missing or differs from its declared size, otherwise None.
 
-    Parameters
-    ----------
-    unit
-        The unit.
-    sizes
-        Bytes of each blob that is here.
+    `sizes` maps the id of each stored blob to its length in bytes.
     """
     for part in unit.parts:
         if not isinstance(part, BlobPart):
@@ -162,15 +157,15 @@ def check_blobs(unit: Unit, sizes: Mapping[bytes, int]) -> Refused | None:
 
 
 def input_bytes(unit: Unit) -> int:
-    """Return how long a unit's input is said to be."""
+    """Return the declared length of a unit's input."""
     return sum(part.size if isinstance(part, BlobPart) else len(part.data) for part in unit.parts)
 
 
 def inline_bytes(unit: Unit) -> int:
-    """Return how many bytes of its input a unit brings with it."""
+    """Return the total length of a unit's inline input parts."""
     return sum(len(part.data) for part in unit.parts if isinstance(part, BytesPart))
 
 
 def unit_digest(unit: Unit) -> bytes:
-    """Return what tells a unit from another under the same number; how it is shown does not."""
+    """Hash a unit's fuel limit and input to detect a reused unit number. Ignores the `sealed` flag."""
     return blake3(msgspec.msgpack.encode((unit.fuel_limit, unit.parts)))

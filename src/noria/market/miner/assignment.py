@@ -1,7 +1,7 @@
-"""The state of one place: what was ordered, what runs, what waits for money, what was released.
+"""The state of one assignment: its queued and running units, and its held and released results.
 
-No waiting and no disk here; all methods belong to one event loop. `noria.market.miner.service` writes what is
-released into the journal before it lets this tell of it.
+This module does no I/O and runs on one event loop. `noria.market.miner.assignment_table` writes each receipt
+to the journal before the requester can see it.
 """
 
 from __future__ import annotations
@@ -48,49 +48,49 @@ from noria.work.ids import BlobId
 from noria.work.receipts import Receipt
 
 WINDOW: Final = 512
-"""Units of a place that may be here without being released."""
+"""Most units per assignment that are ordered but not yet released."""
 UNRELEASED_MAX: Final = 64
-"""Units that have run and are not released above which no further one of the place begins: a miner's risk."""
+"""Most started but unpaid units per assignment. Bounds the miner's loss."""
 UNTAKEN_MAX: Final = 2_048
 UNTAKEN_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
-"""Bytes of inputs that a place's units have brought along."""
+"""Most bytes of inline input in the unreleased units of one assignment."""
 ANSWER_BYTES_MAX: Final = 3 << 20
 FAILURES_MAX: Final = 4_096
 
 
 class Assignment:
-    """One place of one job.
+    """This miner's part in one job.
 
     Parameters
     ----------
     record
-        What is remembered of it; changed here, written by others.
-    job, place
-        As the chain has them.
-    signing
-        Of this miner.
+        Persistent state. This class updates it, and its callers write it to the journal.
+    job, on_chain
+        The job and the assignment as last read from the chain.
+    signer
+        Keys and weight rules for this miner's receipts.
     pinned
-        Whether the chain's specification pins the program.
+        Whether the chain specification pins the program.
 
     Attributes
     ----------
     peer
-        Who speaks for the job; None until somebody has said so.
-    is_here
-        Whether the present chain has this place.
+        The peer that acts for the requester; None before the first `Hello`.
+    is_canonical
+        Whether the assignment exists on the canonical chain.
     closing
-        Whether the job is over: nothing more is run or released.
+        Whether the job is over, so that no further unit runs or is released.
     problem
-        Why nothing more is run or released although the job goes on; empty if all is well.
+        The reason why work is suspended although the job continues; normally empty.
     paid, credited
-        Wei and weight that have come of its receipts, final or not.
+        Wei paid and weight credited, also in blocks that are not final.
     spent_seconds
-        Time that workers have given it, for fairness.
-    unwanted
-        Long outputs that a unit or a result has let go of; whoever has the disk does so too.
-    turn
-        Of its long outputs; see `noria.market.miner.outputs`.
+        Worker time used, for fair scheduling.
+    stale_outputs
+        Large outputs that are no longer needed. The caller drops them from the store.
+    generation
+        Identifies this activation to `noria.market.miner.outputs`.
     """
 
     def __init__(
@@ -140,18 +140,18 @@ class Assignment:
 
     @property
     def budget(self) -> int:
-        """Most that may be charged now."""
+        """Most wei that the miner may charge: the lower of voucher total and cap."""
         return min(self.record.allow_total, self.assignment.cap)
 
     @property
     def allow(self) -> HeldVoucher | None:
-        """The latest allow."""
+        """The latest payment voucher."""
         total, signature = self.record.allow_total, self.record.allow_signature
         return HeldVoucher(total, Signature(signature)) if signature else None
 
     @property
     def needed(self) -> int:
-        """Which total releases the next result that is held; 0 if none is."""
+        """The voucher total in wei that releases the next held result; 0 if no result is held."""
         return self.record.earned + self._price_of(self._held[0]) if self._held else 0
 
     def _price_of(self, unit: OrderedUnit) -> int:
@@ -168,7 +168,7 @@ class Assignment:
     # ------------------------------------------------------------ orders
 
     def order(self, unit: Unit) -> Refused | None:
-        """Take a unit, or say why not. The same one again changes nothing."""
+        """Queue a unit, or return a refusal. Ordering the same unit again has no effect."""
         number, digest = unit.number, unit_digest(unit)
         known = self.units.get(number)
         if known is not None:
@@ -196,55 +196,55 @@ class Assignment:
         if self.problem:
             return Refused(number, "full", self.problem)
         if len(self.units) >= WINDOW or len(self.results) >= UNTAKEN_MAX:
-            return Refused(number, "full", f"{len(self.units)} units are here: take results, or wait")
+            return Refused(number, "full", f"{len(self.units)} units in flight: acknowledge results or wait")
         if self._untaken_bytes > UNTAKEN_BYTES_MAX or len(self.failures) >= FAILURES_MAX:
-            return Refused(number, "full", "too much is here that was not taken")
+            return Refused(number, "full", "too many unacknowledged results: acknowledge them first")
         if self._inline_bytes + inline_bytes(unit) > INLINE_QUEUED_MAX:
-            return Refused(number, "full", "too many bytes of input wait: put what they share as a blob")
-        # Each unit that is under way has its room already: a receipt without one would leave a gap.
+            return Refused(number, "full", "too much inline input is queued: upload shared data as a blob")
+        # Reserve a range for each unit in flight: a later failure would leave a gap in the receipts.
         if not self.record.spent.has_room(len(self.units) + 1):
-            return Refused(number, "full", "its numbers are too scattered: count them up one by one")
+            return Refused(number, "full", "unit numbers are too scattered: use consecutive numbers")
         if len(self._held) >= UNRELEASED_MAX:
-            return Refused(number, "unpaid", f"{len(self._held)} results wait for an allow of {self.needed}")
+            return Refused(number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei")
         if self.record.earned >= self.assignment.cap:
-            return Refused(number, "unpaid", f"the place's cap of {self.assignment.cap} wei is used up")
+            return Refused(number, "unpaid", f"the assignment's cap of {self.assignment.cap} wei is used up")
         return None
 
     # ------------------------------------------------------------ running
 
     @property
     def queued(self) -> int:
-        """Units that have not begun."""
+        """Number of units that have not started."""
         return len(self._queue)
 
     @property
     def held(self) -> int:
-        """Results that wait for money."""
+        """Number of results that wait for a higher voucher or cap."""
         return len(self._held)
 
     @property
     def abandoned(self) -> int:
-        """Units that were given up after they had begun, and are not made up for."""
+        """Number of units that were cancelled after they had started and are not yet offset."""
         return len(self._abandoned)
 
     @property
     def unreleased(self) -> int:
-        """Units that run or have run and are not released; also those that were given up then."""
+        """Number of started but unreleased units, including abandoned ones."""
         return self.running + self._sealed + len(self._held) + self.abandoned
 
     def may_begin(self) -> bool:
-        """Tell whether a unit waits and may begin."""
+        """Return whether a queued unit may start."""
         return bool(self._queue) and self._goes_on and self.unreleased < UNRELEASED_MAX
 
     def begin(self) -> OrderedUnit:
-        """Take the next unit out of the queue; `may_begin` has said that there is one."""
+        """Dequeue the next unit and mark it as running. Check `may_begin` first."""
         unit = self._queue.popleft()
         unit.state, unit.begun_seconds = UnitStage.RUNNING, time.monotonic()
         self.running += 1
         return unit
 
     def finish(self, unit: OrderedUnit, finished: Finished) -> None:
-        """Note that a unit has run."""
+        """Record the result of a unit."""
         if not self._ended(unit):
             self._let_go(finished)
             return
@@ -252,7 +252,8 @@ class Assignment:
         if unit.sealed:
             record = self.record
             unit.state = UnitStage.SEALED
-            # Also if its seal was opened before a restart: the result must be the one of that seal.
+            # Also if the reveal was requested already: the result must match a commitment from before a
+            # restart.
             unit.nonce = self._signing.nonce(record.job, record.k, unit.number, finished.unit)
             unit.seal = seal(
                 self._signing.genesis_root,
@@ -271,7 +272,7 @@ class Assignment:
             self._hold(unit)
 
     def fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
-        """Note that a unit cannot be run here."""
+        """Record that this miner could not run a unit."""
         if self._ended(unit):
             self._drop(unit, reason, message)
 
@@ -287,7 +288,7 @@ class Assignment:
             self.tell()
 
     def _kept_parts(self, unit: OrderedUnit, finished: Finished) -> tuple[BytesPart | BlobPart, ...]:
-        """Keep what a certificate would need, and nothing else."""
+        """Return the input parts if a work certificate may need them."""
         return unit.parts if self._weight(unit, finished) else ()
 
     def _weight(self, unit: OrderedUnit, finished: Finished) -> int:
@@ -299,10 +300,10 @@ class Assignment:
         )
         return finished.fuel if carries and self.job.earns_credit else 0
 
-    # ------------------------------------------------------------ what the requester says
+    # ------------------------------------------------------------ requests
 
     def open(self, numbers: Iterable[int]) -> None:
-        """Let sealed results be released."""
+        """Allow the release of results for which only a commitment was sent."""
         for number in numbers:
             unit = self.units.get(number)
             if unit is None:
@@ -315,10 +316,10 @@ class Assignment:
     def cancel(
         self, numbers: Iterable[int], reason: str = "cancelled", message: str = ""
     ) -> list[OrderedUnit]:
-        """Give units up that are not released; return those whose futures must be stopped.
+        """Cancel unreleased units and return the running ones, which the caller must stop.
 
-        Those that have begun count as unreleased until they are made up for: otherwise a requester who takes
-        back what it has seen the seals of, or nothing, would have a miner work for nothing without end.
+        Started units count as unreleased until they are offset. Otherwise a requester could keep the miner
+        working for free by cancelling every unit, even after seeing its result commitment.
         """
         running = []
         for number in numbers:
@@ -339,7 +340,7 @@ class Assignment:
         return running
 
     def take(self, numbers: Iterable[int]) -> list[int]:
-        """Forget results and failures that have arrived; return the indices of the results."""
+        """Drop the results and failures that the requester has received; return their receipt indices."""
         indices = []
         for number in numbers:
             self.failures.pop(number, None)
@@ -366,7 +367,7 @@ class Assignment:
     # ------------------------------------------------------------ release
 
     def release(self) -> list[ReceiptRecord]:
-        """Give receipts to all results that the allow covers, in order; they are told once `released`."""
+        """Sign receipts, in order, for the results that the budget covers. `released` publishes them."""
         made = []
         while self._pays_for_next():
             unit = self._held[0]
@@ -419,7 +420,7 @@ class Assignment:
         )
 
     def released(self, records: Sequence[ReceiptRecord]) -> None:
-        """Tell of receipts that are on the disk."""
+        """Make results visible to the requester once their receipts are on disk."""
         for record in records:
             unit = self.units.pop(record.number, None)
             if unit is not None:
@@ -429,28 +430,28 @@ class Assignment:
         self.tell()
 
     def remember(self, record: ReceiptRecord) -> None:
-        """Hold a released result until it is taken."""
+        """Retain a released result until the requester acknowledges it."""
         untaken = unacknowledged_of(record)
         self.results[record.number] = untaken
         self._untaken_bytes += untaken.size
 
-    # ------------------------------------------------------------ answers
+    # ------------------------------------------------------------ responses
 
     def tell(self) -> None:
-        """Wake whoever waits for news."""
+        """Wake the pending `Collect` request."""
         self._news = True
         self._wakeup.set()
 
     def greet(self, peer: str) -> None:
-        """Let a peer speak for the job; everything is told anew."""
+        """Make `peer` the requester's peer and resend all unacknowledged results."""
         self.peer = peer
         self._collects += 1
         self.tell()
 
     async def wait_for_news(self, wait_seconds: float, again_seconds: float) -> bool:
-        """Wait until there is something to tell; return whether this is still the latest who asks.
+        """Wait up to `wait_seconds` for an update; return False if a newer request replaced this one.
 
-        What was told and not taken is told again after ``again_seconds``.
+        Unacknowledged results and failures count as an update again after `resend_seconds`.
         """
         loop = asyncio.get_running_loop()
         self._collects += 1
@@ -472,7 +473,7 @@ class Assignment:
         return mine == self._collects
 
     def collected(self, *, empty: bool = False) -> Collected:
-        """Return what there is to tell now."""
+        """Build the response to `Collect`. With `empty`, omit results, commitments and failures."""
         results: list[Result] = []
         failures: list[Failure] = []
         seals: list[Seal] = []
@@ -489,7 +490,7 @@ class Assignment:
                 for unit in self.units.values()
                 if unit.state is UnitStage.SEALED and unit.seal is not None
             ]
-            # What does not fit follows at once.
+            # If some entries did not fit, answer the next request immediately.
             self._news = len(results) < len(self.results) or len(failures) < len(self.failures)
             self._sent_seconds = asyncio.get_running_loop().time()
         return Collected(
@@ -508,9 +509,9 @@ class Assignment:
         )
 
     def known(self) -> list[int]:
-        """Return the units that are here and not taken."""
+        """Return the numbers of all units that are in flight or unacknowledged."""
         return [*self.units, *self.results, *self.failures]
 
 
 def _taken(number: int) -> Refused:
-    return Refused(number, "number-taken", "another unit has this number, or it was taken already")
+    return Refused(number, "number-taken", "this unit number is in use or was acknowledged: use a new one")

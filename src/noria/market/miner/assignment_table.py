@@ -1,4 +1,4 @@
-"""All places of a miner: taken on, resumed, given up; released receipts written, batches settled."""
+"""A miner's active assignments: admission, recovery, eviction, receipt release and settlement tasks."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ from noria.work.ids import BlobId, ProgramId
 from noria.work.workers import WorkerPool
 
 ASSIGNMENTS_MAX: Final = 256
-"""Places that are taken care of at once."""
+"""Most assignments that are active at once."""
 PAUSE_SECONDS: Final = 0.1
-"""Between two looks at one place."""
+"""Minimum time between two settlement steps of one assignment."""
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True, eq=False)
 class ActiveAssignment:
-    """A place that is taken care of."""
+    """An assignment in memory, with its settler and settlement task."""
 
     session: Assignment
     settler: Settler
@@ -52,29 +52,29 @@ class ActiveAssignment:
 
 
 class AssignmentTable:
-    """The places that one miner takes care of. Belongs to one event loop.
+    """The active assignments of one miner. Use it from one event loop.
 
     Parameters
     ----------
     access, chain
-        The chain, and the market's contracts as this miner uses them.
-    journal, deliveries, keeper
-        Open; they are not closed.
+        Access to the chain and to the market contracts.
+    journal, uploads, archive
+        Open stores. The caller closes them.
     pool, workers
-        Runs units and nothing else; it is not closed.
-    signing, domain, rules
-        Who signs, for which chain, by which rules.
+        A pool reserved for market units, and its number of workers. The caller closes it.
+    signer, domain, rules
+        The miner's keys, the chain's EIP-712 domain and its market parameters.
     pinned
-        Programs that the chain's specification pins.
+        Programs that the chain specification pins.
     clock
-        Unix seconds.
+        Returns the time in Unix seconds.
 
     Attributes
     ----------
-    shop
-        Has units run.
+    scheduler
+        Submits the units of all assignments to the pool.
     problem
-        Why nothing is released any more; empty if all is well.
+        The reason why the miner has stopped releasing results; normally empty.
     """
 
     def __init__(
@@ -103,28 +103,28 @@ class AssignmentTable:
         self._at: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}
         self._next_id = 1
-        self._tasks = BackgroundTasks("market places")
+        self._tasks = BackgroundTasks("market assignments")
 
     def __iter__(self) -> Iterator[ActiveAssignment]:
         return iter(list(self._live.values()))
 
     def at(self, job: int, k: int) -> ActiveAssignment | None:
-        """Return the place that is taken care of under these numbers."""
+        """Return the active assignment with this job number and index, if any."""
         return self._at.get((job, k))
 
     def programs(self) -> frozenset[bytes]:
-        """Return the programs of all places that are taken care of."""
+        """Return the program ids of all active assignments."""
         return frozenset(live.session.record.program for live in self._live.values())
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ life cycle
 
     async def start(self) -> None:
-        """Take up what the journal has.
+        """Resume the open assignments in the journal.
 
         Raises
         ------
-        JournalError, ChainAccessError
-            Where that cannot be read.
+        MinerJournalError, ChainAccessError
+            If reading the journal or the chain fails.
         """
         self._next_id = 1 + max([record.id for record in await self._journal.assignments(limit=1)], default=0)
         waiting = await self._journal.open_assignments(ASSIGNMENTS_MAX)
@@ -133,7 +133,7 @@ class AssignmentTable:
             await self.resume(record)
 
     async def stop(self) -> None:
-        """Stop; what is written is finished, what runs is given up and ordered again by its requesters."""
+        """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         await self.shop.close()
         for live in self:
             for unit in live.session.units.values():
@@ -142,11 +142,11 @@ class AssignmentTable:
         await self._tasks.stop()
 
     async def resume(self, record: AssignmentRecord) -> None:
-        """Take a place up that the journal has."""
+        """Activate an assignment from its journal record."""
         job = await self._chain.job(record.job)
         assignment = None if job is None else await self._chain.assignment(record.job, record.k)
         if job is None or assignment is None or agreement_hash(job, assignment) != record.mark:
-            # Nothing is known of it but what the journal says; it may come back with another branch.
+            # Only the journal has the assignment, but a reorganisation may bring it back.
             job, assignment = _remembered(record, self._signing)
         live = await self._begin(record, job, assignment)
         live.session.is_here = agreement_hash(job, assignment) == record.mark
@@ -154,7 +154,7 @@ class AssignmentTable:
         live.wake.set()
 
     async def _remember(self, live: ActiveAssignment) -> None:
-        """Take up the results that the requester has not taken."""
+        """Load the unacknowledged results from the journal."""
         assignment, turn = live.session.record.id, live.session.turn
         receipts = await self._journal.untaken(assignment)
         long = [(BlobId(Hash32(r.output_id)), r.output_bytes) for r in receipts if r.output is None]
@@ -191,20 +191,20 @@ class AssignmentTable:
         return live
 
     async def admit(self, program: Hash32, job: Job, assignment: ChainAssignment) -> ActiveAssignment:
-        """Take a place on, or up again.
+        """Activate a new or previously evicted assignment.
 
         Raises
         ------
         Declined
-            ``busy`` where there are too many, all of which are worth more.
-        ChainAccessError, JournalError
-            Where it cannot be done now.
+            ``busy`` if the table is full of more valuable assignments.
+        ChainAccessError, MinerJournalError
+            If the chain or the journal is unavailable.
         """
         mark = agreement_hash(job, assignment)
         live = self._find(job.number, assignment.k, mark)
         if live is not None:
             if live.settler.finished:
-                raise Declined("busy", f"what is left of job {job.number} is put away")
+                raise Declined("busy", f"job {job.number} is being cleaned up: try again later")
             self._at[job.number, assignment.k] = live
             live.wake.set()
             return live
@@ -246,7 +246,7 @@ class AssignmentTable:
         return live
 
     def _find(self, job: int, k: int, mark: bytes) -> ActiveAssignment | None:
-        """Return the place that is taken care of, though its numbers may stand for another one at present."""
+        """Find an active assignment, even if its job number now refers to a different job."""
         for live in self._live.values():
             record = live.session.record
             if (record.job, record.k, record.mark) == (job, k, mark):
@@ -254,7 +254,7 @@ class AssignmentTable:
         return None
 
     async def _make_room(self, record: AssignmentRecord | None) -> None:
-        """Let go of the place that has earned least for its age, if there would be one too many."""
+        """If the table is full, evict the assignment that has earned least for its age."""
         if len(self._live) < ASSIGNMENTS_MAX:
             return
         gas_wei = COMMIT_GAS * await self._chain.gas_price()
@@ -263,26 +263,27 @@ class AssignmentTable:
             key=lambda live: self._rank(live.session.record),
             default=None,
         )
-        # Whoever was let go comes back only if it is worth more: otherwise places would take turns for ever.
+        # An evicted assignment returns only if it ranks higher, or assignments would evict each other for
+        # ever.
         if least is None or (record is not None and self._rank(record) < self._rank(least.session.record)):
-            raise Declined("busy", f"this miner works for {ASSIGNMENTS_MAX} jobs already")
+            raise Declined("busy", f"this miner already has {ASSIGNMENTS_MAX} assignments: try again later")
         _log.info("market_place_let_go", job=least.session.record.job, k=least.session.record.k)
         await self._let_go(least)
 
     def _rank(self, record: AssignmentRecord) -> tuple[float, int]:
-        """Return what decides which of two places stays: wei per second of its age, then which is younger."""
+        """Return the eviction rank, lowest first: wei per second of age, then order of admission."""
         return record.earned / max(1.0, self._clock() - record.opened), record.id
 
     async def _let_go(self, live: ActiveAssignment) -> None:
-        """Take no more care of a place that goes on; what its requester has paid for stays."""
+        """Deactivate an unfinished assignment, but keep the results that the requester has paid for."""
         session = live.session
         self._leave(live)
-        for unit in session.cancel(list(session.units), "cancelled", "this miner works for other jobs"):
+        for unit in session.cancel(list(session.units), "cancelled", "this miner evicted the assignment"):
             self.shop.stop(unit)
         self.release(session)
         assignment = session.record.id
         self._deliveries.let_go(assignment)
-        # Whoever has asked for the room may not wait so long; it is done all the same.
+        # The clean-up must finish even if the request that caused the eviction is cancelled.
         releasing = self._tasks.spawn(self._release_inputs(assignment))
         self._releasing[assignment] = releasing
         releasing.add_done_callback(lambda _: self._releasing.pop(assignment, None))
@@ -304,7 +305,7 @@ class AssignmentTable:
     # ------------------------------------------------------------ release
 
     def release(self, session: Assignment) -> None:
-        """Write what may be released, and tell of it when it is on the disk; let go of what nobody wants."""
+        """Journal the payable results and publish them once they are on disk. Drop stale outputs."""
         if session.unwanted:
             unwanted, session.unwanted = session.unwanted, []
             self._tasks.spawn(self._drop(session.record.id, session.turn, unwanted))
@@ -323,13 +324,13 @@ class AssignmentTable:
     ) -> None:
         error = None if done.cancelled() else done.exception()
         if done.cancelled() or error is not None:
-            self.fail(error or MinerJournalError("it was closed"))
+            self.fail(error or MinerJournalError("the journal was closed"))
             return
         session.released(records)
         self.shop.fill()
 
     def fail(self, error: BaseException) -> None:
-        """Release nothing more: the journal cannot be written."""
+        """Stop releasing results after a journal failure."""
         if not self.problem:
             self.problem = "this miner cannot write its journal"
             _log.error("market_journal_failed", reason=str(error))
@@ -347,7 +348,7 @@ class AssignmentTable:
                 self.fail(error)
                 return
             except Exception as error:
-                # Work that may not be paid must not go on; the next block is another chance.
+                # Suspend work that might go unpaid, and retry at the next block.
                 _log.exception("market_step_failed", job=session.record.job, k=session.record.k)
                 session.problem = f"this miner cannot settle the job: {type(error).__name__}"
             else:
@@ -356,17 +357,17 @@ class AssignmentTable:
                     self.release(session)
                     self.shop.fill()
             await asyncio.sleep(PAUSE_SECONDS)
-        # In this order: it is not taken on again before everything is let go.
+        # Remove it from the table last, so that it cannot be readmitted before its blobs are released.
         self._deliveries.let_go(session.record.id)
         await asyncio.to_thread(self._release_blobs, session.record.id)
         self._leave(live)
 
     def _looked(self, session: Assignment) -> None:
-        """Go on with a job, or stop its units if it is over."""
+        """React to fresh chain state: continue the job, or stop its units if it is over."""
         if session.closing or not session.is_here:
             reason, message = "closing", "the job is over"
             if not session.closing:
-                reason, message = "cancelled", "the chain has taken the job back"
+                reason, message = "cancelled", "a reorganisation removed the job"
             for unit in session.cancel(list(session.units), reason, message):
                 self.shop.stop(unit)
         self.release(session)
@@ -387,13 +388,13 @@ class AssignmentTable:
 
 
 def _is_owed(live: ActiveAssignment, gas_wei: int) -> bool:
-    """Tell whether money would be lost with a place: more than a commit costs, or anything that was sent."""
+    """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch."""
     session = live.session
     return session.record.earned - session.assignment.committed > gas_wei or live.settler.is_owed
 
 
 def _remembered(record: AssignmentRecord, signing: Signing) -> tuple[Job, ChainAssignment]:
-    """Stand for a job and a place that the present chain does not have; what counts is read when it does."""
+    """Build placeholders for a job and an assignment until they return to the canonical chain."""
     nobody, zero = Address(bytes(20)), Wei(0)
     job = Job(
         number=record.job,

@@ -1,4 +1,4 @@
-"""From released receipts to batches, and what is kept of those that may be drawn (protocol 4.5, 5.5)."""
+"""Build batches from receipts and archive them for work certificates (protocol 4.5, 5.5)."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ _log = structlog.get_logger(__name__)
 
 
 class NotArchived(Exception):
-    """A batch cannot be kept, so that it must not be credited; the message says why."""
+    """Archiving a batch failed, so the miner must not claim credit for it."""
 
 
 class BatchArchive:
-    """Builds batches from the journal and gives those that will be credited to the miner's own work.
+    """Builds batches from the journal and stores those that earn credit in the work archive.
 
     Parameters
     ----------
     work
-        Where blocks find what they must show.
+        The archive from which the miner builds the certificates of its blocks.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class BatchArchive:
     async def build(
         self, assignment: AssignmentRecord, first: int, count: int
     ) -> tuple[Batch, list[ReceiptRecord]]:
-        """Return a batch of released receipts, with what the journal has of them."""
+        """Return the batch of `count` receipts from index `first`, and their journal records."""
         records = await self._journal.receipts(assignment.id, first, count)
         return await asyncio.to_thread(self._build, assignment, records), records
 
@@ -71,28 +71,28 @@ class BatchArchive:
         )
 
     def has(self, root: Hash32) -> bool:
-        """Tell whether a batch is kept. Looks at the disk."""
+        """Return whether a batch is archived. Reads the disk."""
         return self._work.has(root)
 
     async def keep(
         self, assignment: AssignmentRecord, batch: Batch, records: Sequence[ReceiptRecord]
     ) -> None:
-        """Keep a batch with the inputs of what carries weight.
+        """Archive a batch with the inputs of its weighted units.
 
         Raises
         ------
         NotArchived
-            Where that is not possible.
+            If reading an input or writing the archive fails.
         """
         program = ProgramId(Hash32(assignment.program))
         units = [ArchivedUnit(program, BlobId(Hash32(record.input)), record.fuel_limit) for record in records]
         try:
             await asyncio.to_thread(self._work.keep, batch, units, self._inputs(records))
         except (OSError, BlobStoreError, ValueError) as error:
-            raise NotArchived(f"batch {batch.commitment.root.hex()} cannot be kept: {error}") from error
+            raise NotArchived(f"cannot archive batch {batch.commitment.root.hex()}: {error}") from error
 
     def _inputs(self, records: Iterable[ReceiptRecord]) -> Iterator[tuple[bytes, ...]]:
-        """Read inputs as they are asked for: together they may be larger than memory."""
+        """Yield the inputs lazily, because together they may not fit in memory."""
         blobs: dict[bytes, bytes] = {}
         for record in records:
             parts = []
@@ -107,17 +107,17 @@ class BatchArchive:
                 parts.append(blobs[part.blob])
             yield tuple(parts)
 
-    def forget_old(self, counting: Set[Hash32], pending: Set[Hash32]) -> list[Hash32]:
-        """Let batches go that nobody can ask for any more; return them. Reads and writes the disk.
+    def forget_old(self, in_window: Set[Hash32], pending: Set[Hash32]) -> list[Hash32]:
+        """Delete the batches that no certificate can select, and return their roots. Blocks on the disk.
 
         Parameters
         ----------
-        counting
-            Those that are credited and still in the window.
+        in_window
+            Roots of credited batches that still count as weight.
         pending
-            Those that may yet be credited.
+            Roots of batches that may still be credited.
         """
-        gone = [root for root in self._work.roots() if root not in counting and root not in pending]
+        gone = [root for root in self._work.roots() if root not in in_window and root not in pending]
         for root in gone:
             self._work.forget(root)
         if gone:

@@ -1,8 +1,8 @@
-"""When receipts become a batch, and when a batch goes on chain, as a pure rule.
+"""Pure rules for when to offer a batch and when to commit it.
 
-Gas is paid for each transaction, whatever is in it. So receipts wait until they are worth many times their
-gas, and a batch that was offered too early gives way to a longer one. When a job closes, what is left
-is committed as soon as it is worth its gas. Nothing is sent that costs more than it brings.
+A commit costs the same gas for any batch size. Receipts therefore accumulate until they are worth many times
+that gas, and a longer batch replaces one that was offered too early. When a job closes, the miner commits the
+remainder as soon as it covers its gas. The miner never sends a transaction that costs more than it earns.
 """
 
 from __future__ import annotations
@@ -14,54 +14,54 @@ from typing import Final
 from noria.work.batches import BATCH_RECEIPTS_MAX
 
 COMMIT_GAS: Final = 140_000
-"""To commit the first batch of a place with its approval, which also pays it. Other commits take less."""
+"""Gas to commit and pay an assignment's first batch with its approval. Other commits use less."""
 PAY_GAS: Final = 80_000
 PAY_BATCH_GAS: Final = 16_000
-"""To have committed batches paid: for the transaction, and for each batch in it."""
+"""Gas to pay committed batches: per transaction, and per batch in it."""
 CREDIT_GAS: Final = 75_000
 CREDIT_BATCH_GAS: Final = 45_000
-"""To have paid batches credited."""
+"""Gas to credit paid batches: per transaction, and per batch in it."""
 GAS_MARGIN: Final = 2
-"""A transaction may cost so many times what gas costs now: the base fee can rise until a block takes it."""
+"""Safety factor on the current gas price, because the base fee can rise before inclusion."""
 WORTH: Final = 20
-"""A batch of a running job goes on chain once it is worth this many times its gas: gas takes 5 % at most."""
+"""A running job's batch must be worth this multiple of its gas cost, so gas takes at most 5 %."""
 PATIENCE_BLOCKS: Final = 4
-"""How long an approval is waited for before a batch is committed with the allow."""
+"""Blocks to wait for an approval before committing with the payment voucher."""
 BATCH_FUEL_MAX: Final = 2**56 - 1
 
 
 class Step(Enum):
-    """What to do next about a place's receipts."""
+    """The next action for an assignment's uncommitted receipts."""
 
     WAIT = "wait"
     OFFER = "offer"
-    """Join everything that is ready to one batch, in place of the one that is offered."""
+    """Offer all ready receipts as one batch, replacing the current offer."""
     COMMIT = "commit"
-    """Send the batch that is offered."""
+    """Commit the offered batch."""
 
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """A place's receipts that are not committed.
+    """The state of an assignment's uncommitted receipts.
 
     Attributes
     ----------
     offered
-        Receipts of the batch that is offered; 0 if none is.
+        Number of receipts in the offered batch; 0 without an offer.
     approved, fixed
-        Whether the requester has approved it, and whether it may have been sent already.
+        Whether the requester has approved the offered batch, and whether its commit may have been sent.
     age_blocks
-        Since it was offered.
+        Blocks since the offer.
     offered_wei, ready_wei
-        What it pays the miner, and what a batch of everything would.
+        The miner's income from the offered batch, and from a batch of all ready receipts.
     ready
-        Receipts that a batch could have now.
+        Number of receipts that a new batch would contain.
     gas_price_wei
-        What gas costs now.
+        Current price per gas.
     credits
-        Whether the batch earns credit, for which there is a transaction of its own.
+        Whether the batch earns credit, which needs a separate transaction.
     flush
-        Whether the requester has said that no more units come for now.
+        Whether the requester has signalled that it has no more units for now.
     closing
         Whether the job is over.
     """
@@ -80,7 +80,7 @@ class Situation:
 
 
 def next_step(at: Situation) -> Step:
-    """Decide what to do."""
+    """Decide whether to wait, offer a batch or commit the offered batch."""
     if not at.offered:
         is_due = at.flush or at.closing or at.ready >= BATCH_RECEIPTS_MAX or _is_worth(at, at.ready_wei)
         return Step.OFFER if at.ready and is_due else Step.WAIT
@@ -90,8 +90,8 @@ def next_step(at: Situation) -> Step:
     grows = at.ready > at.offered
     is_full = at.offered >= BATCH_RECEIPTS_MAX
     if at.closing:
-        # An approved batch is paid at once; what follows it gets a batch of its own, unless only both
-        # together are worth their gas.
+        # An approved batch is paid immediately. Later receipts get their own batch, unless only the combined
+        # batch covers its gas.
         joins = not at.approved or (
             commit is Step.WAIT and covers(at.ready_wei, _gas_to_pay(False), at.gas_price_wei)
         )
@@ -102,22 +102,22 @@ def next_step(at: Situation) -> Step:
 
 
 def covers(income_wei: int, gas: int, gas_price_wei: int) -> bool:
-    """Tell whether an income is at least what a transaction may cost."""
+    """Return whether an income covers the cost of a transaction, including `GAS_MARGIN`."""
     return income_wei >= GAS_MARGIN * gas * gas_price_wei
 
 
 def pay_gas(batches: int) -> int:
-    """Return the gas of having so many committed batches of a place paid in one transaction."""
+    """Return the gas to pay `batches` committed batches of one assignment in one transaction."""
     return PAY_GAS + batches * PAY_BATCH_GAS
 
 
 def credit_gas(batches: int) -> int:
-    """Return the gas of having so many paid batches of a place credited in one transaction."""
+    """Return the gas to credit `batches` paid batches of one assignment in one transaction."""
     return CREDIT_GAS + batches * CREDIT_BATCH_GAS
 
 
 def _gas_to_pay(approved: bool) -> int:
-    """Return the gas from a batch that is offered to its money."""
+    """Return the total gas to commit and pay an offered batch."""
     return COMMIT_GAS if approved else COMMIT_GAS + pay_gas(1)
 
 

@@ -1,4 +1,4 @@
-"""What a miner has earned, place by place and in all, and what it does now."""
+"""Reports of a miner's earnings and current activity."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from noria.primitives.types import Address, Wei
 
 @dataclass(frozen=True, slots=True)
 class AssignmentEarnings:
-    """What one place has brought.
+    """The earnings of one assignment.
 
     Attributes
     ----------
     state
-        ``open``, ``closing``, ``ended``, or ``gone`` where a reorganisation has taken it back for ever.
+        ``open``, ``closing``, ``ended``, or ``gone`` if a reorganisation removed it permanently.
     receipts, fuel, weight
-        Of all that was released.
+        Number of released receipts, and their total fuel and weight.
     price
         Wei per fuel, without royalty.
     earned, committed, paid
-        Wei, royalty and protocol fee included: of all receipts, of those on chain, of those paid.
+        Price in wei of the released, committed and paid receipts, including royalty and protocol fee.
     credited
-        Weight.
+        Weight of the credited batches.
     gas
         Wei spent on transactions.
     opened
-        Unix seconds.
+        Time of admission in Unix seconds.
     """
 
     job: int
@@ -49,7 +49,7 @@ class AssignmentEarnings:
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """Sums over all places there ever were; as in `PlaceEarnings`."""
+    """Lifetime totals over all assignments, in the units of `AssignmentEarnings`."""
 
     jobs: int
     fuel: int
@@ -61,7 +61,7 @@ class Totals:
 
 @dataclass(frozen=True, slots=True)
 class Earnings:
-    """A miner's ledger: the latest places first."""
+    """A miner's earnings per assignment, newest first, and in total."""
 
     assignments: tuple[AssignmentEarnings, ...]
     totals: Totals
@@ -69,20 +69,20 @@ class Earnings:
 
 @dataclass(frozen=True, slots=True)
 class MarketStatus:
-    """What a miner does for others now.
+    """A miner's current market activity.
 
     Attributes
     ----------
     ask_price
-        Wei per fuel; None where it is not registered.
+        Wei per fuel; None if the miner is not registered.
     workers, running, queued
-        Units at once, in the pool, and waiting.
+        Number of workers, of units in the pool, and of units that wait for it.
     assigned
-        Places that were drawn lately.
+        Number of assignments recently drawn for this miner.
     problem
-        Why nothing is released; empty if all is well.
-    sessions
-        Its places.
+        The reason why the miner has stopped releasing results; normally empty.
+    assignments
+        The assignments that are currently active.
     """
 
     miner: Address
@@ -98,11 +98,11 @@ class MarketStatus:
 def report(
     records: Sequence[AssignmentRecord], live: Mapping[int, Assignment], totals: Mapping[str, int]
 ) -> Earnings:
-    """Join what the journal has with what is going on."""
+    """Combine journal records with the newer figures of the active assignments."""
     paid = sum(session.paid - session.record.paid for session in live.values())
     credited = sum(session.credited - session.record.credited for session in live.values())
     return Earnings(
-        tuple(_assignment(record, live.get(record.id)) for record in records),
+        tuple(_earnings_of(record, live.get(record.id)) for record in records),
         Totals(
             jobs=totals["jobs"],
             fuel=totals["fuel"],
@@ -114,7 +114,7 @@ def report(
     )
 
 
-def _assignment(record: AssignmentRecord, session: Assignment | None) -> AssignmentEarnings:
+def _earnings_of(record: AssignmentRecord, session: Assignment | None) -> AssignmentEarnings:
     state = record.state
     if session is not None and session.closing and state == "open":
         state = "closing"

@@ -1,4 +1,4 @@
-"""Sets of unit numbers, which mostly come one after the other."""
+"""A compact set for unit numbers, which are mostly consecutive."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from typing import Final
 import msgspec
 
 RANGES_MAX: Final = 65_536
-"""Most ranges of a set: a requester who scatters its numbers takes no more memory than that."""
+"""Most ranges per set. Bounds the memory that a requester can use with scattered numbers."""
 
 _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[int, int]])
 
 
 class TooScattered(ValueError):
-    """A number that would make one range too many."""
+    """Adding a number would exceed `RANGES_MAX` ranges."""
 
 
 class IntervalSet:
-    """Numbers from 0 on, held as ranges.
+    """A set of non-negative integers, stored as ranges.
 
     Examples
     --------
@@ -38,8 +38,8 @@ class IntervalSet:
         self._lasts: list[int] = []
 
     def __contains__(self, number: int) -> bool:
-        place = bisect_right(self._firsts, number) - 1
-        return place >= 0 and number <= self._lasts[place]
+        index = bisect_right(self._firsts, number) - 1
+        return index >= 0 and number <= self._lasts[index]
 
     def __len__(self) -> int:
         return sum(last - first + 1 for first, last in self.ranges())
@@ -49,57 +49,57 @@ class IntervalSet:
         return zip(self._firsts, self._lasts, strict=True)
 
     def has_room(self, count: int = 1) -> bool:
-        """Tell whether any so many numbers may be added."""
+        """Return whether `count` arbitrary numbers would fit."""
         return len(self._firsts) + count <= RANGES_MAX
 
     def add(self, number: int) -> None:
-        """Add a number; one that is there changes nothing.
+        """Add a number if it is not in the set.
 
         Raises
         ------
         TooScattered
-            Where that would make one range too many.
+            If the set would exceed `RANGES_MAX` ranges.
         """
-        place = bisect_right(self._firsts, number) - 1
-        if place >= 0 and number <= self._lasts[place]:
+        index = bisect_right(self._firsts, number) - 1
+        if index >= 0 and number <= self._lasts[index]:
             return
-        joins_left = place >= 0 and self._lasts[place] == number - 1
-        joins_right = place + 1 < len(self._firsts) and self._firsts[place + 1] == number + 1
+        joins_left = index >= 0 and self._lasts[index] == number - 1
+        joins_right = index + 1 < len(self._firsts) and self._firsts[index + 1] == number + 1
         if joins_left and joins_right:
-            self._lasts[place] = self._lasts.pop(place + 1)
-            del self._firsts[place + 1]
+            self._lasts[index] = self._lasts.pop(index + 1)
+            del self._firsts[index + 1]
         elif joins_left:
-            self._lasts[place] = number
+            self._lasts[index] = number
         elif joins_right:
-            self._firsts[place + 1] = number
+            self._firsts[index + 1] = number
         elif self.has_room():
-            self._firsts.insert(place + 1, number)
-            self._lasts.insert(place + 1, number)
+            self._firsts.insert(index + 1, number)
+            self._lasts.insert(index + 1, number)
         else:
-            raise TooScattered(f"unit numbers in more than {RANGES_MAX} pieces: count them up one by one")
+            raise TooScattered(f"unit numbers form more than {RANGES_MAX} ranges: use consecutive numbers")
 
     def encode(self) -> bytes:
-        """Return the set for keeping."""
+        """Serialise the set as a MessagePack list of ranges."""
         return msgspec.msgpack.encode(list(self.ranges()))
 
 
 def decode_numbers(data: bytes) -> IntervalSet:
-    """Read a set back.
+    """Decode the output of `IntervalSet.encode`.
 
     Raises
     ------
     ValueError
-        Where these are not a set's bytes.
+        If `data` is not a valid encoding.
     """
     found = IntervalSet()
     try:
         ranges = _DECODER.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise ValueError(f"no set of numbers: {error}") from None
+        raise ValueError(f"invalid interval set: {error}") from None
     if len(ranges) > RANGES_MAX or any(first > last or first < 0 for first, last in ranges):
-        raise ValueError("no set of numbers: its ranges are none")
+        raise ValueError("invalid interval set: too many ranges, or a negative or reversed range")
     if any(next_first <= last + 1 for (_, last), (next_first, _) in pairwise(ranges)):
-        raise ValueError("no set of numbers: its ranges are not in order")
+        raise ValueError("invalid interval set: ranges are not sorted and separate")
     found._firsts = [first for first, _ in ranges]
     found._lasts = [last for _, last in ranges]
     return found

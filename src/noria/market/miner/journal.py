@@ -1,8 +1,8 @@
-"""What a miner must not forget: allows, released receipts, outputs until they are taken, batches, earnings.
+"""A miner's durable state: payment vouchers, receipts, unacknowledged results, batches and earnings.
 
-One SQLite file. Writes come from the event loop, wait together, and are on the disk when they return: what is
-released or relied upon is written first and sent afterwards. What costs nothing is not kept: units that were
-ordered and not released are ordered again after a restart.
+The journal is one SQLite file with group commit: a write returns once it is on disk. The miner writes data
+before it sends or relies on it. Unreleased units are not stored, because they are unpaid and the requester
+orders them again after a restart.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from noria.primitives.types import Hash32
 
 SCHEMA: Final = 1
 WAITING_MAX: Final = 100_000
-"""Statements that wait to be written; a disk that is slower than that must not fill the memory."""
+"""Most queued statements. Keeps a slow disk from exhausting memory."""
 ASSIGNMENTS_MAX: Final = 10_000
-"""Ended places whose earnings are remembered one by one."""
+"""Most ended assignments that keep their own earnings record."""
 
 _SUMS: Final = ("earned", "paid", "gas", "fuel", "credited", "jobs")
 
@@ -66,15 +66,15 @@ CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value BLOB NOT NULL) WI
 
 
 class MinerJournalError(Exception):
-    """The journal cannot be used; the message says what to do."""
+    """The journal cannot be opened, read or written."""
 
 
 class JournalForeign(MinerJournalError):
-    """The file is another miner's, or of another chain, or no journal."""
+    """The file belongs to another miner or chain, or has an unknown schema version."""
 
 
 class MinerJournal:
-    """The journal of one miner on one chain. Made by `open_journal`; its methods belong to one event loop."""
+    """The journal of one miner on one chain. Create it with `open_journal` and use it from one loop."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -87,15 +87,17 @@ class MinerJournal:
         self._write_to: sqlite3.Connection | None = None
         self._read_from: sqlite3.Connection | None = None
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ life cycle
 
     async def open(self, genesis_root: Hash32, miner: bytes) -> None:
-        """Open the file, which is made if it is not there.
+        """Open the file, creating it if necessary.
 
         Raises
         ------
-        JournalForeign, JournalError
-            Where it is another's, or cannot be used.
+        JournalForeign
+            If it belongs to another miner, chain or schema version.
+        MinerJournalError
+            If SQLite cannot use it.
         """
         loop = asyncio.get_running_loop()
         try:
@@ -104,14 +106,14 @@ class MinerJournal:
         except sqlite3.DatabaseError as error:
             await self.close()
             raise MinerJournalError(
-                f"{self._path} cannot be used: {error}; restore it, or remove it and lose what it remembers"
+                f"{self._path} cannot be used: {error}; restore it, or delete it and lose its records"
             ) from error
         except BaseException:
             await self.close()
             raise
 
     async def close(self) -> None:
-        """Write what waits, and close the file."""
+        """Flush queued writes and close the file."""
         if self._flushing is not None:
             await asyncio.gather(self._flushing, return_exceptions=True)
         loop = asyncio.get_running_loop()
@@ -129,7 +131,7 @@ class MinerJournal:
             (version,) = connection.execute("PRAGMA user_version").fetchone()
             if version not in (0, SCHEMA):
                 raise JournalForeign(
-                    f"{self._path} is of version {version}, not {SCHEMA}: use this node's own folder"
+                    f"{self._path} has schema version {version}, not {SCHEMA}: use this node's own folder"
                 )
             run_script(connection, _TABLES)
             connection.execute(f"PRAGMA user_version = {SCHEMA}")
@@ -148,21 +150,21 @@ class MinerJournal:
     # ------------------------------------------------------------ writing
 
     async def write(self, *statements: Statement) -> None:
-        """Write; what was written before is never lost without this.
+        """Write statements atomically, after all earlier ones, and wait until they are on disk.
 
         Raises
         ------
         MinerJournalError
-            Where it cannot be written: rely on nothing of it, send nothing.
+            If the write fails. The caller must not send or rely on the data.
         """
         await asyncio.shield(self.write_soon(*statements))
 
     def write_soon(self, *statements: Statement) -> asyncio.Future[None]:
-        """Like `write`, in the order of calls; the future says when it is on the disk."""
+        """Queue statements in call order. The future completes when they are on disk."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_looked_at)
         if self._broken is None and len(self._waiting) > WAITING_MAX:
-            self._broken = MinerJournalError(f"{self._path}: the disk does not keep up")
+            self._broken = MinerJournalError(f"{self._path}: the disk cannot keep up with writes")
         if self._broken is not None:
             future.set_exception(self._broken)
             return future
@@ -182,7 +184,7 @@ class MinerJournal:
                 await loop.run_in_executor(self._writer, self._apply, statements)
             except (sqlite3.Error, OSError) as problem:
                 error = self._broken = MinerJournalError(
-                    f"{self._path} cannot be written: {problem}; nothing more is released until a restart"
+                    f"{self._path} cannot be written: {problem}; restart the node to release results again"
                 )
             for waiter in waiters:
                 if waiter.done():
@@ -195,7 +197,7 @@ class MinerJournal:
     def _apply(self, statements: Sequence[Statement]) -> None:
         connection = self._write_to
         if connection is None:
-            raise sqlite3.OperationalError("it is closed")
+            raise sqlite3.OperationalError("the journal is closed")
         with transaction(connection):
             for text, values in statements:
                 connection.execute(text, values)
@@ -212,21 +214,21 @@ class MinerJournal:
             raise MinerJournalError(f"{self._path} cannot be read: {error}") from error
 
     async def assignment(self, job: int, k: int, mark: bytes) -> AssignmentRecord | None:
-        """Return a place."""
+        """Return the assignment with this job number, index and agreement hash, if any."""
         query = f"SELECT {ASSIGNMENT_COLUMNS} FROM place WHERE job = ? AND k = ? AND mark = ?"
         return await self._read(
             lambda connection: next(map(assignment_of, connection.execute(query, (job, k, mark))), None)
         )
 
     async def assignments(self, *, limit: int) -> list[AssignmentRecord]:
-        """Return places, the latest first."""
+        """Return up to `limit` assignments, newest first."""
         query = f"SELECT {ASSIGNMENT_COLUMNS} FROM place ORDER BY id DESC LIMIT ?"
         return await self._read(
             lambda connection: list(map(assignment_of, connection.execute(query, (limit,))))
         )
 
     async def open_assignments(self, limit: int) -> list[AssignmentRecord]:
-        """Return places that are not over: first those to which most is owed, then the latest."""
+        """Return up to `limit` open assignments: highest unpaid amount first, then newest first."""
         query = (
             f"SELECT {ASSIGNMENT_COLUMNS} FROM place WHERE state = 'open'"
             " ORDER BY CAST(earned AS REAL) - CAST(paid AS REAL) DESC, id DESC LIMIT ?"
@@ -246,7 +248,7 @@ class MinerJournal:
         )
 
     async def sums(self, assignment: int, first: int, count: int) -> tuple[int, int]:
-        """Return how many of so many receipts from an index on there are, and their fuel."""
+        """Return the number and fuel of up to `count` receipts from `first`; zeros if `first` is missing."""
         query = (
             "SELECT COUNT(*), COALESCE(SUM(fuel), 0), MIN(idx) FROM receipt"
             " WHERE place = ? AND idx >= ? AND idx < ?"
@@ -256,14 +258,14 @@ class MinerJournal:
         return (found, fuel) if least == first else (0, 0)
 
     async def untaken(self, assignment: int) -> list[ReceiptRecord]:
-        """Return the receipts whose results the requester has not taken, in order, with everything."""
+        """Return the unacknowledged receipts in order, with outputs and logs."""
         query = f"SELECT {RECEIPT_COLUMNS} FROM receipt WHERE place = ? AND taken = 0 ORDER BY idx"
         return await self._read(
             lambda connection: [ReceiptRecord(*row) for row in connection.execute(query, (assignment,))]
         )
 
     async def batches(self, assignment: int) -> list[BatchRecord]:
-        """Return the batches of a place, in order."""
+        """Return the batches of an assignment in order."""
         query = (
             "SELECT root, first_index, count, fuel, weight, approval, fixed FROM batch WHERE place = ?"
             " ORDER BY first_index, count"
@@ -278,7 +280,7 @@ class MinerJournal:
         )
 
     async def roots(self) -> frozenset[Hash32]:
-        """Return the roots of all batches that are not done with."""
+        """Return the roots of all batches whose settlement is not final."""
         query = "SELECT root FROM batch"
 
         def read(connection: sqlite3.Connection) -> frozenset[Hash32]:
@@ -287,12 +289,12 @@ class MinerJournal:
         return await self._read(read)
 
     async def totals(self) -> dict[str, int]:
-        """Return sums over all places there ever were: earned, paid, gas (wei), fuel, credited."""
+        """Return lifetime totals: ``earned``, ``paid``, ``gas`` (wei), ``fuel``, ``credited``, ``jobs``."""
         return await self._read(_totals)
 
 
 async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> MinerJournal:
-    """Open a miner's journal; raises as `MinerJournal.open`."""
+    """Open a miner's journal. See `MinerJournal.open` for errors."""
     journal = MinerJournal(path)
     await journal.open(genesis_root, miner)
     return journal
@@ -308,7 +310,7 @@ def _totals(connection: sqlite3.Connection) -> dict[str, int]:
 
 
 def _forget_oldest(connection: sqlite3.Connection) -> None:
-    """Let go of ended places beyond `PLACES_MAX`; what they have earned stays in the totals."""
+    """Delete ended assignments beyond `ASSIGNMENTS_MAX`, but keep their earnings in the totals."""
     before = _totals(connection)
     connection.execute(
         "DELETE FROM place WHERE state <> 'open' AND id <= (SELECT COALESCE(MAX(id), 0) - ? FROM place)",

@@ -1,4 +1,8 @@
-"""What the journal of a miner has of places, receipts and batches, and the statements that change it."""
+"""Row types of the miner's journal, and the SQL statements that write them.
+
+In the schema, ``place`` is an assignment, ``mark`` its agreement hash, ``allow`` the payment voucher, and
+``taken`` means acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -9,33 +13,35 @@ from noria.market.miner.interval_set import IntervalSet, decode_numbers
 from noria.primitives.types import Hash32
 
 Statement: TypeAlias = tuple[str, tuple[Any, ...]]
-"""Text with places for values, and the values."""
+"""An SQL statement with placeholders, and its parameters."""
 
 
 @dataclass(slots=True)
 class AssignmentRecord:
-    """A place as it is remembered; see `noria.market.miner.terms`.
+    """The persistent state of an assignment.
 
     Attributes
     ----------
     id
-        Its name in the journal.
+        Primary key in the journal.
+    agreement_hash
+        See `noria.market.miner.terms.agreement_hash`.
     price, royalty
-        Wei per fuel.
+        Wei per fuel for the miner and for the developer.
     state
-        ``open``, ``ended``, or ``gone`` where the chain has another job under this number.
+        ``open``, ``ended``, or ``gone`` if a reorganisation removed it permanently.
     spent
-        Numbers of units that have a receipt.
+        Numbers of the units that have a receipt.
     next_index, earned, fuel, weight
-        Of all that was released.
+        Count, price in wei, fuel and weight of all released receipts.
     paid, gas
-        Wei received for it, and spent on transactions about it.
+        Wei received, and wei spent on transactions.
     credited
-        Weight.
+        Weight of the credited batches.
     opened
-        Unix seconds.
+        Time of admission in Unix seconds.
     seen
-        Number of a block at which the chain had the place.
+        Number of a block at which the assignment existed.
     """
 
     id: int
@@ -63,7 +69,7 @@ class AssignmentRecord:
 
 @dataclass(frozen=True, slots=True)
 class ReceiptRecord:
-    """A released receipt with what is behind it and what came of it; `parts` are the input's, encoded."""
+    """A released receipt with its unit and result. `parts` holds the encoded input parts."""
 
     index: int
     number: int
@@ -86,7 +92,7 @@ class ReceiptRecord:
 
 @dataclass(frozen=True, slots=True)
 class BatchRecord:
-    """A batch that was offered; `fixed` once it may have been sent, from when on its borders do not move."""
+    """An offered batch. Once its commit may have been sent, it is `fixed` and its range cannot change."""
 
     root: Hash32
     first_index: int
@@ -116,7 +122,7 @@ RECEIPT_COLUMNS: Final = (
 
 
 def begin_assignment(record: AssignmentRecord) -> Statement:
-    """Remember a place; its id is given by the caller, who knows the highest."""
+    """Insert an assignment. The caller allocates its id."""
     return (
         "INSERT OR IGNORE INTO place (id, job, k, mark, program, price, royalty, credits, opened, seen)"
         " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -136,7 +142,7 @@ def begin_assignment(record: AssignmentRecord) -> Statement:
 
 
 def keep_allow(assignment: int, total: int, signature: bytes) -> Statement:
-    """Remember an allow."""
+    """Store the latest payment voucher."""
     return (
         "UPDATE place SET allow_total = ?, allow_signature = ? WHERE id = ?",
         (str(total), signature, assignment),
@@ -144,7 +150,7 @@ def keep_allow(assignment: int, total: int, signature: bytes) -> Statement:
 
 
 def release(assignment: int, record: ReceiptRecord) -> Statement:
-    """Remember a receipt."""
+    """Insert a released receipt."""
     return (
         f"INSERT INTO receipt (place, {RECEIPT_COLUMNS}) VALUES (?, {', '.join('?' * 17)})",
         (
@@ -171,7 +177,7 @@ def release(assignment: int, record: ReceiptRecord) -> Statement:
 
 
 def keep_sums(record: AssignmentRecord) -> Statement:
-    """Remember what all receipts of a place amount to."""
+    """Store the totals of an assignment's receipts."""
     return (
         "UPDATE place SET spent = ?, next_index = ?, earned = ?, fuel = ?, weight = ? WHERE id = ?",
         (
@@ -186,7 +192,7 @@ def keep_sums(record: AssignmentRecord) -> Statement:
 
 
 def keep_income(record: AssignmentRecord) -> Statement:
-    """Remember what came of a place on chain."""
+    """Store an assignment's payments, credit, gas cost and state."""
     return (
         "UPDATE place SET paid = ?, credited = ?, gas = ?, state = ? WHERE id = ?",
         (str(record.paid), record.credited, str(record.gas), record.state, record.id),
@@ -194,7 +200,7 @@ def keep_income(record: AssignmentRecord) -> Statement:
 
 
 def take(assignment: int, index: int) -> Statement:
-    """Forget a result that has arrived; its receipt stays."""
+    """Delete the output and log of an acknowledged result, but keep its receipt."""
     return (
         "UPDATE receipt SET taken = 1, output = NULL, log = x'' WHERE place = ? AND idx = ?",
         (assignment, index),
@@ -202,7 +208,7 @@ def take(assignment: int, index: int) -> Statement:
 
 
 def offer(assignment: int, batch: BatchRecord) -> Statement:
-    """Remember a batch."""
+    """Insert an offered batch."""
     return (
         "INSERT OR IGNORE INTO batch VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
         (
@@ -219,22 +225,22 @@ def offer(assignment: int, batch: BatchRecord) -> Statement:
 
 
 def keep_approval(root: Hash32, signature: bytes) -> Statement:
-    """Remember the requester's consent to a batch."""
+    """Store the requester's approval of a batch."""
     return ("UPDATE batch SET approval = ? WHERE root = ?", (signature, root))
 
 
 def fix(root: Hash32) -> Statement:
-    """Remember that a batch may have been sent."""
+    """Record that a batch's commit may have been sent."""
     return ("UPDATE batch SET fixed = 1 WHERE root = ?", (root,))
 
 
 def drop_batch(root: Hash32) -> Statement:
-    """Forget a batch; its receipts stay, for another one."""
+    """Delete a batch, but keep its receipts for another batch."""
     return ("DELETE FROM batch WHERE root = ?", (root,))
 
 
 def forget_batch(assignment: int, batch: BatchRecord) -> tuple[Statement, Statement]:
-    """Forget a batch that is done with for ever, and those of its receipts whose results were taken."""
+    """Delete a finally settled batch and its acknowledged receipts."""
     return (
         ("DELETE FROM batch WHERE root = ?", (batch.root,)),
         (
@@ -245,7 +251,7 @@ def forget_batch(assignment: int, batch: BatchRecord) -> tuple[Statement, Statem
 
 
 def forget_receipts(assignment: int) -> tuple[Statement, Statement]:
-    """Forget everything of a place but its earnings."""
+    """Delete an assignment's receipts and batches, but keep its earnings."""
     return (
         ("DELETE FROM receipt WHERE place = ?", (assignment,)),
         ("DELETE FROM batch WHERE place = ?", (assignment,)),
@@ -253,10 +259,10 @@ def forget_receipts(assignment: int) -> tuple[Statement, Statement]:
 
 
 def assignment_of(row: tuple[Any, ...]) -> AssignmentRecord:
-    """Read a place from its columns."""
+    """Decode a row of `ASSIGNMENT_COLUMNS`."""
     values = list(row)
-    for assignment in (5, 6, 9, 13, 16, 18):
-        values[assignment] = int(values[assignment])
+    for column in (5, 6, 9, 13, 16, 18):
+        values[column] = int(values[column])
     values[7] = bool(values[7])
     values[11] = decode_numbers(values[11])
     return AssignmentRecord(*values)

@@ -1,4 +1,4 @@
-"""The market's contracts as one miner uses them: `noria.market.miner.terms.MarketChain` over any access."""
+"""The implementation of `noria.market.miner.terms.MarketChain` on top of a `ChainAccess`."""
 
 from __future__ import annotations
 
@@ -35,25 +35,17 @@ NO_SIGNATURE: Final = b""
 
 
 class OnChain:
-    """The contracts at a node's head.
-
-    Parameters
-    ----------
-    access
-        The chain.
-    sender
-        Sends from the miner's account.
-    """
+    """Reads the market contracts through `access` and calls them from the miner's account with `sender`."""
 
     def __init__(self, access: ChainAccess, sender: TransactionSender) -> None:
         self._access, self._sender, self._miner = access, sender, sender.address
 
     async def job(self, job: int) -> Job | None:
-        """Return a job."""
+        """Return a job, or None if it does not exist."""
         return await read_job(self._access, job)
 
     async def assignment(self, job: int, k: int) -> ChainAssignment | None:
-        """Return a place."""
+        """Return an assignment, or None if it does not exist."""
         return await read_assignment(self._access, job, k)
 
     async def batch(self, root: Hash32) -> SettledBatch | None:
@@ -61,24 +53,24 @@ class OnChain:
         return await read_batch(self._access, self._miner, root)
 
     async def assigned(self, first: int, last: int) -> list[tuple[int, int]]:
-        """Return (job, k) of this miner's places that were assigned in these blocks."""
+        """Return (job, k) for each assignment of this miner in blocks `first` to `last`."""
         topics: list[list[Hash32] | None] = [[ASSIGNED_TOPIC], None, [address_topic(self._miner)]]
         events = map(decode_event, await self._access.logs([JOB_MARKET], topics, first, last))
         return [(event.job, event.k) for event in events if isinstance(event, Assigned)]
 
     async def ask_price(self) -> int | None:
-        """Return what this miner asks, wei per fuel; None where it is not registered."""
+        """Return this miner's ask price in wei per fuel, or None if it is not registered."""
         terms = await read_miner_terms(self._access, self._miner)
         return None if terms is None else terms.ask_price
 
     async def gas_price(self) -> int:
-        """Return what a transaction pays per gas now, wei."""
+        """Return the current base fee plus tip, in wei per gas."""
         return (await self._access.head()).base_fee + await self._access.tip()
 
     async def commit(
         self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
-        """Commit a batch, with its approval if there is one, else with the allow."""
+        """Commit a batch with its approval if there is one, otherwise with the payment voucher."""
         job, k = batch.job, batch.k
         if approval is not None:
             return await self._send(commit_approved_call(job, k, batch, approval))
@@ -88,16 +80,16 @@ class OnChain:
     async def approve(
         self, job: int, k: int, batches: Sequence[tuple[Hash32, Signature]]
     ) -> TransactionResult | None:
-        """Have committed batches paid that were approved later."""
+        """Claim payment for batches that were approved after their commit."""
         roots, approvals = [root for root, _ in batches], [approval for _, approval in batches]
         return await self._send(approve_call(job, k, roots, approvals))
 
     async def finalize(self, job: int, k: int, roots: Sequence[Hash32]) -> TransactionResult | None:
-        """Have batches paid whose time is up."""
+        """Claim payment for batches whose challenge period has ended."""
         return await self._send(finalize_call(job, k, roots))
 
     async def credit(self, job: int, k: int, roots: Sequence[Hash32]) -> TransactionResult | None:
-        """Have paid batches credited."""
+        """Claim credit for paid batches."""
         return await self._send(credit_call(job, k, roots))
 
     async def _send(self, call: bytes) -> TransactionResult | None:

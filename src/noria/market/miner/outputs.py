@@ -1,4 +1,4 @@
-"""Long outputs of places: held in the store while a unit or a result needs them, and counted."""
+"""Reference counting for large outputs, which stay pinned while a unit or a result needs them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from noria.work.ids import BlobId
 
 @dataclass(slots=True)
 class _Held:
-    """Outputs of one place in one turn: how often each is needed and its length, and the bytes of all."""
+    """One generation of an assignment's outputs: reference count and size of each, and total bytes."""
 
     turn: int
     outputs: dict[BlobId, tuple[int, int]] = field(default_factory=dict)
@@ -26,7 +26,7 @@ class _Held:
         self.outputs[output] = needed + 1, size
 
     def remove(self, output: BlobId) -> bool:
-        """Tell whether nothing needs it any more."""
+        """Remove one reference; return whether it was the last."""
         needed, size = self.outputs.get(output, (0, 0))
         if needed > 1:
             self.outputs[output] = needed - 1, size
@@ -37,16 +37,16 @@ class _Held:
 
 
 class Outputs:
-    """Long outputs of one miner's places. Methods may be called from any thread; most write the disk.
+    """The large outputs of a miner's assignments. Thread-safe; most methods write to disk.
 
-    Units of a place may have the same output: it is held until the last of them has let it go. A place that
-    was let go and is taken on again has a new turn: units of an earlier one may still be about to end, in
-    other threads, and what they have to keep or to drop is nobody's.
+    Several units of an assignment can have the same output, which stays pinned until the last one drops it.
+    Each activation of an assignment starts a new generation. Units of an earlier generation may still finish
+    in other threads, so the store ignores their calls.
 
     Parameters
     ----------
     store
-        Where they are; it is not closed.
+        The blob store for the outputs. The caller closes it.
     """
 
     def __init__(self, store: BlobStore) -> None:
@@ -56,24 +56,24 @@ class Outputs:
         self._lock = threading.Lock()
 
     def total(self, assignment: int) -> int:
-        """Return how many bytes of outputs a place has here. Looks at no disk."""
+        """Return the total bytes of an assignment's outputs, without disk access."""
         held = self._assignments.get(assignment)
         return 0 if held is None else held.total
 
     def begin(self, assignment: int) -> int:
-        """Begin a place's next turn, with nothing that the place had; return the turn. Looks at no disk."""
+        """Start an empty generation for an assignment and return its number, without disk access."""
         with self._lock:
             self._turn += 1
             self._assignments[assignment] = _Held(self._turn)
             return self._turn
 
     def keep(self, assignment: int, turn: int, output: BlobId, data: bytes) -> None:
-        """Hold the output of one more unit, unless the turn is over.
+        """Store an output and add a reference to it, unless the generation has ended.
 
         Raises
         ------
         BlobStoreError
-            Where it cannot be kept.
+            If storing the output fails.
         """
         with self._lock:
             held = self._of(assignment, turn)
@@ -88,25 +88,25 @@ class Outputs:
         with self._lock:
             now = self._assignments.get(assignment)
             if now is not held and (now is None or output not in now.outputs):
-                # The turn has ended meanwhile.
+                # The generation ended during the write.
                 self._store.unpin(output, _holder(assignment))
 
     def drop(self, assignment: int, turn: int, output: BlobId) -> None:
-        """Let go of the output of one unit, unless the turn is over."""
+        """Remove one reference to an output, unless the generation has ended."""
         with self._lock:
             held = self._of(assignment, turn)
             if held is not None and held.remove(output):
-                # With the lock held: whoever puts the same output next pins it again.
+                # Unpin under the lock, so that a concurrent `keep` of the same output pins it afterwards.
                 self._store.unpin(output, _holder(assignment))
 
     def resume(self, assignment: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
-        """Hold the outputs of these results, each with its length, and nothing else that the place had."""
+        """Replace an assignment's pinned outputs with `outputs`, given as (id, size in bytes)."""
         held = _Held(turn)
         for output, size in outputs:
             held.add(output, size)
         with self._lock:
             self._assignments[assignment] = held
-            # Under a second name meanwhile, so that none of them is free for a moment.
+            # A temporary holder keeps the outputs pinned while the old pins are released.
             now, meanwhile = _holder(assignment), f"next-{_holder(assignment)}"
             for pinned, released in ((meanwhile, now), (now, meanwhile)):
                 for output in held.outputs:
@@ -115,7 +115,7 @@ class Outputs:
                 self._store.release(released)
 
     def release(self, assignment: int) -> None:
-        """Let go of everything of a place, and end its turn."""
+        """Unpin all outputs of an assignment and end its generation."""
         with self._lock:
             self._assignments.pop(assignment, None)
             self._store.release(_holder(assignment))

@@ -1,4 +1,4 @@
-"""A miner at work for others: it answers on the work protocol, has units run, and sees that it is paid.
+"""The miner service: serves the work protocol, runs units and collects payment.
 
 ::
 
@@ -7,9 +7,8 @@
     …
     await service.stop()
 
-`noria.market.miner.stream` answers requesters, `noria.market.miner.assignment_table` takes care of each
-place; here
-they are joined with the chain's heads.
+`noria.market.miner.stream` handles requests, and `noria.market.miner.assignment_table` manages the
+assignments. This module connects both to new chain heads.
 """
 
 from __future__ import annotations
@@ -40,35 +39,35 @@ from noria.work.workers import WorkerPool
 
 HEAD_SECONDS: Final = 30.0
 KEEPING_BLOCKS: Final = 64
-"""Between two looks for batches that have left the window."""
+"""Blocks between two scans for batches that have left the weight window."""
 HISTORY_BLOCKS: Final = 256
-"""How far back places are looked for that were assigned while nobody looked."""
+"""Most blocks to search backwards for missed `Assigned` events."""
 ASSIGNED_MAX: Final = 1_000
 
 _log = structlog.get_logger(__name__)
 
 
 class MinerService:
-    """One miner's side of the market. Belongs to one event loop.
+    """One miner's side of the market. Use it from one event loop.
 
     Parameters
     ----------
     access, chain
-        The chain, and the market's contracts as this miner uses them.
+        Access to the chain and to the market contracts.
     transport, protocol
-        Where requesters ask, and by which name.
-    journal, deliveries, keeper
-        Open; they are not closed.
+        The transport to serve, and the name of the work protocol on it.
+    journal, uploads, archive
+        Open stores. The caller closes them.
     pool, workers
-        Runs units and nothing else; it is not closed.
-    signing, domain, rules
-        Who signs, for which chain, by which rules.
+        A pool reserved for market units, and its number of workers. The caller closes it.
+    signer, domain, rules
+        The miner's keys, the chain's EIP-712 domain and its market parameters.
     pinned
-        Programs that the chain's specification pins.
-    counting
-        Tells which credited batches are still in the window, None where it cannot tell; called in a thread.
+        Programs that the chain specification pins.
+    roots_in_window
+        Returns the roots of the credited batches in the weight window, or None if unknown. Runs in a thread.
     clock
-        Unix seconds.
+        Returns the time in Unix seconds.
     """
 
     def __init__(
@@ -119,15 +118,15 @@ class MinerService:
         self._tasks = BackgroundTasks("market")
         self._assigned: dict[tuple[int, int], int] = {}
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ life cycle
 
     async def start(self) -> None:
-        """Take up what the journal has, and begin to answer.
+        """Resume the open assignments in the journal and start serving requests.
 
         Raises
         ------
-        JournalError, ChainAccessError
-            Where that cannot be read.
+        MinerJournalError, ChainAccessError
+            If reading the journal or the chain fails.
         """
         self._stream.ask_price = await self._chain.ask_price()
         await self._assignments.start()
@@ -136,7 +135,7 @@ class MinerService:
         self._transport.serve(self._protocol, self.answer)
 
     async def stop(self) -> None:
-        """Stop; what is written is finished, what runs is given up and ordered again by its requesters."""
+        """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         await self._stream.stop()
         await self._assignments.stop()
         await self._tasks.stop()
@@ -176,16 +175,16 @@ class MinerService:
 
     async def _forget_old(self) -> None:
         assert self._counting is not None
-        # In this order: what leaves the journal meanwhile is credited already.
+        # Read the journal first: a batch that leaves it between the two reads is already credited.
         pending = await self._journal.roots()
         counting = await asyncio.to_thread(self._counting)
         if counting is not None:
             await asyncio.to_thread(self._keeper.forget_old, counting, pending)
 
-    # ------------------------------------------------------------ for people
+    # ------------------------------------------------------------ reports
 
     def status(self) -> MarketStatus:
-        """Tell what this miner does for others now."""
+        """Return the miner's current market activity."""
         return MarketStatus(
             miner=self._signing.key.address,
             ask_price=self._stream.ask_price,
@@ -198,12 +197,12 @@ class MinerService:
         )
 
     async def earnings(self, limit: int) -> Earnings:
-        """Tell what was earned, the latest places first.
+        """Return the total earnings and those of the newest `limit` assignments.
 
         Raises
         ------
-        JournalError
-            Where the journal cannot be read.
+        MinerJournalError
+            If reading the journal fails.
         """
         assignments = await self._journal.assignments(limit=limit)
         live = {each.session.record.id: each.session for each in self._assignments}

@@ -1,8 +1,7 @@
-"""One place's way to its money: batches offered, committed, paid, credited, until nothing is left of it.
+"""Settlement of one assignment: offer and commit its batches, then claim payment and credit (protocol 5.4).
 
-What is on the present chain is the truth: each step begins by reading it, so that a reorganisation that
-takes a commit back, or a restart in the middle, is a step like any other. The journal has the batches'
-borders and the approvals, and keeps both until they are final.
+The canonical chain is the source of truth. Every step reads it first, so a reorganisation or a restart needs
+no special handling. The journal keeps each batch's range and approval until its settlement is final.
 """
 
 from __future__ import annotations
@@ -37,34 +36,34 @@ from noria.primitives.types import Hash32, Signature
 from noria.work.batches import BATCH_RECEIPTS_MAX, Batch
 
 APPROVE_BLOCKS: Final = 64
-"""Where the time for challenges is longer than this, an approval that comes late is worth a transaction."""
+"""A late approval is worth a transaction only if the challenge period is longer than this."""
 BASIS_POINTS: Final = 10_000
 OFFERS_MAX: Final = 64
 CREDITS_MAX: Final = 3
 CREDIT_PAUSE_BLOCKS: Final = 32
-"""How often, and after how many blocks, credit that came to nothing or was too dear is tried again."""
+"""Number of retries, and backoff step in blocks, if crediting yields nothing or costs too much."""
 
 _log = structlog.get_logger(__name__)
 
 
 class Settler:
-    """Takes care of one place's batches. Belongs to one event loop; `step` is not called while it runs.
+    """Settles the batches of one assignment. Use it from one event loop; `step` is not reentrant.
 
     Parameters
     ----------
     access, chain
-        The chain, and the market's contracts on it.
+        Access to the chain and to the market contracts.
     domain, rules
-        Of the chain.
+        The chain's EIP-712 domain and its market parameters.
     batches
-        Of the place, as the journal has them.
-    looked
-        Called when the session has learnt from the chain where its job stands, before anything is sent.
+        The assignment's batches from the journal.
+    on_refresh
+        Called after each update of the assignment from the chain, before any transaction.
 
     Attributes
     ----------
     finished
-        Whether nothing more will come of the place, for ever.
+        Whether the assignment has ended permanently.
     """
 
     def __init__(
@@ -87,21 +86,21 @@ class Settler:
         self._offered_block: int | None = None
         self._unkept: set[Hash32] = set()
         self._done: dict[Hash32, int] = {}
-        """Batches with nothing before them, and the head at which that was seen first."""
+        """Fully settled batches, with the head number at which they were first seen settled."""
         self._not_before: dict[Hash32, tuple[int, int]] = {}
-        """Batches whose credit came to nothing: in which block to try again, and how often that was tried."""
+        """Batches with deferred credit: the block of the next attempt, and the number of attempts."""
         self._ended_block: int | None = None
         self._gone_block: int | None = None
 
     @property
     def is_owed(self) -> bool:
-        """Whether a batch may have been sent and is not done with."""
+        """Whether a batch may have been committed but is not finally settled."""
         return any(batch.fixed for batch in self._batches)
 
     # ------------------------------------------------------------ approvals
 
     async def approve(self, approvals: Sequence[Approval]) -> bool:
-        """Take approvals of batches of this place; return whether there was one."""
+        """Verify and store approvals; return whether any was new and valid."""
         found = False
         for approval in approvals:
             root = Hash32(approval.root)
@@ -120,12 +119,12 @@ class Settler:
     # ------------------------------------------------------------ one step
 
     async def step(self) -> None:
-        """Do what is due, until nothing is.
+        """Perform all settlement actions that are due.
 
         Raises
         ------
-        ChainAccessError, JournalError
-            Where it could not be done now; the next block is another chance.
+        ChainAccessError, MinerJournalError
+            If the chain or the journal is unavailable. The caller can retry at the next block.
         """
         while True:
             is_here = await self._look()
@@ -134,7 +133,7 @@ class Settler:
                 return
 
     async def _look(self) -> bool:
-        """Read the chain; return whether it has the place."""
+        """Update the assignment from the chain; return whether it exists there and is unfinished."""
         session, record = self.session, self.session.record
         head = await self._access.head()
         job = await self._chain.job(record.job)
@@ -147,7 +146,7 @@ class Settler:
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
             session.closing = True
         if assignment.next_index > record.next_index:
-            # Receipts of which this journal knows nothing: it is older than what was sent.
+            # The journal is out of date: the chain has receipts that it lacks.
             _log.warning(
                 "journal_behind", job=record.job, index=assignment.next_index, known=record.next_index
             )
@@ -157,7 +156,7 @@ class Settler:
         return not self.finished
 
     async def _miss(self, head: int) -> None:
-        """Note that the present chain lacks the place: it comes back, or is gone once that is final."""
+        """Handle an assignment that a reorganisation removed. It may return until its removal is final."""
         self.session.is_here = False
         if self._gone_block is None:
             self._gone_block = head
@@ -188,14 +187,14 @@ class Settler:
         self.finished = True
         session.tell()
 
-    # ------------------------------------------------------------ what to do
+    # ------------------------------------------------------------ offers and commits
 
     async def _act(self) -> bool:
-        """Do the one thing that is due; return whether the chain has changed by it."""
+        """Perform the next action that is due; return whether it changed the chain."""
         try:
             changed = await self._commit_next()
         except CallReverted as error:
-            # What is committed is still to be paid.
+            # Continue, because earlier commits still need payment.
             _log.warning("commit_refused", job=self.session.record.job, reason=str(error))
             changed = False
         return changed or await self._collect_pay()
@@ -207,7 +206,7 @@ class Settler:
         pending = [batch for batch in self._batches if batch.first_index >= first]
         offered = pending[0] if pending else None
         if self._ended_block is not None or (offered is not None and offered.first_index != first):
-            # Over; or the chain is older than what is final, because this node is still catching up.
+            # The job is over, or this node is still syncing and has not reached the finalised batches.
             return False
         ready, ready_fuel = await self._ready(first)
         head = (await self._access.head()).number
@@ -239,14 +238,14 @@ class Settler:
         return fuel * self.session.record.price * part // BASIS_POINTS
 
     async def _ready(self, first: int) -> tuple[int, int]:
-        """Return how many receipts one batch could have now, and their fuel."""
+        """Return the number of receipts for the next batch, and their fuel."""
         count, fuel = await self._journal.sums(self.session.record.id, first, BATCH_RECEIPTS_MAX)
         if fuel > BATCH_FUEL_MAX:
             count, fuel = await self._journal.sums(self.session.record.id, first, 1)
         return count, fuel
 
     async def _dissolve_misfits(self, first: int) -> None:
-        """Forget batches whose borders the chain does not have: the journal is older than what was sent."""
+        """Drop batches whose ranges conflict with the chain because the journal is out of date."""
         if any(batch.first_index < first < batch.end for batch in self._batches):
             misfits = [batch for batch in self._batches if batch.end > first]
             _log.warning("batches_do_not_fit", job=self.session.record.job, count=len(misfits))
@@ -280,13 +279,13 @@ class Settler:
 
     @property
     def _is_slow(self) -> bool:
-        """Whether an approval is still welcome when a batch is committed."""
+        """Whether the challenge period is long enough to make an approval useful after the commit."""
         return self._rules.challenge_blocks > APPROVE_BLOCKS
 
     async def _commit(self, record: BatchRecord) -> bool:
         session, approval = self.session, self._approvals.get(record.root)
         if approval is None and session.allow is None:
-            return False  # work for nothing can be committed only if it is approved
+            return False  # free work has no voucher, so its commit needs an approval
         batch, receipts = await self._keeper.build(session.record, record.first_index, record.count)
         if batch.commitment.root != record.root:
             _log.error("batch_differs", job=session.record.job, root=record.root.hex())
@@ -314,14 +313,14 @@ class Settler:
         try:
             await self._keeper.keep(self.session.record, batch, receipts)
         except NotArchived as error:
-            # It is paid all the same, but a block could not show it.
+            # Claim payment but no credit: the miner could not build a certificate from this batch.
             self._unkept.add(root)
             _log.error("batch_not_kept", reason=str(error))
 
-    # ------------------------------------------------------------ what is committed
+    # ------------------------------------------------------------ payment and credit
 
     async def _collect_pay(self) -> bool:
-        """Have committed batches paid and credited; forget those that are done with for ever."""
+        """Claim payment and credit for committed batches, and delete finally settled ones."""
         session, record = self.session, self.session.record
         final = await self._access.finalised_number()
         head = (await self._access.head()).number
@@ -364,16 +363,16 @@ class Settler:
                 return True
         if credit and await self._credit(credit, head):
             return True
-        # Then perhaps nothing is left of it.
+        # If the job has ended, the next pass may finish the assignment.
         return forgotten and self._ended_block is not None
 
     async def _is_worth_paying(self, roots: Sequence[Hash32]) -> bool:
-        """Tell whether committed batches bring more than it costs to have them paid."""
+        """Return whether the income from these batches covers the gas to claim it."""
         income = self._income(sum(batch.fuel for batch in self._batches if batch.root in roots))
         return covers(income, pay_gas(len(roots)), await self._chain.gas_price())
 
     async def _credit(self, roots: Sequence[Hash32], head: int) -> bool:
-        """Have paid batches credited if the place has earned what that costs; return whether it was done."""
+        """Claim credit if the assignment's net income covers the gas; return whether the call succeeded."""
         session, record = self.session, self.session.record
         left = self._income(session.paid // session.price if session.price else 0) - record.gas
         if not covers(left, credit_gas(len(roots)), await self._chain.gas_price()):
@@ -389,13 +388,13 @@ class Settler:
         return True
 
     def _may_be_credited(self, found: SettledBatch) -> bool:
-        """Tell whether a paid batch has credit before it."""
+        """Return whether a batch can still earn credit."""
         if found.credited or found.void or not found.weight or found.root in self._unkept:
             return False
         return self.session.job.earns_credit and self._not_before.get(found.root, (0, 0))[1] <= CREDITS_MAX
 
     def _put_off(self, root: Hash32, head: int) -> None:
-        """Note that credit for a batch came to nothing, or costs more than the place has earned."""
+        """Schedule a retry after crediting yielded nothing or would have cost too much."""
         tries = self._not_before.get(root, (0, 0))[1] + 1
         self._not_before[root] = (head + CREDIT_PAUSE_BLOCKS * tries, tries)
 
@@ -409,7 +408,7 @@ class Settler:
         await self._journal.write(book.keep_income(record), *book.forget_batch(record.id, batch))
 
     async def _settled(self, result: TransactionResult | None, what: str, roots: Sequence[Hash32]) -> bool:
-        """Note what came of a transaction; return whether the chain has changed by it."""
+        """Log a transaction and record its gas cost; return whether it succeeded."""
         record = self.session.record
         if result is None:
             return False

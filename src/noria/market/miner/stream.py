@@ -1,4 +1,4 @@
-"""The work protocol, answered: what a requester says about its places, and what it is told."""
+"""The miner's request handlers for the work protocol."""
 
 from __future__ import annotations
 
@@ -48,35 +48,35 @@ from noria.work.blob_errors import BlobStoreError
 from noria.work.ids import BlobId, ProgramId
 
 HELLOS_MAX: Final = 16
-"""Hellos that are looked at at once: they are what a stranger can cause."""
+"""Most concurrent `Hello` requests. Bounds the load from unauthenticated peers."""
 AGAIN_SECONDS: Final = 2.0
-"""After which what was told and not taken is told again."""
+"""Delay before the miner resends unacknowledged results."""
 GATHER_SECONDS: Final = 0.004
-"""How long further results are waited for where answers follow each other closely."""
+"""Time to wait for more results if responses follow each other closely."""
 MALFORMED: Final = -5.0
-"""What a message that is none costs its sender."""
+"""Change of a peer's score for a malformed message."""
 
 
 class WorkStream:
-    """Answers requests of the work protocol; `answer` is the transport's handler.
+    """Serves the work protocol. `answer` is the transport's request handler.
 
     Parameters
     ----------
     chain
-        The market's contracts.
+        Access to the market contracts.
     transport
-        Told of peers that send what is no message.
-    places, deliveries, journal
-        What requests are about.
-    signing, domain
-        Who this miner is, on which chain.
+        Used to penalise peers that send malformed messages.
+    assignments, uploads, journal
+        The miner state that requests read and change.
+    signer, domain
+        The miner's keys and the chain's EIP-712 domain.
     clock
-        Unix seconds.
+        Returns the time in Unix seconds.
 
     Attributes
     ----------
     ask_price
-        What this miner asks, wei per fuel; None where it is not registered.
+        The miner's price in wei per fuel; None if it is not registered.
     """
 
     def __init__(
@@ -100,21 +100,21 @@ class WorkStream:
         self.ask_price: int | None = None
 
     async def stop(self) -> None:
-        """Answer nothing more."""
+        """Refuse all further requests."""
         self._stopped = True
 
     # ------------------------------------------------------------ requests
 
     async def answer(self, request: Request) -> bytes:
-        """Answer one request of a peer.
+        """Handle one request and return the encoded response.
 
         Raises
         ------
         Declined
-            Where it is refused; the message begins with the reason's name.
+            If the miner refuses the request. The message starts with the rejection name.
         """
         if self._stopped:
-            raise Declined("not-mining", "this miner stops")
+            raise Declined("not-mining", "this miner is shutting down")
         try:
             message = decode_request(request.data)
         except MalformedWorkMessage as error:
@@ -139,7 +139,7 @@ class WorkStream:
                     live = self._spoken_for(request.peer, message.job, message.k)
                     answer = await self._read(message, live)
         except ChainAccessError as error:
-            raise Declined("busy", f"this node's chain cannot be asked: {error}") from None
+            raise Declined("busy", f"this miner cannot read the chain: {error}") from None
         except MinerJournalError as error:
             self._assignments.fail(error)
             raise Declined("busy", "this miner cannot write its journal") from None
@@ -148,7 +148,7 @@ class WorkStream:
     async def _put(self, put: Put, live: ActiveAssignment) -> Stored:
         record = live.session.record
         if put.kind == "program" and put.blob != record.program:
-            raise Declined("malformed", f"job {record.job}'s program is another one: {record.program.hex()}")
+            raise Declined("malformed", f"wrong program: job {record.job} runs {record.program.hex()}")
         return await self._deliveries.put(record.id, put, self._assignments.programs())
 
     def _quote(self) -> Quote:
@@ -164,9 +164,9 @@ class WorkStream:
     def _spoken_for(self, peer: PeerId, job: int, k: int) -> ActiveAssignment:
         live = self._assignments.at(job, k)
         if live is None or live.session.peer != peer:
-            raise Declined("no-session", f"say hello for place {k} of job {job} first")
+            raise Declined("no-session", f"send Hello for assignment {k} of job {job} first")
         if not live.session.is_here:
-            raise Declined("unknown-job", f"job {job} is not on this node's chain at present")
+            raise Declined("unknown-job", f"job {job} is not on this node's canonical chain")
         if live.settler.finished:
             raise Declined("closed", f"job {job} is over")
         if self._assignments.problem:
@@ -176,7 +176,7 @@ class WorkStream:
     async def _hello(self, hello: Hello, peer: PeerId) -> Welcome:
         admission.check_version(hello)
         if self._hellos.locked():
-            raise Declined("busy", "too many say hello at once")
+            raise Declined("busy", "too many concurrent Hello requests: try again later")
         async with self._hellos, self._greeting:
             job = await self._chain.job(hello.job)
             found = None if job is None else await self._chain.assignment(hello.job, hello.k)
@@ -225,13 +225,13 @@ class WorkStream:
         program = ProgramId(Hash32(session.record.program))
         problem = self._deliveries.refused(program)
         if not problem and await asyncio.to_thread(self._deliveries.program, program) is None:
-            problem = "its module is not here: put it first"
+            problem = "the program's module is missing: upload it first"
         if not problem:
             return []
         return [Refused(unit.number, "program", problem[:500]) for unit in units]
 
     async def _sizes(self, assignment: int, units: Sequence[Unit]) -> dict[bytes, int]:
-        """Return how long the blobs are that are here; they are held for the place."""
+        """Pin the stored blobs that these units reference, and return their sizes in bytes."""
         wanted = {part.blob for unit in units for part in unit.parts if isinstance(part, BlobPart)}
         found = {blob: await self._deliveries.hold(assignment, blob) for blob in wanted}
         return {blob: size for blob, size in found.items() if size is not None}
@@ -245,7 +245,7 @@ class WorkStream:
             return
         record = session.record
         record.allow_total, record.allow_signature = held.total, held.signature
-        # Receipts that rely on it are written after it.
+        # No need to wait: the journal writes the voucher before the receipts that depend on it.
         self._journal.write_soon(book.keep_allow(record.id, held.total, held.signature))
 
     # ------------------------------------------------------------ results
@@ -282,14 +282,14 @@ class WorkStream:
             return self._assignments.shop.note()
         if session.queued and session.abandoned >= UNRELEASED_MAX:
             return (
-                f"{session.abandoned} units were taken back after they had begun: others wait for some time"
+                f"{session.abandoned} units were cancelled after starting: new units are delayed"
             )
         return ""
 
     async def _read(self, read: Read, live: ActiveAssignment) -> Piece:
         untaken = live.session.results.get(read.number)
         if untaken is None:
-            raise Declined("malformed", f"unit {read.number} has no result here that is not taken")
+            raise Declined("malformed", f"unit {read.number} has no unacknowledged result")
         result = untaken.result
         output = result.output
         if output is None:

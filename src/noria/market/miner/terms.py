@@ -1,4 +1,4 @@
-"""What the miner's side asks of the market's contracts, and has them do."""
+"""The terms of an assignment, and the miner's interface to the market contracts."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ MARK_TAG: Final = b"noria/place/1"
 
 @dataclass(frozen=True, slots=True)
 class HeldVoucher:
-    """The latest allow of a place: it may charge up to `total` wei."""
+    """An assignment's latest payment voucher. The miner may charge up to `total` wei."""
 
     total: int
     signature: Signature
 
 
 def agreement_hash(job: Job, assignment: ChainAssignment) -> Hash32:
-    """Name a place by what was agreed about it.
+    """Return a hash that identifies an assignment by its agreed terms.
 
-    A reorganisation can give the same number to another job, or another price to the place: receipts of the
-    one must never be taken for those of the other.
+    A reorganisation can give the job number to another job, or change the assignment's price. The hash keeps
+    the receipts of the two versions apart.
     """
     numbers = (
         job.number,
@@ -49,19 +49,19 @@ def agreement_hash(job: Job, assignment: ChainAssignment) -> Hash32:
 
 
 class MarketChain(Protocol):
-    """The market's contracts as one miner uses them, at this node's head.
+    """A miner's interface to the market contracts at this node's head.
 
-    All raise `noria.market.access.ChainAccessError` where the chain cannot be asked or takes no transaction;
-    what is done raises `noria.market.access.CallReverted` where it would fail, and returns None where it is
-    sent and not yet in a block.
+    All methods raise `noria.market.access.ChainAccessError` if the chain is unavailable or rejects a
+    transaction. Methods that send a transaction raise `noria.market.access.CallReverted` if it would revert,
+    and return None if it was sent but is not yet in a block.
     """
 
     async def job(self, job: int) -> Job | None:
-        """Return a job."""
+        """Return a job, or None if it does not exist."""
         ...
 
     async def assignment(self, job: int, k: int) -> ChainAssignment | None:
-        """Return a place."""
+        """Return an assignment, or None if it does not exist."""
         ...
 
     async def batch(self, root: Hash32) -> SettledBatch | None:
@@ -69,33 +69,33 @@ class MarketChain(Protocol):
         ...
 
     async def assigned(self, first: int, last: int) -> list[tuple[int, int]]:
-        """Return (job, k) of this miner's places that were assigned in these blocks."""
+        """Return (job, k) for each assignment of this miner in blocks `first` to `last`."""
         ...
 
     async def ask_price(self) -> int | None:
-        """Return what this miner asks, wei per fuel; None where it is not registered."""
+        """Return this miner's ask price in wei per fuel, or None if it is not registered."""
         ...
 
     async def gas_price(self) -> int:
-        """Return what a transaction pays per gas now, wei."""
+        """Return the current base fee plus tip, in wei per gas."""
         ...
 
     async def commit(
         self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
-        """Commit a batch, with its approval if there is one, else with the allow."""
+        """Commit a batch with its approval if there is one, otherwise with the payment voucher."""
         ...
 
     async def approve(
         self, job: int, k: int, batches: Sequence[tuple[Hash32, Signature]]
     ) -> TransactionResult | None:
-        """Have committed batches paid that were approved later."""
+        """Claim payment for batches that were approved after their commit."""
         ...
 
     async def finalize(self, job: int, k: int, roots: Sequence[Hash32]) -> TransactionResult | None:
-        """Have batches paid whose time is up."""
+        """Claim payment for batches whose challenge period has ended."""
         ...
 
     async def credit(self, job: int, k: int, roots: Sequence[Hash32]) -> TransactionResult | None:
-        """Have paid batches credited."""
+        """Claim credit for paid batches."""
         ...

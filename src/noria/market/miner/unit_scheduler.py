@@ -1,7 +1,7 @@
-"""From units to the pool of workers and back: who comes next, how an input is joined, what came of it.
+"""Fair scheduling of units: pick the next unit, assemble its input, run it and record the outcome.
 
-Places take turns by the time that workers have given them, so that no job waits for another one's queue. Only
-a few units more than workers are in the pool at once; the rest waits here, where cancelling costs nothing.
+The assignment with the least worker time runs next, so no job waits behind another job's queue. The pool
+holds only a few units per worker. The others stay queued, where cancelling them is free.
 """
 
 from __future__ import annotations
@@ -32,26 +32,26 @@ from noria.work.workers import (
 )
 
 AHEAD: Final = 2
-"""Units in the pool for each worker: while one runs, the next is there already."""
+"""Units in the pool per worker, so that the next one is ready when a unit ends."""
 JOIN_BYTES_MAX: Final = 1 << 20
-"""Longest input that is put together in the event loop; a longer one is in a thread."""
+"""Largest input to concatenate on the event loop. Larger inputs use a thread."""
 
 _log = structlog.get_logger(__name__)
 
 
 class UnitScheduler:
-    """Gives units of all places to a pool, a fair share to each. Belongs to one event loop.
+    """Shares a worker pool fairly between assignments. Use it from one event loop.
 
     Parameters
     ----------
     pool
-        Of its own: no certificate waits behind a stranger's unit. It is not closed.
+        A dedicated pool, so that certificate checks never wait for market units. The caller closes it.
     workers
-        Of the pool.
-    deliveries
-        Where blobs and programs are.
-    ended
-        Told of each place for which something has been run.
+        Number of workers in the pool.
+    uploads
+        The store of input blobs, programs and large outputs.
+    on_unit_done
+        Called with the assignment each time one of its units ends.
     """
 
     def __init__(
@@ -68,41 +68,41 @@ class UnitScheduler:
 
     @property
     def running(self) -> int:
-        """Units in the pool."""
+        """Number of units in the pool."""
         return self._in_pool
 
     @property
     def queued(self) -> int:
-        """Units that wait here."""
+        """Number of units that wait for the pool."""
         return sum(session.queued for session in self._sessions.values())
 
     def add(self, session: Assignment) -> None:
-        """Let a place take part."""
+        """Start scheduling an assignment."""
         session.spent_seconds = max(session.spent_seconds, self._turn)
         self._sessions[session.record.id] = session
 
     def remove(self, session: Assignment) -> None:
-        """Leave a place out from now on."""
+        """Stop scheduling an assignment."""
         self._sessions.pop(session.record.id, None)
 
     async def close(self) -> None:
-        """Begin nothing more."""
+        """Stop submitting units."""
         self._closed = True
         self._sessions.clear()
         await self._tasks.stop()
 
     def note(self) -> str:
-        """Say what workers wait for, where they do."""
+        """Describe the progress of loading a program; empty if no program is loading."""
         load = self._pool.loading()
         if load is None:
             return ""
         share = f", {100 * load.functions_done // load.functions} %" if load.functions else ""
         return f"{load.stage} the program{share}"
 
-    # ------------------------------------------------------------ beginning
+    # ------------------------------------------------------------ submission
 
     def fill(self) -> None:
-        """Give the pool what it can take."""
+        """Submit queued units until the pool is full."""
         while not self._closed and self._in_pool < self.workers * AHEAD:
             ready = [
                 session
@@ -112,21 +112,21 @@ class UnitScheduler:
             if not ready:
                 return
             session = min(ready, key=lambda each: (each.spent_seconds, each.record.id))
-            # Whoever was idle does not make up for it.
+            # An idle assignment does not accumulate a claim to worker time.
             self._turn = max(self._turn, session.spent_seconds)
             session.spent_seconds = max(session.spent_seconds, self._turn)
             self._in_pool += 1
             self._begin(session.begin())
 
     def stop(self, unit: OrderedUnit) -> None:
-        """End a unit that has been given up, even if it runs."""
+        """Stop a cancelled unit, even if it is running."""
         if unit.future is not None:
             unit.future.stop()
 
     def _begin(self, unit: OrderedUnit) -> None:
         source = self._deliveries.program(ProgramId(Hash32(unit.session.record.program)))
         if source is None:
-            self._give_up(unit, "program", "its module is not here any more: put it again")
+            self._give_up(unit, "program", "the program's module was evicted: upload it again")
             return
         found = [
             self._deliveries.cached(part.blob) if isinstance(part, BlobPart) else part.data
@@ -186,14 +186,14 @@ class UnitScheduler:
         except (PoolClosed, InputTooLarge) as error:
             self._give_up(unit, "machine", str(error))
 
-    # ------------------------------------------------------------ ending
+    # ------------------------------------------------------------ completion
 
     def _call_back(self, unit: OrderedUnit, future: Future[Any]) -> None:
-        """In a thread of the pool."""
+        """Pass a finished unit to the event loop. Runs in a pool thread."""
         try:
             self._loop.call_soon_threadsafe(self._done, unit, future)
         except RuntimeError:
-            return  # the loop has ended, and with it everything that could be told
+            return  # the loop is closed, so the result has no receiver
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         session = unit.session
@@ -217,7 +217,7 @@ class UnitScheduler:
     def _give_up(self, unit: OrderedUnit, reason: str, message: str) -> None:
         self._in_pool -= 1
         unit.session.fail(unit, reason, message)
-        # Not from here: many may fail one after the other.
+        # Defer the call: a series of failures would otherwise recurse through `fill`.
         self._loop.call_soon(self._after, unit.session)
 
     def _after(self, session: Assignment) -> None:

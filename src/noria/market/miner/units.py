@@ -1,4 +1,4 @@
-"""A unit on its way through a miner, and what its receipt is made with."""
+"""The miner's state for a single unit, from order to acknowledged result."""
 
 from __future__ import annotations
 
@@ -24,21 +24,21 @@ NONCE_TAG: Final = b"noria/nonce/1"
 
 
 class UnitStage(Enum):
-    """Where a unit is on its way."""
+    """The processing stage of an unreleased unit."""
 
     QUEUED = "queued"
     RUNNING = "running"
     SEALED = "sealed"
-    """It has run; the requester has its seal and has not asked for more."""
+    """The result commitment is available, and the requester has not asked for the reveal."""
     HELD = "held"
-    """Its result waits for money."""
+    """The result waits for a higher payment voucher or cap."""
     RELEASING = "releasing"
-    """Its receipt is being written."""
+    """The journal is writing the receipt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """What became of a unit that ran; `output` is None where it was put into the store."""
+    """The outcome of a unit. `output` is None if it is large and therefore in the blob store."""
 
     unit: UnitId
     input: BlobId
@@ -54,7 +54,7 @@ class Finished:
 
 @dataclass(slots=True, eq=False)
 class OrderedUnit:
-    """A unit that is here and not released."""
+    """An accepted unit whose result is not yet released."""
 
     session: Assignment
     number: int
@@ -73,7 +73,7 @@ class OrderedUnit:
 
     @property
     def spent_seconds(self) -> float:
-        """Time that a worker has given it, about; 0 if it has not begun."""
+        """Approximate worker time used; 0 if the unit has not started."""
         if self.finished is not None:
             return self.finished.milliseconds / 1000 + 0.001
         if self.future is None or not (self.future.running() or self.future.done()):
@@ -83,12 +83,12 @@ class OrderedUnit:
 
 @dataclass(frozen=True, slots=True)
 class Signing:
-    """Whose receipts these are.
+    """The keys and rules with which a miner creates receipts and result commitments.
 
     Attributes
     ----------
     secret
-        From which nonces are made: the same for the same unit after a restart, and known to nobody else.
+        Private seed for nonces. It gives a unit the same nonce after a restart.
     """
 
     genesis_root: Hash32
@@ -97,7 +97,7 @@ class Signing:
     rules: WeightRules
 
     def nonce(self, job: int, k: int, number: int, unit: UnitId) -> Hash32:
-        """Return the nonce of a unit's seal."""
+        """Return the nonce of a unit's result commitment."""
         return blake3(
             NONCE_TAG + self.secret + b"".join(n.to_bytes(32, "big") for n in (job, k, number)) + unit
         )
@@ -105,19 +105,19 @@ class Signing:
 
 @dataclass(frozen=True, slots=True)
 class Unacknowledged:
-    """A released result that the requester has not confirmed, and the digest of its unit."""
+    """A released result that the requester has not acknowledged, and the digest of its unit."""
 
     result: Result
     digest: bytes
 
     @property
     def size(self) -> int:
-        """Bytes that it takes in an answer, about."""
+        """Approximate size in a response, in bytes."""
         return len(self.result.output or b"") + len(self.result.log) + 320
 
 
 def unacknowledged_of(record: ReceiptRecord) -> Unacknowledged:
-    """Return what is told of a receipt until it is taken."""
+    """Build the result message for a journal record."""
     result = Result(
         number=record.number,
         index=record.index,

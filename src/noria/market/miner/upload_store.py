@@ -1,7 +1,7 @@
-"""What requesters put here: blobs of which inputs are made, programs that are not pinned; and long outputs.
+"""Storage for uploaded input blobs and programs, and for large outputs.
 
-Everything is held for the place that brought it and let go with the place. A piece is on the disk when `put`
-returns; a whole blob has been checked against its name.
+Each blob is pinned for the assignments that use it and released with them. A piece is on disk when `put`
+returns, and a complete blob has been verified against its id.
 """
 
 from __future__ import annotations
@@ -24,32 +24,32 @@ from noria.work.workers import ProgramSource
 
 CACHE_BYTES_MAX: Final = 64 << 20
 CACHE_BLOBS_MAX: Final = 16_384
-"""Bytes and number of blobs that are kept in memory, because units share them."""
+"""Limits of the in-memory cache for blobs that several units share."""
 BLOBS_MAX: Final = 65_536
-"""Blobs of one place: each is a file, however short."""
+"""Most blobs per assignment. Even the smallest blob takes a file."""
 PARTIALS_MAX: Final = 8
-"""Blobs of one place that may be incomplete."""
+"""Most incomplete uploads per assignment."""
 PROGRAMS_MAX: Final = 64
-"""Programs that are kept; of those that no place has, the one that was put longest ago goes first."""
+"""Number of stored programs above which the oldest unused one is evicted."""
 REFUSED_MAX: Final = 1_024
-"""Programs of which is remembered why the sandbox does not run them; of others that is found out again."""
+"""Size of the cache of programs that the sandbox rejected. Evicted programs are checked again."""
 
 
 class UploadStore:
-    """Blobs and programs of one miner's places, in a folder. Belongs to one event loop.
+    """The blobs and programs of a miner's assignments. Use it from one event loop, except as noted.
 
     Parameters
     ----------
     folder
-        Made if it is not there.
+        Root of the store, created if necessary.
     quota_bytes
-        Of all blobs; one place may take a quarter, for its blobs and its long outputs.
+        Limit for all blobs. One assignment may use a quarter for its inputs and large outputs.
     pinned
-        Where the modules of pinned programs lie.
+        Paths of the modules that the chain specification pins.
     program_bytes_max
-        Of a program that the chain does not pin.
+        Size limit for an uploaded program.
     durable
-        Whether what is here survives a power cut.
+        Whether stored blobs survive a power failure.
     """
 
     def __init__(
@@ -77,39 +77,42 @@ class UploadStore:
         self._refused: dict[bytes, str] = {}
 
     def close(self) -> None:
-        """Close the store; what is in it stays."""
+        """Close the store and leave its contents on disk."""
         self._store.close()
 
     def begin(self, assignment: int) -> int:
-        """Begin a place's next turn, which its units name when they keep or drop outputs; return it."""
+        """Activate an assignment; return the generation to pass to `keep_output` and `drop_output`."""
         self._here.setdefault(assignment, {})
         return self._outputs.begin(assignment)
 
-    # ------------------------------------------------------------ putting
+    # ------------------------------------------------------------ uploads
 
     async def put(self, assignment: int, request: Put, programs: Set[bytes]) -> Stored:
-        """Take a piece of a blob.
+        """Store one piece of a blob or program.
 
         Parameters
         ----------
-        place, request
-            Who brings what; a program is the place's own.
+        assignment_id
+            Journal id of the uploading assignment.
+        request
+            The piece. The caller checks that a program is the one that the job names.
         programs
-            Of places that are taken care of: they stay.
+            Ids of the programs in use, which must not be evicted.
 
         Raises
         ------
         Declined
-            ``malformed`` where it is none, ``busy`` where there is no room, ``closed`` if the place is gone.
+            ``malformed`` if the upload is invalid, ``busy`` if there is no space, ``closed`` if the
+            assignment is inactive.
         """
         here = self._held_for(assignment)
         if request.kind not in ("input", "program"):
-            raise Declined("malformed", f"a blob is of kind input or program, not {request.kind!r:.40}")
+            raise Declined("malformed", f"blob kind must be input or program, not {request.kind!r:.40}")
         is_program = request.kind == "program"
         if is_program and request.size > self._program_bytes_max:
-            raise Declined("malformed", f"a program has at most {self._program_bytes_max} bytes")
+            raise Declined("malformed", f"the program exceeds the limit of {self._program_bytes_max} bytes")
         try:
-            # Pieces of one place come one after the other.
+            # Process the pieces of one assignment one at a time.
             async with self._locks.setdefault(assignment, asyncio.Lock()):
                 return await self._put(assignment, here, request, programs)
         except (BlobStoreError, OSError) as error:
@@ -120,10 +123,10 @@ class UploadStore:
     ) -> Stored:
         is_program = request.kind == "program"
         if is_program:
-            is_here = await asyncio.to_thread(self.program, ProgramId(Hash32(request.blob))) is not None
+            is_stored = await asyncio.to_thread(self.program, ProgramId(Hash32(request.blob))) is not None
         else:
-            is_here = await self.hold(assignment, request.blob) is not None
-        if is_here:
+            is_stored = await self.hold(assignment, request.blob) is not None
+        if is_stored:
             return Stored(request.size, True)
         self._check_room(assignment, request.size)
         partial = self._partials / f"{assignment}-{request.blob.hex()}"
@@ -134,7 +137,7 @@ class UploadStore:
         name = await asyncio.to_thread(program_id if is_program else blob_id, data)
         if name != request.blob:
             await asyncio.to_thread(partial.unlink, missing_ok=True)
-            raise Declined("malformed", f"these {len(data)} bytes are {name.hex()}, not {request.blob.hex()}")
+            raise Declined("malformed", f"{len(data)} bytes hash to {name.hex()}, not {request.blob.hex()}")
         if is_program:
             await asyncio.to_thread(self._keep_program, name, data, programs)
         else:
@@ -145,30 +148,30 @@ class UploadStore:
 
     def _check_room(self, assignment: int, size: int) -> None:
         if self._bytes(assignment) + size > self._assignment_bytes_max:
-            raise Declined("busy", f"this job has more than {self._assignment_bytes_max} bytes of blobs here")
+            raise Declined("busy", f"this job would exceed its quota of {self._assignment_bytes_max} bytes")
         if len(self._held_for(assignment)) >= BLOBS_MAX:
-            raise Declined("busy", f"this job has {BLOBS_MAX} blobs here")
+            raise Declined("busy", f"this job has reached the limit of {BLOBS_MAX} blobs")
 
     def _held_for(self, assignment: int) -> dict[bytes, int]:
-        """Return the lengths of what a place has here in its present turn."""
+        """Return the sizes of the blobs pinned in an assignment's current generation."""
         here = self._here.get(assignment)
         if here is None:
-            raise Declined("closed", "this miner has let the job go")
+            raise Declined("closed", "the assignment is not active on this miner")
         return here
 
     def _bytes(self, assignment: int) -> int:
         return self._here_bytes[assignment] + self._outputs.total(assignment)
 
     def has_room_for_outputs(self, assignment: int) -> bool:
-        """Tell whether more units of a place may begin: its long outputs are within its share, or taken."""
+        """Return whether more units may start: the assignment is within its quota or holds no outputs."""
         return not self._outputs.total(assignment) or self._bytes(assignment) < self._assignment_bytes_max
 
     async def _note_held(self, assignment: int, here: dict[bytes, int], blob: bytes, data: bytes) -> None:
-        """Count a blob that is held for the place, or let it go where the place was let go meanwhile."""
+        """Count a pinned blob against the quota, or unpin it if the assignment became inactive meanwhile."""
         if assignment not in self._here:
             await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment))
         if self._held_for(assignment) is not here:
-            raise Declined("busy", "this job has been taken on anew meanwhile")
+            raise Declined("busy", "the assignment was reactivated during the request: try again")
         if blob not in here:
             here[blob] = len(data)
             self._here_bytes[assignment] += len(data)
@@ -187,7 +190,7 @@ class UploadStore:
     # ------------------------------------------------------------ blobs
 
     async def hold(self, assignment: int, blob: bytes) -> int | None:
-        """Hold a blob for the place if it is here; return its length, None if it is not."""
+        """Pin a blob for an assignment and return its size in bytes, or None if it is missing."""
         here = self._held_for(assignment)
         if blob in here:
             return here[blob]
@@ -219,12 +222,12 @@ class UploadStore:
         return found
 
     async def load(self, blob: bytes) -> bytes:
-        """Return a blob's bytes.
+        """Return an input blob or a large output, from the cache if possible.
 
         Raises
         ------
         BlobStoreError
-            Where it cannot be read.
+            If reading the blob fails.
         """
         found = self.cached(blob)
         if found is None:
@@ -233,24 +236,24 @@ class UploadStore:
         return found
 
     def read(self, blob: BlobId) -> bytes:
-        """Return a blob's bytes. Reads the disk.
+        """Read a blob from disk, blocking the calling thread.
 
         Raises
         ------
         BlobStoreError
-            Where it cannot be read.
+            If reading the blob fails.
         """
         return self._store.get(blob)
 
     # ------------------------------------------------------------ outputs
 
     def keep_output(self, assignment: int, turn: int, output: BlobId, data: bytes) -> None:
-        """Hold a unit's long output until it is dropped. Writes the disk; any thread.
+        """Store a large output until `drop_output`. Thread-safe; writes to disk.
 
         Raises
         ------
         BlobStoreError
-            Where it cannot be kept.
+            If storing the output fails.
         """
         self._outputs.keep(assignment, turn, output, data)
 
@@ -269,23 +272,23 @@ class UploadStore:
         return found
 
     def drop_output(self, assignment: int, turn: int, output: BlobId) -> None:
-        """Let a unit's long output go. Writes the disk; any thread."""
+        """Drop one unit's reference to a large output. Thread-safe; writes to disk."""
         self._outputs.drop(assignment, turn, output)
 
     def resume(self, assignment: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
-        """Hold the long outputs of results that were not taken, and no others. Writes the disk; any thread.
+        """Pin only the given outputs of unacknowledged results. Thread-safe; writes to disk.
 
         Raises
         ------
         BlobStoreError
-            Where that cannot be noted.
+            If updating the pins fails.
         """
         self._outputs.resume(assignment, turn, outputs)
 
     # ------------------------------------------------------------ programs
 
     def program(self, program: ProgramId) -> ProgramSource | None:
-        """Return where a program's module lies, if it is here. May look at the disk."""
+        """Return the location of a program's module, or None if it is missing. May read the disk."""
         found = self._sources.get(program)
         if found is None:
             path = self._pinned.get(program) or self._programs / f"{program.hex()}.wasm"
@@ -295,11 +298,11 @@ class UploadStore:
         return found
 
     def refused(self, program: bytes) -> str:
-        """Return why the sandbox does not run a program; nothing if that has not been seen."""
+        """Return the reason why the sandbox rejected a program; empty if no rejection is cached."""
         return self._refused.get(program, "")
 
     def refuse(self, program: bytes, why: str) -> None:
-        """Remember that the sandbox does not run a program."""
+        """Cache the reason why the sandbox rejected a program."""
         self._refused.pop(program, None)
         self._refused[program] = why
         while len(self._refused) > REFUSED_MAX:
@@ -319,27 +322,27 @@ class UploadStore:
             os.fsync(file.fileno())
         partial.replace(path)
 
-    # ------------------------------------------------------------ ends
+    # ------------------------------------------------------------ clean-up
 
     def let_go(self, assignment: int) -> None:
-        """Take nothing more for a place, whose blobs are about to be released. On the loop."""
+        """Refuse further uploads for an assignment. Call it on the event loop before releasing the blobs."""
         self._here.pop(assignment, None)
         self._here_bytes.pop(assignment, None)
         self._locks.pop(assignment, None)
 
     def release(self, assignment: int) -> None:
-        """Let go of everything of a place. Writes the disk; any thread."""
+        """Release an assignment's inputs and outputs. Thread-safe; writes to disk."""
         self.release_inputs(assignment)
         self._outputs.release(assignment)
 
     def release_inputs(self, assignment: int) -> None:
-        """Let go of what a place has put. Writes the disk; any thread."""
+        """Release an assignment's inputs and incomplete uploads. Thread-safe; writes to disk."""
         self._store.release(_holder(assignment))
         for path in self._partials.glob(f"{assignment}-*"):
             path.unlink(missing_ok=True)
 
     def clean(self, assignments: Iterable[int]) -> None:
-        """Remove what other places than these have left half put. Writes the disk."""
+        """Delete the incomplete uploads of all but the given assignments. Writes to disk."""
         wanted = {str(assignment) for assignment in assignments}
         for path in self._partials.iterdir():
             if path.name.partition("-")[0] not in wanted:
@@ -347,7 +350,7 @@ class UploadStore:
 
 
 def _append(partial: Path, request: Put, folder: Path) -> int:
-    """Add a piece where it follows what is there; return how much that is now."""
+    """Append a piece if it starts at the end of the file; return the number of bytes stored."""
     have = partial.stat().st_size if partial.exists() else 0
     if request.offset != have or have + len(request.data) > request.size:
         return min(have, request.size)
@@ -369,8 +372,8 @@ def _read(partial: Path, size: int) -> bytes:
 
 def _no_room(error: Exception) -> Declined:
     if isinstance(error, QuotaExceeded | DiskFull):
-        return Declined("busy", "no room is left for blobs here")
-    return Declined("busy", f"blobs cannot be kept here: {type(error).__name__}")
+        return Declined("busy", "this miner's blob store is full")
+    return Declined("busy", f"this miner cannot store blobs: {type(error).__name__}")
 
 
 def _holder(assignment: int) -> str:

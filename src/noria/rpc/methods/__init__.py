@@ -1,4 +1,4 @@
-"""The methods, by namespace and theme."""
+"""The RPC methods, grouped by namespace."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from noria.rpc.registry import Registry
 def registry_for(*, development: bool, consensus: bool = False) -> Registry:
     """Return the methods of a node.
 
-    ``development`` adds unlocked accounts, mining and snapshots; ``consensus`` what a network decides on.
+    ``development`` adds unlocked accounts, mining and snapshots; ``consensus`` adds the ``noria_*`` methods.
     """
     registry = Registry()
-    for room in (eth, eth_state, eth_filters, net_web3, debug):
-        registry.include(room.registry)
+    for module in (eth, eth_state, eth_filters, net_web3, debug):
+        registry.include(module.registry)
     if development:
         registry.include(dev.registry)
     if consensus:

@@ -83,7 +83,7 @@ def accounts(context: Context) -> list[str]:
 @registry.method("eth_sendTransaction", HASH)
 async def send_transaction(context: Context, transaction: CallArg) -> str:
     """Complete, sign and submit a transaction of an unlocked account and return its hash."""
-    # One at a time: the next nonce is known only when the transaction before is in the mempool.
+    # Hold the lock: the next nonce is known only once the previous transaction is in the mempool.
     async with _dev(context).sending:
         return await submit_one(context, await _signed(context, transaction))
 
@@ -115,7 +115,7 @@ async def sign(context: Context, address: AddressArg, message: DataArg) -> str:
 
 @registry.method("personal_sign", DATA)
 async def personal_sign(context: Context, message: DataArg, address: AddressArg) -> str:
-    """Return the EIP-191 signature of a message; ethers asks for it under this name, message first."""
+    """Return the EIP-191 signature of a message; like eth_sign, but message first, as ethers expects."""
     signature = await context.node.workers.run(sign_message, message, _key(context, address))
     return "0x" + signature.hex()
 
@@ -150,7 +150,7 @@ async def mine(context: Context, options: _MineArg = (None, 1)) -> str:
 
 @registry.method("evm_snapshot", QUANTITY)
 def snapshot(context: Context) -> str:
-    """Remember the head and the clock, and return the snapshot's number."""
+    """Take a snapshot of the chain head and return its id."""
     dev = _dev(context)
     if len(dev.snapshots) >= MAX_SNAPSHOTS:
         raise limit_exceeded(f"too many snapshots: at most {MAX_SNAPSHOTS}; revert to an earlier one")
@@ -161,7 +161,7 @@ def snapshot(context: Context) -> str:
 
 @registry.method("evm_revert", BOOLEAN)
 async def revert(context: Context, number: QuantityArg) -> bool:
-    """Go back to a snapshot, which is used up with all later ones; false if there is none of this number."""
+    """Revert to a snapshot and discard it and all later ones; return false if the id is unknown."""
     dev = _dev(context)
     block_hash = dev.snapshots.get(number)
     if block_hash is None:
@@ -174,11 +174,11 @@ async def revert(context: Context, number: QuantityArg) -> bool:
 
 @registry.method("evm_increaseTime", {"type": "integer"})
 def increase_time(context: Context, seconds: CountArg) -> int:
-    """Move the clock of future blocks forward and return how far it is ahead in total, in seconds."""
+    """Advance the clock for future blocks and return the total offset in seconds."""
     return context.node.chain.increase_time(seconds)
 
 
 @registry.method("evm_setNextBlockTimestamp", nullable(BOOLEAN))
 def set_next_block_timestamp(context: Context, timestamp: CountArg) -> None:
-    """Give the next block this timestamp, in seconds; later blocks follow from there."""
+    """Set the next block's timestamp in Unix seconds; later blocks continue from it."""
     context.node.chain.set_next_timestamp(timestamp)

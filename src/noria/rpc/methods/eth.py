@@ -38,7 +38,7 @@ _TRANSACTION: Final = nullable(an_object("Transaction"))
 _RECEIPT: Final = nullable(an_object("Receipt"))
 
 _SIZE_CLASS_BITS: Final = 20
-"""Blocks within the same mebigas count as equally long."""
+"""Blocks are grouped into size classes of 2**20 gas."""
 _BLOB_BASE_FEE: Final = "0x1"
 """No block carries blobs, so the blob base fee stays at its minimum of one wei."""
 
@@ -68,19 +68,19 @@ def block_number(context: Context) -> str:
 
 @registry.method("eth_syncing", {"oneOf": [an_object("Sync status"), BOOLEAN]})
 def syncing(context: Context) -> bool | dict[str, str]:
-    """Return how far the node is in catching up with its peers, or false if it is not behind them."""
+    """Return the sync progress, or false if the node is in sync with its peers."""
     return sync_status(context.node.consensus)
 
 
 @registry.method("eth_gasPrice", QUANTITY)
 async def gas_price(context: Context) -> str:
-    """Return a gas price in wei with which a legacy transaction enters the next block."""
+    """Return a suggested gas price in wei for a legacy transaction in the next block."""
     return hex(context.node.chain.head.next_base_fee() + await current_tip(context))
 
 
 @registry.method("eth_maxPriorityFeePerGas", QUANTITY)
 async def max_priority_fee_per_gas(context: Context) -> str:
-    """Return a tip in wei per gas with which a transaction enters the next block."""
+    """Return a suggested priority fee in wei per gas for the next block."""
     return hex(await current_tip(context))
 
 
@@ -212,7 +212,7 @@ async def get_block_receipts(context: Context, block: BlockArg) -> Raw | None:
 async def _by_size(
     context: Context, block_hash: bytes, read: Callable[..., bytes | None], *more: bool
 ) -> Raw | None:
-    """Read something about a block; blocks that used about the same gas are about as long."""
+    """Read block data inline or in a thread, using the block's gas as an estimate of its size."""
     header = context.node.engine.header(block_hash)
     if header is None:
         return None
@@ -236,7 +236,7 @@ def get_transaction_by_hash(context: Context, transaction_hash: HashArg) -> Raw 
 
 @registry.method("eth_getTransactionByBlockHashAndIndex", _TRANSACTION)
 def get_transaction_by_block_hash(context: Context, block_hash: HashArg, index: QuantityArg) -> Raw | None:
-    """Return a transaction by its place in a block."""
+    """Return a transaction by block hash and index."""
     return _transaction_at(context, block_hash, index)
 
 
@@ -244,12 +244,12 @@ def get_transaction_by_block_hash(context: Context, block_hash: HashArg, index: 
 def get_transaction_by_block_number(
     context: Context, block: BlockNumberArg, index: QuantityArg
 ) -> Raw | None:
-    """Return a transaction by its place in a block."""
+    """Return a transaction by block number or tag, and index."""
     return _transaction_at(context, context.node.block_hash(block), index)
 
 
 def _transaction_at(context: Context, block_hash: bytes | None, index: int) -> Raw | None:
-    # No block holds that many; the engine's index is narrower than what a client may write.
+    # Clients may send indices that overflow the engine's type. No block is that large.
     if block_hash is None or index >= 2**32:
         return None
     return _raw(context.node.engine.transaction_json(block_hash, index))
@@ -296,7 +296,7 @@ async def submit_one(context: Context, raw: bytes) -> str:
     Raises
     ------
     RpcError
-        -32000 with the mempool's words if it is refused.
+        -32000 with the mempool's message if it rejects the transaction.
     """
     (outcome,) = await context.node.chain.submit([raw])
     if isinstance(outcome, Exception):

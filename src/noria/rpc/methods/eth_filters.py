@@ -55,7 +55,7 @@ def new_pending_filter(context: Context) -> str:
 
 @registry.method("eth_getFilterChanges", array_of({}))
 async def get_filter_changes(context: Context, identifier: TextArg) -> list[str] | list[Raw]:
-    """Return what a filter has seen since it was last asked."""
+    """Return a filter's new entries since the last poll."""
     return await context.node.filters.changes(context.node, identifier)
 
 
@@ -67,7 +67,7 @@ async def get_filter_logs(context: Context, identifier: TextArg) -> Raw:
 
 @registry.method("eth_uninstallFilter", BOOLEAN)
 def uninstall_filter(context: Context, identifier: TextArg) -> bool:
-    """Remove a filter; false if there is none of this name."""
+    """Remove a filter; return false if the identifier is unknown."""
     return context.node.filters.uninstall(identifier)
 
 

@@ -1,4 +1,4 @@
-"""``eth_*``: accounts, storage, and executions that change nothing."""
+"""``eth_*``: accounts, storage and read-only execution."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _answer(result: CallResult) -> str:
 
 
 def failed_execution(result: CallResult) -> RpcError:
-    """Return the error of an execution that did not succeed: 3 for a revert, else -32000 in geth's words."""
+    """Return the error for a failed execution: 3 for a revert, otherwise -32000 with geth's message."""
     return reverted(result.output) if result.status == "revert" else server_error(result.error)
 
 
@@ -91,7 +91,7 @@ def _call_each(
     deadline: float,
     max_characters: int,
 ) -> list[Any]:
-    """Answer several calls in one thread; those for which no time or no room in the answer is left fail."""
+    """Run several calls in one thread. Calls beyond the time or response size limit fail."""
     answers: list[Any] = []
     characters = 0
     for block_hash, request, state_overrides, block_overrides in calls:
@@ -177,7 +177,7 @@ _target: Final = msgspec.json.Decoder(_Target)
 
 
 def _kind(transaction: bytes) -> str | None:
-    """Return what calls of about the same cost have in common: the contract and its function."""
+    """Return a key for calls of similar cost: the contract address and the function selector."""
     try:
         target = _target.decode(transaction)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -189,7 +189,7 @@ def _kind(transaction: bytes) -> str | None:
 async def estimate_gas(
     context: Context, transaction: CallArg, block: BlockArg = LATEST, state_overrides: OverridesArg = None
 ) -> str:
-    """Return the least gas limit with which a transaction succeeds on the state of a block."""
+    """Return the lowest gas limit with which a transaction succeeds on the state of a block."""
     assert transaction is not None
     return hex(await least_gas(context, transaction, block, state_overrides))
 
@@ -197,12 +197,12 @@ async def estimate_gas(
 async def least_gas(
     context: Context, transaction: bytes, block: BlockRef = LATEST, state_overrides: bytes | None = None
 ) -> int:
-    """Return the least gas limit with which a transaction succeeds.
+    """Return the lowest gas limit with which a transaction succeeds.
 
     Raises
     ------
     RpcError
-        3 if it reverts whatever the limit, -32000 if it fails otherwise.
+        3 if it reverts at every limit, -32000 if it fails otherwise.
     """
     node = context.node
     cap = node.config.call_gas_cap

@@ -21,7 +21,7 @@ def version(context: Context) -> str:
 
 @registry.method("net_listening", BOOLEAN)
 def listening(context: Context) -> bool:
-    """Return true: whoever reads the answer has reached the node."""
+    """Return true; a running node always reports that it is listening."""
     return True
 
 

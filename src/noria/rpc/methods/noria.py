@@ -19,19 +19,19 @@ registry: Final = Registry()
 
 _NUMBER: Final = {"type": "integer", "minimum": 0}
 NOW: Final = -1
-"""Stands for an epoch that was left out."""
+"""Sentinel for an omitted epoch argument."""
 LEDGER: Final = 100
-"""Jobs of a miner's ledger that are told unless more are asked for."""
+"""Default number of jobs in ``noria_earnings``."""
 
 
 def _view(context: Context) -> NodeView:
     view = context.node.consensus
-    assert view is not None, "registered only where there is one"
+    assert view is not None, "noria_* methods are registered only on a full node"
     return view
 
 
 def _name(context: Context, ref: BlockRef) -> bytes:
-    """Return what names a block: a payload's hash, or a hash as it was given, which may be a root."""
+    """Resolve a tag or number to a payload hash. A hash passes unchanged, as it may be a block root."""
     if ref.hash is not None:
         return ref.hash
     found = context.node.block_hash(ref)
@@ -42,37 +42,37 @@ def _name(context: Context, ref: BlockRef) -> bytes:
 
 @registry.method("noria_status", an_object("Status"))
 def status(context: Context) -> dict[str, Any]:
-    """Return where the node stands."""
+    """Return a summary of the node's status."""
     return _view(context).status()
 
 
 @registry.method("noria_peers", array_of(an_object("Peer")))
 def peers(context: Context) -> list[dict[str, Any]]:
-    """Return the connected peers, and where they say that they stand."""
+    """Return the connected peers and the chain status that each reports."""
     return _view(context).peers()
 
 
 @registry.method("noria_slot", _NUMBER)
 def slot(context: Context) -> int:
-    """Return the slot that it is now."""
+    """Return the current slot."""
     return _view(context).slot()
 
 
 @registry.method("noria_epoch", _NUMBER)
 def epoch(context: Context) -> int:
-    """Return the epoch that it is now."""
+    """Return the current epoch."""
     return _view(context).epoch()
 
 
 @registry.method("noria_finality", an_object("Finality"))
 def finality(context: Context) -> dict[str, Any]:
-    """Return what is justified and final, and how far that is behind the clock."""
+    """Return the justified and finalised checkpoints, and the finality lag."""
     return _view(context).finality()
 
 
 @registry.method("noria_weights", an_object("Weights"))
 async def weights(context: Context, epoch: CountArg = NOW) -> dict[str, Any]:
-    """Return who may win and vote in an epoch, by default this one, and with what weight."""
+    """Return the miners that may propose and vote in an epoch (default: current), with their weights."""
     found = await context.node.workers.run(_view(context).weights, None if epoch == NOW else epoch)
     if found is None:
         raise server_error(f"the weights of epoch {epoch} are not known: it is too far ahead or too old")
@@ -81,19 +81,19 @@ async def weights(context: Context, epoch: CountArg = NOW) -> dict[str, Any]:
 
 @registry.method("noria_getBlock", nullable(an_object("Consensus block")))
 async def get_block(context: Context, block: BlockArg) -> dict[str, Any] | None:
-    """Return what a block's envelope says; the block is named by number, tag, hash or root."""
+    """Return a block's consensus fields by number, tag, payload hash or block root."""
     return await context.node.workers.run(_view(context).block, _name(context, block))
 
 
 @registry.method("noria_getCertificate", nullable(an_object("Certificate")))
 async def get_certificate(context: Context, block: BlockArg) -> dict[str, Any] | None:
-    """Return what a block shows of its proposer's work, and what this node has found of it."""
+    """Return a block's work certificate and the result of this node's check."""
     return await context.node.workers.run(_view(context).certificate, _name(context, block))
 
 
 @registry.method("noria_miner", nullable(an_object("Miner")))
 async def miner(context: Context, address: AddressArg) -> dict[str, Any] | None:
-    """Return what is registered of a miner: bond, weight, credit, signs of life."""
+    """Return a registered miner's bond, weight, credit and activity."""
     return await context.node.workers.run(_view(context).miner, address)
 
 
@@ -102,13 +102,13 @@ async def miner(context: Context, address: AddressArg) -> dict[str, Any] | None:
 
 @registry.method("noria_parameters", an_object("Parameters"))
 def parameters(context: Context) -> dict[str, Any]:
-    """Return what a requester must know of the chain: chain id, genesis root, parameters, pinned programs."""
+    """Return the chain id, genesis root, protocol parameters and pinned programs."""
     return _view(context).parameters()
 
 
 @registry.method("noria_contact", nullable(an_object("Contact")))
 async def contact(context: Context, address: AddressArg) -> dict[str, Any] | None:
-    """Return where a miner's node can be reached: its peer id, and addresses that this node knows."""
+    """Return a miner's peer id and the addresses that this node knows for it."""
     try:
         return await _view(context).contact(address)
     except ChainAccessError as error:
@@ -117,13 +117,13 @@ async def contact(context: Context, address: AddressArg) -> dict[str, Any] | Non
 
 @registry.method("noria_market", nullable(an_object("Market")))
 def market(context: Context) -> dict[str, Any] | None:
-    """Return what this node's miner does for others now; null where it takes no jobs."""
+    """Return the load and active jobs of this node's miner, or null if the node accepts no jobs."""
     return _view(context).market()
 
 
 @registry.method("noria_earnings", nullable(an_object("Earnings")))
 async def earnings(context: Context, jobs: CountArg = LEDGER) -> dict[str, Any] | None:
-    """Return what this node's miner has earned in all, and for its latest jobs."""
+    """Return the earnings of this node's miner, in total and for its latest jobs."""
     try:
         return await _view(context).earnings(jobs)
     except MinerJournalError as error:

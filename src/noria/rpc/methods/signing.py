@@ -45,7 +45,7 @@ def read_request(text: bytes | None) -> TransactionRequest:
     Raises
     ------
     RpcError
-        -32602 if it is not one.
+        -32602 if the object is malformed.
     """
     try:
         return msgspec.json.decode(text or b"{}", type=TransactionRequest)
@@ -56,7 +56,7 @@ def read_request(text: bytes | None) -> TransactionRequest:
 async def complete(
     context: Context, request: TransactionRequest, text: bytes
 ) -> tuple[bytes, dict[str, Any]]:
-    """Fill in what the request leaves open (nonce, gas, fees) and return the sender and what is to be signed.
+    """Fill in a missing nonce, gas limit and fees; return the sender and the fields to sign.
 
     Raises
     ------
@@ -119,7 +119,7 @@ def _given_fields(request: TransactionRequest) -> dict[str, Any]:
 
 
 def _text(value: bytes) -> str:
-    # The signing library takes bytes everywhere but in access lists.
+    # The signing library accepts bytes everywhere except in access lists.
     return "0x" + value.hex()
 
 
@@ -166,15 +166,15 @@ def sign_typed_data(document: dict[str, Any], private_key: bytes) -> bytes:
     try:
         return bytes(account.sign_typed_data(private_key, full_message=document).signature)
     except Exception as error:
-        # The library raises many kinds for the many ways in which a document can be wrong.
+        # The library raises many different exception types for invalid documents.
         raise invalid_params(
             f"invalid argument 1: not valid EIP-712 typed data: {str(error)[:200]}"
         ) from None
 
 
 def _account() -> Any:
-    # Loading eth-account takes a good part of a second: only nodes that sign pay for it. A part of it raises
-    # the recursion limit of the whole process, which the readers of input from outside rely on.
+    # Import lazily, because eth-account takes a large fraction of a second to load. The import also raises
+    # the process's recursion limit, which protects the parsers of untrusted input, so restore it.
     limit = sys.getrecursionlimit()
     try:
         from eth_account import Account
