@@ -53,7 +53,7 @@ class FakeChain:
     branch: int = 0
     waiting: dict[tuple[bytes, int], Transaction] = field(default_factory=dict)
     sent: list[Transaction] = field(default_factory=list)
-    lying_nonces: list[int] = field(default_factory=list)
+    stale_nonces: list[int] = field(default_factory=list)
     """Responses to the next nonce queries."""
     loses_answer: bool = False
     """Include the next transaction, but lose the response."""
@@ -198,8 +198,8 @@ class FakeChain:
 
     async def nonce(self, account: Address) -> int:
         self._up()
-        if self.lying_nonces:
-            return self.lying_nonces.pop(0)
+        if self.stale_nonces:
+            return self.stale_nonces.pop(0)
         nonce = self._mined(account)
         while (account, nonce) in self.waiting:
             nonce += 1

@@ -40,11 +40,11 @@ def peak_bytes() -> int:
 
 def watch(executor: Executor, first: Future[Any]) -> None:
     """Print changes of the job's state until the first result."""
-    told = ""
+    report = ""
     while not first.done():
         state = executor.job.state
-        if state != told and executor.job.id is not None:
-            told = state
+        if state != report and executor.job.id is not None:
+            report = state
             say(state=state, job=executor.job.id)
         time.sleep(0.02)
 

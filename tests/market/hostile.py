@@ -165,7 +165,7 @@ class HostileAssignment:
                 assert isinstance(welcome, Welcome)
                 return welcome
 
-    def allow(self, total: int) -> Allow:
+    def voucher(self, total: int) -> Allow:
         """Sign a payment voucher, even if the budget does not cover it."""
         return Allow(str(total), sign_allow(self.session, self.who.domain, self.job, self.k, total))
 
@@ -175,7 +175,7 @@ class HostileAssignment:
             Unit(number, self.who.fuel_limit, [BytesPart(encode(captured, (number, rounds), {}).archive)])
             for number in range(first, first + count)
         ]
-        answer = await self.ask(Order(self.job, self.k, units, self.allow(allow) if allow else None))
+        answer = await self.ask(Order(self.job, self.k, units, self.voucher(allow) if allow else None))
         assert isinstance(answer, Ordered)
         return answer
 

@@ -40,10 +40,10 @@ class Program:
 
     def __init__(self, user: User, task: dict[str, Any], node: NodeEntry) -> None:
         environment = {**os.environ, **user.environment, "NORIA_NODE": node.rpc_url}
-        self.complaints = user.home / f"complaints-{time.monotonic_ns()}"
-        self.told: list[dict[str, Any]] = []
+        self.stderr_path = user.home / f"complaints-{time.monotonic_ns()}"
+        self.reports: list[dict[str, Any]] = []
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-        with self.complaints.open("wb") as log:
+        with self.stderr_path.open("wb") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", "tests.market.client_process", json.dumps(task)],
                 stdin=subprocess.PIPE,
@@ -74,31 +74,31 @@ class Program:
                 line = None
             if line is None:
                 raise AssertionError(
-                    f"{what}: not told; last {self.told[-3:]}; {self.complaints.read_text()[-3000:]}"
+                    f"{what}: not reported; last {self.reports[-3:]}; {self.stderr_path.read_text()[-3000:]}"
                 )
-            self.told.append(json.loads(line))
-            if check(self.told[-1]):
-                return self.told[-1]
+            self.reports.append(json.loads(line))
+            if check(self.reports[-1]):
+                return self.reports[-1]
 
     def has_job(self) -> None:
         """Wait until its job is open."""
-        self.until("a job is opened", lambda told: "job" in told)
+        self.until("a job is opened", lambda report: "job" in report)
 
     def reaches(self, state: str) -> None:
         """Wait until its job is in a state."""
-        if all(told.get("state") != state for told in self.told):
-            self.until(f"the job is {state}", lambda told: told.get("state") == state)
+        if all(report.get("state") != state for report in self.reports):
+            self.until(f"the job is {state}", lambda report: report.get("state") == state)
 
     def has_done(self, count: int) -> None:
         """Wait until `count` calls have ended."""
-        self.until(f"{count} calls are done", lambda told: told.get("done", 0) >= count)
+        self.until(f"{count} calls are done", lambda report: report.get("done", 0) >= count)
 
     def finish(self, seconds: float = SECONDS) -> dict[str, Any]:
         """Let the program close its job, wait for its exit and return its last report."""
         assert self.process.stdin is not None
         self.process.stdin.close()
-        last = self.until("the program ends well", lambda told: "view" in told, seconds)
-        assert self.process.wait(SECONDS) == 0, self.complaints.read_text()
+        last = self.until("the program ends well", lambda report: "view" in report, seconds)
+        assert self.process.wait(SECONDS) == 0, self.stderr_path.read_text()
         return last
 
     def interrupt(self) -> int:
@@ -148,10 +148,10 @@ class User:
     def journal(self) -> JobJournal:
         return JobJournal(self.home / "jobs.sqlite")
 
-    def tidy(self, node: NodeEntry) -> list[OrphanedJob]:
+    def close_orphans(self, node: NodeEntry) -> list[OrphanedJob]:
         """Close orphaned jobs, as the user's next program would."""
 
-        async def tidy() -> list[OrphanedJob]:
+        async def close_orphans() -> list[OrphanedJob]:
             journal = self.journal()
             try:
                 async with RpcAccess(node.rpc_url) as access:
@@ -159,7 +159,7 @@ class User:
             finally:
                 journal.close()
 
-        return asyncio.run(tidy())
+        return asyncio.run(close_orphans())
 
 
 class Market:
@@ -210,19 +210,19 @@ class Market:
                 total += int(assignment["earnedWei"]) if assignment["job"] == job else 0
         return total
 
-    def was_taken_back(self, job: int) -> bool:
+    def was_reorganised(self, job: int) -> bool:
         """Return whether a reorganisation redrew a job's miners or reverted several blocks.
 
         Receipts of a removed assignment stay unpaid, and commits for a closed job may arrive too late.
         """
-        told = "".join(self.network.log(node).read_text() for node in self.network.nodes)
+        report = "".join(self.network.log(node).read_text() for node in self.network.nodes)
         drawn_anew = rf'"job": {job}, "k": \d+, "event": "place_taken_back"'
-        return re.search(rf'{drawn_anew}|"depth": ([2-9]|\d\d)', told) is not None
+        return re.search(rf'{drawn_anew}|"depth": ([2-9]|\d\d)', report) is not None
 
-    def start_liar(self, node: NodeEntry, lie: str) -> None:
+    def start_dishonest(self, node: NodeEntry, fault: str) -> None:
         """Start a node with a dishonest miner. It stops like any other node."""
         command = [
-            sys.executable, "-m", "tests.market.liar_process", lie,
+            sys.executable, "-m", "tests.market.dishonest_miner", fault,
             "node", "--config", str(self.network.config(node)),
         ]  # fmt: skip
         log = os.O_WRONLY | os.O_APPEND | os.O_CREAT
@@ -236,13 +236,13 @@ class Market:
         )  # fmt: skip
         write_pid_file(self.network.pid_file(node), pid)
 
-    def restart(self, node: NodeEntry, *, lie: str | None = None) -> None:
+    def restart(self, node: NodeEntry, *, fault: str | None = None) -> None:
         """Kill a node and start it again."""
         kill_node(self.network, node)
-        if lie is None:
+        if fault is None:
             start_nodes(self.network, [node])
         else:
-            self.start_liar(node, lie)
+            self.start_dishonest(node, fault)
 
     def answers(self, node: NodeEntry, peers: int) -> None:
         """Wait until a node has reconnected to its peers."""
@@ -252,7 +252,7 @@ class Market:
 
         wait_for(f"{node.name} is back", back, SECONDS)
 
-    def are_level(self) -> None:
+    def wait_in_sync(self) -> None:
         """Wait until every node is connected and has reached the first node's current head."""
         first, *rest = self.network.nodes
         for node in rest:
@@ -310,7 +310,7 @@ def all_end(market: Market, jobs: list[int]) -> Money:
     def over(money: Money) -> bool:
         for user in market.users:
             if (user.home / "wallet").exists():
-                user.tidy(node)
+                user.close_orphans(node)
         return all(
             money.states[job] is JobState.ENDED and money.paid[job] == money.committed[job] for job in jobs
         )
@@ -319,5 +319,5 @@ def all_end(market: Market, jobs: list[int]) -> Money:
     for job in jobs:
         assert len(money.of(Ended, job)) == 1
         earned = market.earned(job)
-        assert earned == money.paid[job] or (earned > money.paid[job] and market.was_taken_back(job))
+        assert earned == money.paid[job] or (earned > money.paid[job] and market.was_reorganised(job))
     return money

@@ -20,12 +20,12 @@ from noria.market.contracts import (
     SETTLEMENT,
     WORK_LEDGER,
     ChainAssignment,
-    ContractSilent,
     JobState,
     MarketRules,
     MinerTerms,
     PublishedProgram,
     SettledBatch,
+    UndecodableReturnData,
     batch_price,
     decode_event,
     read_assignment,
@@ -182,7 +182,7 @@ def test_every_answer_has_the_contracts_shape(contract: bytes, function: str, ty
     assert [type_of(part) for part in entry["outputs"]] == [type_]
 
 
-def test_events_of_others_are_none() -> None:
+def test_foreign_events_are_ignored() -> None:
     good = EventLog(
         JOB_MARKET,
         (contracts.ENDED_TOPIC, contracts.job_topic(7)),
@@ -296,14 +296,14 @@ async def test_a_job_is_read_through_its_life(market: Market, access: EngineAcce
         ({"public": False}, False),
         ({"directed": True}, False),
         ({"replicas": 1}, False),
-        ({"places": 1}, False),
+        ({"assignments": 1}, False),
     ],
 )
 def test_which_jobs_earn_credit(fields: dict[str, Any], credit: bool) -> None:
     job = contracts.Job(
         **{
             **{field.name: 1 for field in dataclasses.fields(contracts.Job)},
-            **{"public": True, "directed": False, "replicas": 2, "places": 2},
+            **{"public": True, "directed": False, "replicas": 2, "assignments": 2},
             **fields,
         }
     )
@@ -373,5 +373,7 @@ async def test_a_chain_without_market_is_named() -> None:
         read_miner_terms(access, address(0)),
         read_rules(access),
     ):
-        with pytest.raises(ContractSilent, match=r"does not answer .* \(0 bytes\): is this a Noria chain"):
+        with pytest.raises(
+            UndecodableReturnData, match=r"does not answer .* \(0 bytes\): is this a Noria chain"
+        ):
             await reading

@@ -36,7 +36,7 @@ def crowd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
     folder = tmp_path_factory.mktemp("crowd")
     with network_of(folder / "net", 10, units=2) as network:
         for node in network.nodes[-3:]:
-            Market(network, folder).restart(node, lie="plausible")
+            Market(network, folder).restart(node, fault="plausible")
         with market_of(network, folder) as market:
             for node in network.nodes:
                 market.answers(node, 5)
@@ -80,7 +80,7 @@ class Watched(Settling):
 
 
 @pytest.mark.parametrize(("replicas", "sample"), [(1, 0.1), (2, 0.0), (2, 0.3)])
-def test_thirty_percent_of_liars(
+def test_detection_rate_with_thirty_percent_dishonest_miners(
     crowd: Market, monkeypatch: pytest.MonkeyPatch, replicas: int, sample: float, capsys: Any
 ) -> None:
     units, share = 1_000, 0.3
@@ -102,17 +102,17 @@ def test_thirty_percent_of_liars(
             assignments = executor.stats().places
     assert job is not None
     caught = len(Watched.caught)
-    liars = {
+    cheaters = {
         assignment.k
         for assignment in assignments
         if assignment.miner in {node.address for node in crowd.network.nodes[-3:]}
     }
-    assert len(liars) == 3
+    assert len(cheaters) == 3
     # Given each unit's miners, detection depends only on the sampling probability.
-    told = [sum(k in liars for k in asked) for asked in Watched.asked]
-    all_lie = sum(lying == replicas for lying in told) / units
-    expected = all_lie * (1 - sample)
-    seen = sum(lying > 0 for lying in told) / units - expected
+    cheater_counts = [sum(k in cheaters for k in asked) for asked in Watched.asked]
+    all_cheat = sum(count == replicas for count in cheater_counts) / units
+    expected = all_cheat * (1 - sample)
+    seen = sum(count > 0 for count in cheater_counts) / units - expected
     bound = wrong_probability(replicas, sample, share)
     with capsys.disabled():
         print(
@@ -120,22 +120,24 @@ def test_thirty_percent_of_liars(
             f"expected {expected:.2%}, at most {bound:.2%}; caught {caught / units:.2%}, expected {seen:.2%}"
         )
     assert wrong / units <= bound + SIGMAS * math.sqrt(bound * (1 - bound) / units)
-    spread = SIGMAS * math.sqrt(all_lie * sample * (1 - sample) / units) + 1e-9
+    spread = SIGMAS * math.sqrt(all_cheat * sample * (1 - sample) / units) + 1e-9
     assert abs(wrong / units - expected) <= spread, (wrong / units, expected)
     assert abs(caught / units - seen) <= spread, (caught / units, seen)
     all_end(crowd, [job])
 
 
-def test_a_third_of_liars_is_sent_away(crowd: Market) -> None:
+def test_colluding_miners_are_banned(crowd: Market) -> None:
     user = crowd.user()
     settings = {"budget": "2 NOR", "miners": 10, "replicas": 2, "sample": 0.2}
     program = user.start(crowd.network.nodes[0], units=400, rounds=1_000, settings=settings)
     program.has_job()
-    told = program.finish(LONG_SECONDS)
-    assert told["failed"] == 0
+    report = program.finish(LONG_SECONDS)
+    assert report["failed"] == 0
     # Two dishonest miners can agree until they are detected. Without bans, one result in 15 would be wrong,
     # less those re-executed locally. Bans must at least halve that.
-    assert told["wrong"] < 400 * (3 * 2) / (10 * 9) * 0.8 / 2
-    banned = {assignment["miner"] for assignment in told["view"]["places"] if assignment["state"] == "banned"}
+    assert report["wrong"] < 400 * (3 * 2) / (10 * 9) * 0.8 / 2
+    banned = {
+        assignment["miner"] for assignment in report["view"]["places"] if assignment["state"] == "banned"
+    }
     assert banned == {node.address for node in crowd.network.nodes[-3:]}
     all_end(crowd, [crowd.job_of(user)])

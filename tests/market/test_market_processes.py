@@ -52,7 +52,7 @@ def everything_ends(market: Market) -> None:
     assert set(money.states.values()) == {JobState.ENDED}
     for job, paid in money.paid.items():
         earned = market.earned(job)
-        assert earned == paid or (earned > paid and market.was_taken_back(job))
+        assert earned == paid or (earned > paid and market.was_reorganised(job))
         assert len(money.of(Ended, job)) == 1
 
 
@@ -76,8 +76,8 @@ async def test_requesters_that_do_not_pay(market: Market) -> None:
         await asyncio.gather(
             never_approves(who),
             closes_early(who),
-            allows_too_much(who),
-            allows_nothing(who),
+            signs_above_the_budget(who),
+            sends_no_voucher(who),
             malformed_bytes(who, fourth),
         )
     await asyncio.to_thread(market.money)
@@ -104,7 +104,7 @@ async def closes_early(who: Requester) -> None:
     await who.close(assignment.job)
 
 
-async def allows_too_much(who: Requester) -> None:
+async def signs_above_the_budget(who: Requester) -> None:
     """The session key signs vouchers above the budget and promises the same money to two miners."""
     probe, *_ = await who.open(NOR // 4)
     await probe.hello()
@@ -133,7 +133,7 @@ async def allows_too_much(who: Requester) -> None:
     await who.close(assignments[0].job)
 
 
-async def allows_nothing(who: Requester) -> None:
+async def sends_no_voucher(who: Requester) -> None:
     """Without a voucher, the miner runs the units but holds the results and charges nothing."""
     [assignment, *_] = await who.open(NOR // 4)
     await assignment.hello()
@@ -171,27 +171,29 @@ async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
 # ---------------------------------------------------------------- a dishonest miner
 
 
-def test_a_miner_that_lies(market: Market) -> None:
+def test_a_dishonest_miner(market: Market) -> None:
     """Results are correct. The dishonest miner is banned and receives at most its voucher total."""
     node = market.network.nodes[3]
-    market.restart(node, lie="plausible")
+    market.restart(node, fault="plausible")
     market.answers(node, 3)
     user = market.user()
     settings = {"budget": "1 NOR", "miners": 4, "replicas": 2, "sample": 0.2}
     program = user.start(market.network.nodes[0], units=60, rounds=ROUNDS // 3, settings=settings)
     program.has_job()
-    told = program.finish()
-    assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 60)
-    [liar] = [assignment for assignment in told["view"]["places"] if assignment["miner"] == node.address]
-    assert liar["state"] == "banned"
-    assert liar["done"] == 0
-    assert [assignment["state"] for assignment in told["view"]["places"]].count("banned") == 1
+    report = program.finish()
+    assert (report["wrong"], report["failed"], report["view"]["done"]) == (0, 0, 60)
+    [cheater] = [assignment for assignment in report["view"]["places"] if assignment["miner"] == node.address]
+    assert cheater["state"] == "banned"
+    assert cheater["done"] == 0
+    assert [assignment["state"] for assignment in report["view"]["places"]].count("banned") == 1
     job = market.job_of(user)
     money = market.wait_money("the job is closing", lambda money: money.states[job] >= JobState.CLOSING)
     # Without approval, it can charge only the outstanding voucher.
-    by_liar = [batch for batch in money.batches[job] if batch.miner.hex() == node.address[2:].lower()]
+    by_cheater = [batch for batch in money.batches[job] if batch.miner.hex() == node.address[2:].lower()]
     assert (
-        sum(batch.fuel for batch in by_liar) * int(liar["price"]) <= int(liar["allowed"]) <= int(liar["cap"])
+        sum(batch.fuel for batch in by_cheater) * int(cheater["price"])
+        <= int(cheater["allowed"])
+        <= int(cheater["cap"])
     )
 
 
@@ -223,30 +225,30 @@ def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
     program.has_done(12)
     signal_node(market.network, third, signal.SIGCONT)
     program.has_done(24)
-    market.are_level()
+    market.wait_in_sync()
     assert interrupted.interrupt() == -signal.SIGINT
-    assert "KeyboardInterrupt" in interrupted.complaints.read_text()
-    told = program.finish()
-    assert (told["wrong"], told["failed"]) == (0, 0)
-    assert told["view"]["done"] == 24
-    for assignment in told["view"]["places"]:
+    assert "KeyboardInterrupt" in interrupted.stderr_path.read_text()
+    report = program.finish()
+    assert (report["wrong"], report["failed"]) == (0, 0)
+    assert report["view"]["done"] == 24
+    for assignment in report["view"]["places"]:
         assert assignment["state"] != "banned", assignment["reason"]
         assert int(assignment["allowed"]) <= int(assignment["cap"])
 
     # The user's next program closes the orphaned job.
-    [left] = other.tidy(first)
+    [left] = other.close_orphans(first)
     assert left.number == market.job_of(other)
     if left.state == "closing":
         last = int(left.message.rpartition(" ")[2])
         market.wait_money("the miners have committed", lambda money: money.block > last, first)
     for user in (one, other, hasty):
         # A reorganisation may revert the refund.
-        wait_for("nothing is left", lambda user=user: user.tidy(first) == [], 60)  # type: ignore[misc]
+        wait_for("nothing is left", lambda user=user: user.close_orphans(first) == [], 60)  # type: ignore[misc]
     money = market.money()
     for user in (one, other, hasty):
         each = market.job_of(user)
         assert money.states[each] is JobState.ENDED
-        assert money.committed[each] > 0 or market.was_taken_back(each)
+        assert money.committed[each] > 0 or market.was_reorganised(each)
     # Indices continue across restarts, so no two batches start at the same index. Each audit checks the sums.
     job = market.job_of(one)
     assert len(money.of(Committed, job)) >= 2

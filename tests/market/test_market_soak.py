@@ -38,30 +38,30 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
 # ---------------------------------------------------------------- dishonest miners
 
 
-@pytest.mark.parametrize("lie", ["random-bit", "plausible", "fuel", "copies", "phantoms", "late"])
-def test_every_kind_of_lie(market: Market, lie: str) -> None:
+@pytest.mark.parametrize("fault", ["random-bit", "plausible", "fuel", "copies", "phantoms", "late"])
+def test_every_kind_of_dishonest_miner(market: Market, fault: str) -> None:
     first, *_, node = market.network.nodes
-    market.restart(node, lie=lie)
+    market.restart(node, fault=fault)
     market.answers(node, 3)
     user = market.user()
     program = user.start(first, units=40, rounds=ROUNDS, settings=SETTINGS | {"sample": 0.1})
     program.has_job()
-    told = program.finish(LONG_SECONDS)
-    assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 40)
-    [liar] = [assignment for assignment in told["view"]["places"] if assignment["miner"] == node.address]
-    others = [assignment for assignment in told["view"]["places"] if assignment["miner"] != node.address]
+    report = program.finish(LONG_SECONDS)
+    assert (report["wrong"], report["failed"], report["view"]["done"]) == (0, 0, 40)
+    [cheater] = [assignment for assignment in report["view"]["places"] if assignment["miner"] == node.address]
+    others = [assignment for assignment in report["view"]["places"] if assignment["miner"] != node.address]
     assert all(assignment["state"] != "banned" for assignment in others), others
-    if lie == "late":
+    if fault == "late":
         # A late result is not invalid. Other miners ran these units.
-        assert liar["state"] != "banned"
+        assert cheater["state"] != "banned"
     else:
-        assert liar["state"] == "banned", liar
+        assert cheater["state"] == "banned", cheater
     market.restart(node)
     market.answers(node, 3)
     job = market.job_of(user)
     money = all_end(market, [job])
     charged = [batch.fuel for batch in money.batches[job] if batch.miner.hex() == node.address[2:].lower()]
-    assert sum(charged) * int(liar["price"]) <= int(liar["allowed"]) <= int(liar["cap"])
+    assert sum(charged) * int(cheater["price"]) <= int(cheater["allowed"]) <= int(cheater["cap"])
 
 
 # ---------------------------------------------------------------- partitions, restarts
@@ -97,8 +97,8 @@ def test_jobs_survive_a_partition(market: Market) -> None:
             time.sleep(1)
     finally:
         partition(market.network, [])
-    told = [program.finish(LONG_SECONDS) for program in programs]
-    for each in told:
+    report = [program.finish(LONG_SECONDS) for program in programs]
+    for each in report:
         assert (each["wrong"], each["failed"]) == (0, 0), each
         assert all(assignment["state"] != "banned" for assignment in each["view"]["places"]), each["view"][
             "places"
@@ -126,13 +126,13 @@ def test_the_requesters_node_restarts(market: Market, state: str) -> None:
     program = user.start(node, units=20, rounds=ROUNDS, settings=SETTINGS)
     program.has_job()
     if state == "closing":
-        program.until("the last result has come", lambda told: "end" in told)
+        program.until("the last result has come", lambda report: "end" in report)
     else:
         program.reaches(state)
     market.restart(node)
-    told = program.finish(LONG_SECONDS)
+    report = program.finish(LONG_SECONDS)
     market.answers(node, 3)
-    assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 20)
+    assert (report["wrong"], report["failed"], report["view"]["done"]) == (0, 0, 20)
     all_end(market, [market.job_of(user)])
 
 
@@ -145,9 +145,9 @@ def test_every_miner_is_killed_at_some_time(market: Market) -> None:
         node = market.network.nodes[1 + turn % 3]
         market.restart(node)
         market.answers(node, 3)
-    told = program.finish(LONG_SECONDS)
-    assert (told["wrong"], told["failed"], told["view"]["done"]) == (0, 0, 160)
-    assert all(assignment["state"] != "banned" for assignment in told["view"]["places"]), told["view"][
+    report = program.finish(LONG_SECONDS)
+    assert (report["wrong"], report["failed"], report["view"]["done"]) == (0, 0, 160)
+    assert all(assignment["state"] != "banned" for assignment in report["view"]["places"]), report["view"][
         "places"
     ]
     all_end(market, [market.job_of(user)])
@@ -161,14 +161,14 @@ def test_ten_thousand_units(market: Market, tmp_path: Path, capsys: pytest.Captu
     program = user.start(
         market.network.nodes[0], task="many", units=10_000, settings=SETTINGS | {"budget": "20 NOR"}
     )
-    told = program.finish(1_800)
-    view = told["view"]
+    report = program.finish(1_800)
+    view = report["view"]
     with capsys.disabled():
-        tenths = ", ".join(f"{1_000 / seconds:.0f}" for seconds in told["seconds"])
-        print(f"\nunits/s of each tenth: {tenths}; peak memory {told['peak_bytes'] / 2**20:.0f} MiB")
+        tenths = ", ".join(f"{1_000 / seconds:.0f}" for seconds in report["seconds"])
+        print(f"\nunits/s of each tenth: {tenths}; peak memory {report['peak_bytes'] / 2**20:.0f} MiB")
     assert (view["done"], view["failed"]) == (10_000, 0)
-    assert told["peak_bytes"] <= 300 << 20
-    assert sum(told["seconds"][-3:]) <= 2 * sum(told["seconds"][:3])
+    assert report["peak_bytes"] <= 300 << 20
+    assert sum(report["seconds"][-3:]) <= 2 * sum(report["seconds"][:3])
     money = all_end(market, [view["job"]])
     assert money.paid[view["job"]] >= int(view["spent"]) > 0
     assert sum(batch.count for batch in money.batches[view["job"]]) >= 20_000

@@ -37,7 +37,7 @@ TO = Address(b"\x61" * 20)
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sending, "PAUSE_SECONDS", 0.001)
     monkeypatch.setattr(sending, "HEAD_SECONDS", 0.02)
 
@@ -56,7 +56,7 @@ def start(work: Coroutine[Any, Any, TransactionResult]) -> asyncio.Task[Transact
     return asyncio.get_running_loop().create_task(work)
 
 
-async def test_a_transaction_is_what_was_asked_for(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_a_transaction_has_the_requested_fields(chain: FakeChain, sender: TransactionSender) -> None:
     task = start(sender.send_call(TO, b"data", 5))
     await chain.until_sent(1)
     await chain.mine()
@@ -69,7 +69,7 @@ async def test_a_transaction_is_what_was_asked_for(chain: FakeChain, sender: Tra
     assert sender.address == KEY.address
 
 
-async def test_a_limit_that_is_given_is_taken(chain: FakeChain) -> None:
+async def test_an_explicit_gas_limit_is_used(chain: FakeChain) -> None:
     chain.refuses = "not yet"
     task = start(send_transaction(chain, KEY, TO, b"", value=1, gas=21_000))
     await chain.until_sent(1)
@@ -78,7 +78,9 @@ async def test_a_limit_that_is_given_is_taken(chain: FakeChain) -> None:
     assert chain.sent[0].gas_limit == 21_000
 
 
-async def test_several_are_under_way_at_once(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_several_transactions_are_in_flight_at_once(
+    chain: FakeChain, sender: TransactionSender
+) -> None:
     tasks = [start(sender.send_call(TO, bytes([number]))) for number in range(6)]
     await chain.until_sent(6)
     await chain.mine()
@@ -87,14 +89,14 @@ async def test_several_are_under_way_at_once(chain: FakeChain, sender: Transacti
     assert len({result.transaction for result in results}) == 6
 
 
-async def test_what_would_be_refused_is_not_sent(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_a_call_that_would_revert_is_not_sent(chain: FakeChain, sender: TransactionSender) -> None:
     chain.refuses = "JobMarket: no such job"
     with pytest.raises(CallReverted, match="JobMarket: no such job"):
         await sender.send_call(TO, b"data")
     assert chain.sent == []
 
 
-async def test_what_a_block_refuses_is_named(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_a_revert_in_a_block_reports_its_reason(chain: FakeChain, sender: TransactionSender) -> None:
     chain.reverts = "Settlement: committed already"
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(1)
@@ -144,7 +146,7 @@ async def test_a_lack_of_money_is_named_at_once_with_the_amounts(
     assert chain.sent == []
 
 
-async def test_other_refusals_are_told_at_once(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_other_refusals_are_raised_immediately(chain: FakeChain, sender: TransactionSender) -> None:
     chain.estimates = Final("method not found")
     with pytest.raises(TransactionRefused, match="method not found"):
         await sender.send_call(TO, b"data")
@@ -165,7 +167,7 @@ async def test_a_node_that_is_busy_is_asked_again(chain: FakeChain, sender: Tran
     assert (await task).ok
 
 
-async def test_what_a_reorganisation_drops_is_sent_again(chain: FakeChain) -> None:
+async def test_a_transaction_dropped_by_a_reorganisation_is_resent(chain: FakeChain) -> None:
     sender = TransactionSender(chain, KEY, confirmations=2)
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(1)
@@ -178,7 +180,7 @@ async def test_what_a_reorganisation_drops_is_sent_again(chain: FakeChain) -> No
     assert result.block_number == 3
 
 
-async def test_what_was_done_before_is_sent_again_with_the_next(
+async def test_a_dropped_earlier_transaction_is_resent_with_the_next(
     chain: FakeChain, sender: TransactionSender
 ) -> None:
     first = start(sender.send_call(TO, b"first"))
@@ -194,7 +196,9 @@ async def test_what_was_done_before_is_sent_again_with_the_next(
     assert chain.sent[1].hash == chain.sent[0].hash
 
 
-async def test_what_the_mempool_forgets_is_sent_again(chain: FakeChain, sender: TransactionSender) -> None:
+async def test_a_transaction_dropped_by_the_mempool_is_resent(
+    chain: FakeChain, sender: TransactionSender
+) -> None:
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(1)
     chain.waiting.clear()
@@ -205,7 +209,7 @@ async def test_what_the_mempool_forgets_is_sent_again(chain: FakeChain, sender: 
     assert chain.sent[0].hash == chain.sent[1].hash
 
 
-async def test_what_is_lost_for_good_is_told_to_all_who_wait(
+async def test_a_lost_transaction_fails_all_waiting_calls(
     chain: FakeChain, sender: TransactionSender
 ) -> None:
     tasks = [start(sender.send_call(TO, bytes([number]))) for number in range(2)]
@@ -254,7 +258,7 @@ async def test_the_former_version_may_win(chain: FakeChain, sender: TransactionS
     assert (await task).transaction == former.hash
 
 
-async def test_what_stays_without_a_block_pays_more_in_the_end(
+async def test_a_stuck_transaction_gets_a_higher_fee(
     chain: FakeChain, sender: TransactionSender, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     task = start(sender.send_call(TO, b"data"))
@@ -268,7 +272,7 @@ async def test_what_stays_without_a_block_pays_more_in_the_end(
     assert (await task).transaction == chain.sent[1].hash
 
 
-async def test_fees_rise_only_so_far(
+async def test_fee_increases_are_bounded(
     chain: FakeChain, sender: TransactionSender, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     task = start(sender.send_call(TO, b"data"))
@@ -298,7 +302,7 @@ async def test_after_a_restart_the_chain_says_which_nonce_is_next(chain: FakeCha
     assert [tx.nonce for tx in chain.sent] == [0, 1]
 
 
-async def test_a_nonce_that_somebody_else_took_is_replaced(
+async def test_a_nonce_used_by_another_process_is_replaced(
     chain: FakeChain, sender: TransactionSender
 ) -> None:
     other = start(TransactionSender(chain, KEY).send_call(TO, b"other"))
@@ -306,7 +310,7 @@ async def test_a_nonce_that_somebody_else_took_is_replaced(
     await chain.mine()
     await other
     # The node reports a stale nonce.
-    chain.lying_nonces = [0, 0]
+    chain.stale_nonces = [0, 0]
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(2)
     await chain.mine()
@@ -323,7 +327,7 @@ async def test_a_call_whose_answer_was_lost_is_not_made_twice(
     assert [tx.nonce for block in chain.blocks for tx in block] == [0]
 
 
-async def test_what_was_sent_before_a_restart_may_take_the_nonce_after_all(
+async def test_a_transaction_from_before_a_restart_may_use_the_nonce(
     chain: FakeChain, sender: TransactionSender
 ) -> None:
     elsewhere = FakeChain()
@@ -391,16 +395,16 @@ async def test_a_node_that_hangs_does_not_hold_the_others_for_ever(
             await task
 
 
-async def test_only_so_many_are_remembered(
+async def test_tracked_transactions_are_bounded(
     chain: FakeChain, sender: TransactionSender, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sending, "KEPT_MAX", 3)
+    monkeypatch.setattr(sending, "TRACKED_MAX", 3)
     for number in range(6):
         task = start(sender.send_call(TO, b"data"))
         await chain.until_sent(number + 1)
         await chain.mine()
         await task
-    assert len(sender._kept) <= 4
+    assert len(sender._tracked) <= 4
 
 
 async def test_a_job_is_opened_on_a_real_chain(tmp_path: Path) -> None:
@@ -429,5 +433,5 @@ async def test_a_job_is_opened_on_a_real_chain(tmp_path: Path) -> None:
         market.network.engine.close()
 
 
-def test_an_absent_node_is_no_refusal() -> None:
+def test_an_unreachable_node_is_not_a_refusal() -> None:
     assert not issubclass(NodeAway, TransactionRefused | CallReverted)

@@ -84,14 +84,14 @@ def wallet_digest(domain: Domain, name: str, types: list[tuple[str, str]], value
 
 
 @given(domains, jobs, assignments, st.integers(0, 2**256 - 1))
-def test_an_allow_is_what_wallets_sign(domain: Domain, job: int, k: int, total: int) -> None:
+def test_voucher_digest_matches_wallets(domain: Domain, job: int, k: int, total: int) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("uint256", "total")]
     expected = wallet_digest(domain, "Allow", types, {"job": job, "k": k, "total": total})
     assert allow_digest(domain, job, k, total) == expected
 
 
 @given(domains, jobs, assignments, batches)
-def test_an_approval_is_what_wallets_sign(domain: Domain, job: int, k: int, batch: Fields) -> None:
+def test_approval_digest_matches_wallets(domain: Domain, job: int, k: int, batch: Fields) -> None:
     types = [
         ("uint256", "job"),
         ("uint32", "k"),
@@ -114,13 +114,13 @@ def test_an_approval_is_what_wallets_sign(domain: Domain, job: int, k: int, batc
 
 
 @given(domains, jobs, assignments, st.text(max_size=60))
-def test_a_session_is_what_wallets_sign(domain: Domain, job: int, k: int, peer: str) -> None:
+def test_session_digest_matches_wallets(domain: Domain, job: int, k: int, peer: str) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("string", "peer")]
     expected = wallet_digest(domain, "Session", types, {"job": job, "k": k, "peer": peer})
     assert session_digest(domain, job, k, peer) == expected
 
 
-def test_who_signed_is_found() -> None:
+def test_the_signer_is_recovered() -> None:
     domain, batch = Domain(7, Hash32(b"\x05" * 32)), Fields(count=3)
     for digest, signature in (
         (allow_digest(domain, 1, 2, 3), sign_allow(KEY, domain, 1, 2, 3)),
@@ -135,7 +135,7 @@ def test_who_signed_is_found() -> None:
 
 
 @given(st.binary(max_size=70))
-def test_no_bytes_are_more_than_nobodys_signature(signature: bytes) -> None:
+def test_signer_recovery_handles_arbitrary_bytes(signature: bytes) -> None:
     found = signer_of(Hash32(bytes(32)), signature)
     assert found is None or len(found) == 20
 
@@ -159,12 +159,12 @@ def test_no_bytes_are_more_than_nobodys_signature(signature: bytes) -> None:
         lambda domain: seal(bytes(32), 0, bytes(32), bytes(31), 0, bytes(32), 0, bytes(20)),
     ],
 )
-def test_what_does_not_fit_is_refused(make: Any) -> None:
-    with pytest.raises(ValueError, match=r" must be 0 to | must have \d+ bytes"):
+def test_out_of_range_fields_are_rejected(make: Any) -> None:
+    with pytest.raises(ValueError, match=r" is 0 to | must have \d+ bytes"):
         make(Domain(1, Hash32(bytes(32))))
 
 
-def test_terms_and_seals_are_the_protocols() -> None:
+def test_terms_and_result_commitments_match_the_protocol() -> None:
     program, details = b"\x01" * 32, details_hash(b"details")
     assert details == keccak256(b"noria/details/1details")
     assert terms_hash(program, details) == keccak256(b"noria/terms/1" + program + details)

@@ -116,10 +116,10 @@ class Ws:
     async def next(self, subscription: str) -> Any:
         """Return the next result of a subscription."""
         while True:
-            for place, message in enumerate(self.notifications):
+            for index, message in enumerate(self.notifications):
                 if message["params"]["subscription"] == subscription:
                     assert message["method"] == "eth_subscription"
-                    return self.notifications.pop(place)["params"]["result"]
+                    return self.notifications.pop(index)["params"]["result"]
             self.notifications.append(json.loads(await self.socket.recv()))
 
 
@@ -183,3 +183,15 @@ async def ws(server: RpcServer) -> AsyncIterator[Ws]:
     """A WebSocket connection to the usual server."""
     async with connect(server.websocket_url, open_timeout=WAIT_SECONDS, proxy=None) as socket:
         yield Ws(socket)
+
+
+@pytest.fixture
+def alice(dev_keys: list[DevAccount]) -> str:
+    """Address of the first development account."""
+    return hexed(dev_keys[0].address)
+
+
+@pytest.fixture
+def bob(dev_keys: list[DevAccount]) -> str:
+    """Address of the second development account."""
+    return hexed(dev_keys[1].address)

@@ -20,11 +20,6 @@ def caller(target: str) -> bytes:
     return bytes.fromhex("5f5f5f5f5f73" + target[2:] + "5af100")
 
 
-@pytest.fixture
-def alice(dev_keys: list[DevAccount]) -> str:
-    return hexed(dev_keys[0].address)
-
-
 async def test_trace_transaction(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
     inner = await rpc.deploy(dev_keys[0], evm.REVERTER)
     outer = await rpc.deploy(dev_keys[0], caller(inner))
@@ -59,9 +54,9 @@ async def test_trace_with_logs(rpc: Rpc, dev_keys: list[DevAccount], alice: str)
 
 
 async def test_trace_call_with_overrides(rpc: Rpc, alice: str) -> None:
-    nobody = "0x" + "99" * 20
-    options = CALL_TRACER | {"stateOverrides": {nobody: {"code": hexed(evm.ECHO)}}}
-    trace = await rpc("debug_traceCall", {"from": alice, "to": nobody, "data": "0xabcd"}, "latest", options)
+    empty = "0x" + "99" * 20
+    options = CALL_TRACER | {"stateOverrides": {empty: {"code": hexed(evm.ECHO)}}}
+    trace = await rpc("debug_traceCall", {"from": alice, "to": empty, "data": "0xabcd"}, "latest", options)
     assert trace["output"] == "0xabcd"
 
 

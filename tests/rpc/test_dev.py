@@ -32,16 +32,6 @@ TYPED: dict[str, Any] = {
 }
 
 
-@pytest.fixture
-def alice(dev_keys: list[DevAccount]) -> str:
-    return hexed(dev_keys[0].address)
-
-
-@pytest.fixture
-def bob(dev_keys: list[DevAccount]) -> str:
-    return hexed(dev_keys[1].address)
-
-
 async def test_accounts(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     assert await rpc("eth_accounts") == [hexed(account.address) for account in dev_keys]
 

@@ -19,6 +19,7 @@ from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.rpc.dispatch import Dispatcher
 from noria.rpc.errors import RpcError, reverted
+from noria.rpc.json_limits import MAX_DEPTH, MAX_VALUES, is_deep, is_simple
 from noria.rpc.params import (
     LATEST,
     QUANTITY,
@@ -33,7 +34,6 @@ from noria.rpc.params import (
     TextArg,
 )
 from noria.rpc.registry import Registry
-from noria.rpc.shape import MAX_DEPTH, MAX_VALUES, is_deep, is_simple
 
 ADDRESS = "0x" + "11" * 20
 
@@ -359,7 +359,7 @@ async def test_revert_carries_its_data() -> None:
 
 
 @pytest.mark.parametrize("what", ["bug", "store"])
-async def test_internal_failure_is_logged_and_not_told(what: str) -> None:
+async def test_internal_failure_is_logged_and_not_disclosed(what: str) -> None:
     with structlog.testing.capture_logs() as logged:
         answer = await ask(request("raise_it", what))
     assert error_of(answer) == (-32603, "internal error")
@@ -428,7 +428,7 @@ async def test_batch_of_notifications_only() -> None:
     assert await ask([{"jsonrpc": "2.0", "method": "echo", "params": ["a"]}] * 2) is None
 
 
-async def test_consecutive_calls_are_taken_together() -> None:
+async def test_consecutive_calls_are_handled_together() -> None:
     calls = Calls()
     answer = await ask(
         [
@@ -459,7 +459,7 @@ async def test_consecutive_calls_are_taken_together() -> None:
     ]
 
 
-async def test_failure_of_calls_taken_together() -> None:
+async def test_failure_of_calls_handled_together() -> None:
     with structlog.testing.capture_logs():
         answer = await ask([request("fail", id=1), request("fail", id=2), request("echo", "x", id=3)])
     assert [one["id"] for one in answer] == [1, 2, 3]

@@ -130,7 +130,7 @@ async def test_fees_of_a_new_chain(rpc: Rpc, chain: ExecutionChain) -> None:
     assert await rpc("eth_blobBaseFee") == "0x1"
 
 
-async def test_tip_follows_what_was_paid(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
+async def test_tip_follows_recent_tips(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     call = {"from": address(dev_keys[0]), "to": address(dev_keys[1]), "maxPriorityFeePerGas": hex(5 * 10**8)}
     await rpc.mined(await rpc("eth_sendTransaction", call))
     assert await rpc("eth_maxPriorityFeePerGas") == hex(5 * 10**8)
@@ -267,7 +267,7 @@ async def test_finality_can_be_plugged_in(rpc: Rpc, chain: ExecutionChain, serve
         ("eth_getTransactionByBlockNumberAndIndex", ["0x99", "0x0"]),
     ],
 )
-async def test_what_is_not_there_is_null(rpc: Rpc, method: str, params: list[Any]) -> None:
+async def test_unknown_objects_are_null(rpc: Rpc, method: str, params: list[Any]) -> None:
     assert await rpc(method, *params) is None
 
 

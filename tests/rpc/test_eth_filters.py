@@ -135,7 +135,7 @@ async def test_filter_with_a_last_block(
     assert await rpc("eth_getFilterChanges", name) == [logs[1]]
 
 
-async def test_filter_sees_what_is_taken_back(
+async def test_filter_reports_removed_logs(
     rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
 ) -> None:
     name = await rpc("eth_newFilter", {})
@@ -171,7 +171,7 @@ async def test_many_logs_come_in_pieces(
         assert await poll() == [log | {"removed": True} for log in reversed(logs)]
 
 
-async def test_a_filter_s_range_holds_for_what_is_taken_back(
+async def test_filter_range_applies_to_removed_logs(
     rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
 ) -> None:
     name = await rpc("eth_newFilter", {"fromBlock": "0x4"})
@@ -258,7 +258,7 @@ async def test_events_that_the_node_lost_are_not_passed_over(
         await ws.socket.recv()
     for name in filters:
         failure = await rpc.failure("eth_getFilterChanges", name)
-        assert failure.message.startswith("filter not found: some of its changes are forgotten")
+        assert failure.message.startswith("filter not found: some of its changes have expired")
     again = await rpc("eth_newBlockFilter")
     assert await rpc("eth_getFilterChanges", again) == []
     mined = await chain.mine()
@@ -273,7 +273,7 @@ async def test_filter_that_is_far_behind(server: RpcServer, rpc: Rpc, chain: Exe
     for _ in range(3):
         await chain.mine()
     failure = await rpc.failure("eth_getFilterChanges", name)
-    assert failure.message.startswith("filter not found: some of its changes are forgotten")
+    assert failure.message.startswith("filter not found: some of its changes have expired")
     assert (await rpc.failure("eth_getFilterChanges", name)).message == "filter not found"
 
 

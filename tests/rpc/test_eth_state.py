@@ -17,16 +17,6 @@ from tests.rpc.test_errors import error_string, panic
 UNKNOWN = "0x" + "ab" * 32
 
 
-@pytest.fixture
-def alice(dev_keys: list[DevAccount]) -> str:
-    return hexed(dev_keys[0].address)
-
-
-@pytest.fixture
-def bob(dev_keys: list[DevAccount]) -> str:
-    return hexed(dev_keys[1].address)
-
-
 async def store(rpc: Rpc, sender: str, keeper: str, value: int) -> None:
     call = {"from": sender, "to": keeper, "data": hexed(evm.word(value))}
     await rpc.mined(await rpc("eth_sendTransaction", call))
@@ -48,11 +38,11 @@ async def test_balance_at_blocks(rpc: Rpc, chain: ExecutionChain, alice: str, bo
 
 
 async def test_account_that_does_not_exist(rpc: Rpc) -> None:
-    nobody = "0x" + "99" * 20
-    assert await rpc("eth_getBalance", nobody, "latest") == "0x0"
-    assert await rpc("eth_getTransactionCount", nobody, "latest") == "0x0"
-    assert await rpc("eth_getCode", nobody, "latest") == "0x"
-    assert await rpc("eth_getStorageAt", nobody, "0x0", "latest") == "0x" + "00" * 32
+    empty = "0x" + "99" * 20
+    assert await rpc("eth_getBalance", empty, "latest") == "0x0"
+    assert await rpc("eth_getTransactionCount", empty, "latest") == "0x0"
+    assert await rpc("eth_getCode", empty, "latest") == "0x"
+    assert await rpc("eth_getStorageAt", empty, "0x0", "latest") == "0x" + "00" * 32
 
 
 @pytest.mark.parametrize(
@@ -225,13 +215,13 @@ async def test_call_past_the_time_limit(
 
 
 async def test_state_overrides(rpc: Rpc, alice: str) -> None:
-    nobody = "0x" + "99" * 20
-    code = {nobody: {"code": hexed(evm.ECHO)}}
-    assert await rpc("eth_call", {"to": nobody, "data": "0xaa"}, "latest", code) == "0xaa"
+    empty = "0x" + "99" * 20
+    code = {empty: {"code": hexed(evm.ECHO)}}
+    assert await rpc("eth_call", {"to": empty, "data": "0xaa"}, "latest", code) == "0xaa"
     money = {alice: {"balance": hex(10**40)}}
-    assert await rpc("eth_call", {"from": alice, "to": nobody, "value": hex(10**30)}, "latest", money) == "0x"
-    assert await rpc("eth_estimateGas", {"to": nobody, "data": "0xaa"}, "latest", code) != "0x5208"
-    assert await rpc("eth_call", {"to": nobody, "data": "0xaa"}, "latest") == "0x"
+    assert await rpc("eth_call", {"from": alice, "to": empty, "value": hex(10**30)}, "latest", money) == "0x"
+    assert await rpc("eth_estimateGas", {"to": empty, "data": "0xaa"}, "latest", code) != "0x5208"
+    assert await rpc("eth_call", {"to": empty, "data": "0xaa"}, "latest") == "0x"
 
 
 async def test_block_overrides(rpc: Rpc) -> None:

@@ -81,14 +81,14 @@ async def send_raw(server: RpcServer, data: bytes) -> bytes:
 def mutated(random_source: random.Random, data: bytes) -> bytes:
     changed = bytearray(data)
     for _ in range(random_source.randint(1, 8)):
-        place = random_source.randrange(len(changed) or 1)
+        index = random_source.randrange(len(changed) or 1)
         match random_source.randrange(3):
             case 0:
-                changed[place : place + 1] = random_source.randbytes(1)
+                changed[index : index + 1] = random_source.randbytes(1)
             case 1:
-                del changed[place : place + random_source.randint(1, 5)]
+                del changed[index : index + random_source.randint(1, 5)]
             case _:
-                changed[place:place] = random_source.randbytes(random_source.randint(1, 5))
+                changed[index:index] = random_source.randbytes(random_source.randint(1, 5))
     return bytes(changed)
 
 

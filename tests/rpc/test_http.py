@@ -14,7 +14,7 @@ from noria.execution.chain import ExecutionChain
 from noria.rpc import Backend, CannotListen, InvalidRpcConfig, RpcConfig, RpcServer
 from tests.rpc.conftest import WAIT_SECONDS, Rpc, Serve
 
-NOBODY = "0x" + "99" * 20
+EMPTY_ACCOUNT = "0x" + "99" * 20
 CHAIN_ID = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []})
 
 
@@ -274,7 +274,7 @@ async def test_all_bodies_together(serve: Serve) -> None:
 
 async def test_long_answer(rpc: Rpc, serve: Serve, chain: ExecutionChain) -> None:
     # PUSH3 0x100000, PUSH0, RETURN: a MiB of zeros.
-    call = ("eth_call", {"to": NOBODY}, "latest", {NOBODY: {"code": "0x621000005ff3"}})
+    call = ("eth_call", {"to": EMPTY_ACCOUNT}, "latest", {EMPTY_ACCOUNT: {"code": "0x621000005ff3"}})
     answers = await rpc.batch(*[call] * 5)
     assert [len(answer) for answer in answers] == [2 + 2 * 0x100000] * 5
     async with serve(max_response_bytes=5_000_000) as server:
@@ -286,7 +286,7 @@ async def test_long_answer(rpc: Rpc, serve: Serve, chain: ExecutionChain) -> Non
 async def test_client_that_does_not_read_a_long_answer(
     serve: Serve, chain: ExecutionChain, http: httpx.AsyncClient
 ) -> None:
-    params = [{"to": NOBODY}, "latest", {NOBODY: {"code": "0x624000005ff3"}}]
+    params = [{"to": EMPTY_ACCOUNT}, "latest", {EMPTY_ACCOUNT: {"code": "0x624000005ff3"}}]
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_call", "params": params}).encode()
     async with serve(request_seconds=2, header_seconds=0.5, max_buffered_bytes=12_000_000) as server:
         # Use a small buffer, or the kernel would absorb the whole response.

@@ -65,12 +65,12 @@ async def test_kind_that_becomes_slow_goes_back_to_threads(calls: InlineCalls) -
     assert calls.may_run("a")
 
 
-async def test_slow_call_closes_the_way_for_all(calls: InlineCalls) -> None:
+async def test_slow_call_disables_inlining_for_all(calls: InlineCalls) -> None:
     for kind in ("a", "b"):
         await calls.run(kind, spin, 0.0)
-    assert await calls.run("a", spin, 2 * inline.HELD_SECONDS) == HERE()
+    assert await calls.run("a", spin, 2 * inline.BLOCKING_SECONDS) == HERE()
     assert not calls.may_run("b")
-    assert calls._open_from >= CLOCK.seconds + inline.CLOSED_FACTOR * inline.HELD_SECONDS
+    assert calls._open_from >= CLOCK.seconds + inline.COOLDOWN_FACTOR * inline.BLOCKING_SECONDS
     assert await calls.run("b", HERE) != HERE()
 
 

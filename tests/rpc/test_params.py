@@ -196,7 +196,7 @@ def test_bad_log_filter(value: FilterObject, words: str) -> None:
         params.log_filter(value)
 
 
-def test_largest_log_filter_is_taken() -> None:
+def test_largest_log_filter_is_accepted() -> None:
     found = params.log_filter(FilterObject(address=[ADDRESS] * 1_000, topics=[[HASH_A] * 1_000] * 4))
     assert len(found.addresses) == 1_000
 

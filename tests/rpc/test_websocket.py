@@ -172,11 +172,11 @@ async def test_new_heads(ws: Ws, chain: ExecutionChain) -> None:
     heads = await ws("eth_subscribe", "newHeads")
     for _ in range(3):
         header = await chain.mine()
-        told = await ws.next(heads)
-        assert told["hash"] == hexed(header.hash)
-        assert told["number"] == hex(header.number)
-        assert told["parentHash"] == hexed(header.parent_hash)
-        assert "transactions" not in told
+        notified = await ws.next(heads)
+        assert notified["hash"] == hexed(header.hash)
+        assert notified["number"] == hex(header.number)
+        assert notified["parentHash"] == hexed(header.parent_hash)
+        assert "transactions" not in notified
 
 
 async def test_unsubscribe(ws: Ws, chain: ExecutionChain) -> None:
@@ -208,8 +208,8 @@ async def test_pending_objects(ws: Ws, chain: ExecutionChain, dev_keys: list[Dev
     pending = await ws("eth_subscribe", "newPendingTransactions", True)
     (sent,) = await chain.submit([evm.signed(dev_keys[0], 0, value=5)])
     assert isinstance(sent, bytes)
-    told = await ws.next(pending)
-    assert (told["hash"], told["value"], told["blockHash"]) == (hexed(sent), "0x5", None)
+    notified = await ws.next(pending)
+    assert (notified["hash"], notified["value"], notified["blockHash"]) == (hexed(sent), "0x5", None)
 
 
 async def test_logs(ws: Ws, rpc: Rpc, dev_keys: list[DevAccount]) -> None:
@@ -221,8 +221,8 @@ async def test_logs(ws: Ws, rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     for contract, topic in ((other, 7), (logger, 8), (logger, 7)):
         data = hexed(evm.word(topic) + evm.word(1))
         await rpc.mined(await rpc("eth_sendTransaction", {"from": sender, "to": contract, "data": data}))
-    told = await ws.next(mine)
-    assert (told["address"], told["topics"], told["removed"]) == (logger, [TOPIC], False)
+    notified = await ws.next(mine)
+    assert (notified["address"], notified["topics"], notified["removed"]) == (logger, [TOPIC], False)
     assert [(await ws.next(every))["address"] for _ in range(3)] == [other, logger, logger]
     assert not ws.notifications
 
@@ -253,9 +253,7 @@ async def test_logs_that_cannot_be_read_end_the_connection_with_the_reason(
     assert ws.socket.close_code == 1013
 
 
-async def test_logs_that_are_taken_back(
-    ws: Ws, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]
-) -> None:
+async def test_removed_logs(ws: Ws, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
     logger = await rpc.deploy(dev_keys[0], evm.LOGGER)
     before = chain.head.hash
     logs = await ws("eth_subscribe", "logs", {"address": logger})
@@ -264,8 +262,8 @@ async def test_logs_that_are_taken_back(
     assert [(await ws.next(logs))["transactionHash"] for _ in range(2)] == hashes
     await chain.revert_to(before)
     # Newest first, as they are undone.
-    taken_back = [await ws.next(logs) for _ in range(2)]
-    assert [(log["transactionHash"], log["removed"]) for log in taken_back] == [
+    removed = [await ws.next(logs) for _ in range(2)]
+    assert [(log["transactionHash"], log["removed"]) for log in removed] == [
         (hashes[1], True),
         (hashes[0], True),
     ]
@@ -354,11 +352,11 @@ async def test_other_answers_do_not_release_a_subscription(
     await ws.socket.send(json.dumps(requests))
     await ws.socket.send(json.dumps({"jsonrpc": "2.0", "id": 3, "method": "evm_mine"}))
     messages = [json.loads(await ws.socket.recv()) for _ in range(3)]
-    answer = next(place for place, message in enumerate(messages) if isinstance(message, list))
-    told = next(
-        place for place, message in enumerate(messages) if isinstance(message, dict) and "method" in message
+    answer = next(index for index, message in enumerate(messages) if isinstance(message, list))
+    notified = next(
+        index for index, message in enumerate(messages) if isinstance(message, dict) and "method" in message
     )
-    assert answer < told
+    assert answer < notified
 
 
 async def test_syncing(ws: Ws) -> None:

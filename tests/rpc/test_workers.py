@@ -63,7 +63,7 @@ async def test_too_many_waiting(workers: Workers) -> None:
     assert await workers.run(abs, -1) == 1
 
 
-async def test_cancelled_caller_frees_its_place(workers: Workers) -> None:
+async def test_cancelled_caller_frees_queue_capacity(workers: Workers) -> None:
     go_on = threading.Event()
     waiting = [asyncio.create_task(workers.run(go_on.wait, 30)) for _ in range(4)]
     await asyncio.sleep(0)
@@ -74,7 +74,7 @@ async def test_cancelled_caller_frees_its_place(workers: Workers) -> None:
     assert await workers.run(abs, -1) == 1
 
 
-async def test_stop_cancels_what_waits() -> None:
+async def test_stop_cancels_queued_calls() -> None:
     pool = Workers(threads=1, max_waiting=10)
     pool.start()
     begun, go_on = threading.Event(), threading.Event()

@@ -121,7 +121,6 @@ __all__ = [
     "ChainAssignment",
     "Closing",
     "Committed",
-    "ContractSilent",
     "Credited",
     "Ended",
     "Job",
@@ -138,6 +137,7 @@ __all__ = [
     "Settled",
     "SettledBatch",
     "ToppedUp",
+    "UndecodableReturnData",
     "address_topic",
     "approve_call",
     "assign_call",
@@ -173,7 +173,7 @@ __all__ = [
 ]
 
 
-class ContractSilent(ChainAccessError):
+class UndecodableReturnData(ChainAccessError):
     """A contract's return data does not decode: the chain has no market, or an incompatible version."""
 
 
@@ -196,7 +196,7 @@ async def read_job(access: ChainAccess, job: int) -> Job | None:
     ChainAccessError
         If the chain is unavailable. This applies to all readers in this module.
     """
-    fields = await _ask(access, JOB_MARKET, "job(uint256)", _JOB, job)
+    fields = await _read(access, JOB_MARKET, "job(uint256)", _JOB, job)
     if fields[0] == 0:
         return None
     return Job(
@@ -223,19 +223,19 @@ async def read_job(access: ChainAccess, job: int) -> Job | None:
 
 async def read_job_count(access: ChainAccess) -> int:
     """Return the number of the newest job, or 0 if there are no jobs."""
-    return int(await _ask(access, JOB_MARKET, "job_count()", "uint256"))
+    return int(await _read(access, JOB_MARKET, "job_count()", "uint256"))
 
 
 async def read_assignment(access: ChainAccess, job: int, k: int) -> ChainAssignment | None:
     """Return assignment `k` of a job, or None if it does not exist yet."""
-    fields = await _ask(access, JOB_MARKET, "place(uint256,uint256)", _ASSIGNMENT, job, k)
+    fields = await _read(access, JOB_MARKET, "place(uint256,uint256)", _ASSIGNMENT, job, k)
     assignment = _assignment(job, k, fields)
     return assignment if any(assignment.miner) else None
 
 
 async def read_assignments(access: ChainAccess, job: int) -> list[ChainAssignment]:
     """Return all assignments of a job in order of `k`."""
-    rows = await _ask(access, JOB_MARKET, "places(uint256)", _ASSIGNMENT + "[]", job)
+    rows = await _read(access, JOB_MARKET, "places(uint256)", _ASSIGNMENT + "[]", job)
     return [_assignment(job, k, fields) for k, fields in enumerate(rows)]
 
 
@@ -244,7 +244,7 @@ async def read_batch(access: ChainAccess, miner: Address, root: bytes) -> Settle
 
     Batches are keyed by miner and root, so a miner that copies a root cannot block the original.
     """
-    fields = await _ask(access, SETTLEMENT, "batch(address,bytes32)", _BATCH, miner, root)
+    fields = await _read(access, SETTLEMENT, "batch(address,bytes32)", _BATCH, miner, root)
     if fields[3] == 0:
         return None
     return SettledBatch(
@@ -265,7 +265,7 @@ async def read_batch(access: ChainAccess, miner: Address, root: bytes) -> Settle
 
 async def read_program(access: ChainAccess, program_id: bytes) -> PublishedProgram | None:
     """Return a program that was published or is pinned; None for others, which have no royalty."""
-    answer = await _ask(access, PROGRAM_REGISTRY, "program(bytes32)", "(address,uint256)", program_id)
+    answer = await _read(access, PROGRAM_REGISTRY, "program(bytes32)", "(address,uint256)", program_id)
     developer = _address(answer[0])
     if not any(developer):
         return None
@@ -274,12 +274,12 @@ async def read_program(access: ChainAccess, program_id: bytes) -> PublishedProgr
 
 async def read_floor_price(access: ChainAccess) -> int:
     """Return the lowest price in wei per fuel at which a batch earns its full weight (protocol 4.3)."""
-    return int(await _ask(access, WORK_LEDGER, "floor_price()", "uint256"))
+    return int(await _read(access, WORK_LEDGER, "floor_price()", "uint256"))
 
 
 async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | None:
     """Return a miner's terms, or None if it is not registered."""
-    fields = await _ask(access, MINER_REGISTRY, "miner(address)", _MINER, miner)
+    fields = await _read(access, MINER_REGISTRY, "miner(address)", _MINER, miner)
     if fields[0] == 0:
         return None
     return MinerTerms(
@@ -294,22 +294,24 @@ async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | 
 
 async def read_owed(access: ChainAccess, contract: Address, account: Address) -> Wei:
     """Return the wei that an account can claim from `JOB_MARKET` or `SETTLEMENT`."""
-    return Wei(await _ask(access, contract, "owed(address)", "uint256", account))
+    return Wei(await _read(access, contract, "owed(address)", "uint256", account))
 
 
 async def read_rules(access: ChainAccess) -> MarketRules:
     """Return the chain's market parameters."""
-    challenge_blocks, fee = await _ask(access, SETTLEMENT, "rules()", "(uint256,uint256)")
-    close_blocks = await _ask(access, JOB_MARKET, "close_blocks()", "uint256")
+    challenge_blocks, fee = await _read(access, SETTLEMENT, "rules()", "(uint256,uint256)")
+    close_blocks = await _read(access, JOB_MARKET, "close_blocks()", "uint256")
     return MarketRules(challenge_blocks, close_blocks, fee)
 
 
-async def _ask(access: ChainAccess, contract: Address, signature: str, type_: str, *arguments: object) -> Any:
+async def _read(
+    access: ChainAccess, contract: Address, signature: str, type_: str, *arguments: object
+) -> Any:
     answer = await access.call(contract, call_data(signature, *arguments))
     try:
         [value] = decode([type_], answer)
     except (DecodingError, OverflowError):
-        raise ContractSilent(
+        raise UndecodableReturnData(
             f"contract 0x{contract.hex()} does not answer {signature} ({len(answer)} bytes): is"
             " this a Noria chain with a market?"
         ) from None

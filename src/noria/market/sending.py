@@ -42,7 +42,7 @@ STUCK_BLOCKS: Final = 6
 """Blocks after which a pending transaction gets a higher fee, even if its fee looks sufficient."""
 BUMPS_MAX: Final = 20
 """Most replacements per transaction. The last pays about twelve times the original fee."""
-KEPT_MAX: Final = 256
+TRACKED_MAX: Final = 256
 """Most included transactions to track in case a reorganisation drops them. The oldest go first."""
 PAUSE_SECONDS: Final = 0.2
 PAUSE_SECONDS_MAX: Final = 3.0
@@ -115,8 +115,8 @@ class TransactionSender:
         self._access = access
         self._key = key
         self._confirmations = confirmations
-        self._turn = asyncio.Lock()
-        self._kept: dict[int, _Pending] = {}
+        self._lock = asyncio.Lock()
+        self._tracked: dict[int, _Pending] = {}
         """Transactions by nonce that are in flight or could be dropped by a reorganisation."""
 
     @property
@@ -161,7 +161,7 @@ class TransactionSender:
         pending = await self._start(to, data, value, gas, deadline)
         result = await self._watch(pending, deadline)
         if not result.ok:
-            raise TransactionReverted(await self._reason(pending, result), result)
+            raise TransactionReverted(await self._revert_reason(pending, result), result)
         return result
 
     # ------------------------------------------------------------ sending
@@ -179,18 +179,18 @@ class TransactionSender:
                 if not error.is_final:
                     raise
                 raise await self._refusal(error, value, 0) from None
-        async with self._turn_before(deadline):
+        async with self._lock_before(deadline):
             while True:
                 await self._send_dropped(deadline)
-                head = await self._patiently(self._access.head, deadline)
-                tip = await self._patiently(self._access.tip, deadline)
+                head = await self._with_retry(self._access.head, deadline)
+                tip = await self._with_retry(self._access.tip, deadline)
                 chain_nonce = await self._chain_nonce(deadline)
-                nonce = max([chain_nonce, *(kept + 1 for kept in self._kept)])
+                nonce = max([chain_nonce, *(tracked + 1 for tracked in self._tracked)])
                 fee = 2 * head.base_fee + tip
                 pending = _Pending(nonce, to, data, value, gas, tip, fee, head.number)
                 self._sign(pending)
                 try:
-                    await self._patiently(lambda raw=pending.raw: self._access.send(raw), deadline)  # type: ignore[misc]
+                    await self._with_retry(lambda raw=pending.raw: self._access.send(raw), deadline)  # type: ignore[misc]
                 except TransactionRefused as error:
                     # Only a used nonce is worth a retry.
                     if await self._chain_nonce(deadline) <= nonce:
@@ -199,7 +199,7 @@ class TransactionSender:
                         # Another process with this key used the nonce first. Try the next one.
                         continue
                     # This transaction used the nonce itself: the response to an earlier attempt was lost.
-                self._keep(pending)
+                self._track(pending)
                 return pending
 
     async def _refusal(self, error: ChainAccessError, value: int, fees: int) -> ChainAccessError:
@@ -218,19 +218,19 @@ class TransactionSender:
         )
 
     @asynccontextmanager
-    async def _turn_before(self, deadline: float) -> AsyncIterator[None]:
+    async def _lock_before(self, deadline: float) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout_at(deadline):
-                await self._turn.acquire()
+                await self._lock.acquire()
         except TimeoutError:
             raise self._overdue("earlier transactions blocked it") from None
         try:
             yield
         finally:
-            self._turn.release()
+            self._lock.release()
 
     async def _estimate(self, to: Address, data: bytes, value: int, deadline: float) -> int:
-        estimate = await self._patiently(
+        estimate = await self._with_retry(
             lambda: self._access.estimate_gas(self.address, to, data, value), deadline
         )
         return with_margin(estimate, data)
@@ -254,11 +254,11 @@ class TransactionSender:
         pending.raw = DYNAMIC_FEE_TYPE + rlp.encode([*fields, rlp.integer_to_bytes(signature[64]), r, s])
         pending.hashes.append(keccak256(pending.raw))
 
-    def _keep(self, pending: _Pending) -> None:
-        self._kept[pending.nonce] = pending
-        included = [nonce for nonce, kept in self._kept.items() if kept.included is not None]
-        for nonce in sorted(included)[: max(len(self._kept) - KEPT_MAX, 0)]:
-            del self._kept[nonce]
+    def _track(self, pending: _Pending) -> None:
+        self._tracked[pending.nonce] = pending
+        included = [nonce for nonce, tracked in self._tracked.items() if tracked.included is not None]
+        for nonce in sorted(included)[: max(len(self._tracked) - TRACKED_MAX, 0)]:
+            del self._tracked[nonce]
 
     # ------------------------------------------------------------ watching
 
@@ -273,12 +273,12 @@ class TransactionSender:
             elif pending.lost is not None:
                 raise TransactionRefused(pending.lost)
             else:
-                await self._revive(pending, head, deadline)
+                await self._resend_or_bump(pending, head, deadline)
             head = await self._next_head(head, pending, deadline)
 
-    async def _revive(self, pending: _Pending, head: Head, deadline: float) -> None:
+    async def _resend_or_bump(self, pending: _Pending, head: Head, deadline: float) -> None:
         """Resend a pending transaction if the node has dropped it, and raise its fee if necessary."""
-        async with self._turn_before(deadline):
+        async with self._lock_before(deadline):
             await self._send_dropped(deadline)
             waited = head.number - pending.sent_block
             if pending.lost is None and waited > 0:
@@ -286,9 +286,9 @@ class TransactionSender:
                 pending.lost = await self._replaced(pending, deadline)
             if pending.lost is not None:
                 return
-            tip = await self._patiently(self._access.tip, deadline)
-            too_little = pending.fee < head.base_fee + tip or pending.tip < tip
-            if pending.bumps >= BUMPS_MAX or not (waited >= STUCK_BLOCKS or (too_little and waited > 0)):
+            tip = await self._with_retry(self._access.tip, deadline)
+            underpriced = pending.fee < head.base_fee + tip or pending.tip < tip
+            if pending.bumps >= BUMPS_MAX or not (waited >= STUCK_BLOCKS or (underpriced and waited > 0)):
                 return
             pending.tip = max(_bumped(pending.tip), tip)
             pending.fee = max(_bumped(pending.fee), 2 * head.base_fee + pending.tip)
@@ -297,7 +297,7 @@ class TransactionSender:
             former = pending.raw
             self._sign(pending)
             try:
-                await self._patiently(lambda: self._access.send(pending.raw), deadline)
+                await self._with_retry(lambda: self._access.send(pending.raw), deadline)
             except TransactionRefused as error:
                 # The previous version is still pending, or has been included.
                 pending.raw = former
@@ -309,33 +309,35 @@ class TransactionSender:
         The account may have sent that transaction before a restart.
         """
         try:
-            await self._patiently(lambda: self._access.send(pending.raw), deadline)
+            await self._with_retry(lambda: self._access.send(pending.raw), deadline)
         except TransactionRefused as error:
             is_used = await self._chain_nonce(deadline) > pending.nonce
             if is_used and await self._result(pending, deadline) is None:
-                self._kept.pop(pending.nonce, None)
+                self._tracked.pop(pending.nonce, None)
                 return f"{error} (another transaction of the account has taken its nonce)"
         return None
 
     async def _send_dropped(self, deadline: float) -> None:
         """Resend, in nonce order, the transactions that are neither in the mempool nor on the chain."""
         chain_nonce = await self._chain_nonce(deadline)
-        for nonce in sorted(nonce for nonce in self._kept if nonce >= chain_nonce):
-            kept = self._kept[nonce]
-            kept.included = None
+        for nonce in sorted(nonce for nonce in self._tracked if nonce >= chain_nonce):
+            tracked = self._tracked[nonce]
+            tracked.included = None
             try:
-                await self._patiently(lambda raw=kept.raw: self._access.send(raw), deadline)  # type: ignore[misc]
+                await self._with_retry(lambda raw=tracked.raw: self._access.send(raw), deadline)  # type: ignore[misc]
             except TransactionRefused as error:
                 if await self._chain_nonce(deadline) > nonce:
                     continue  # A new block has used the nonce.
                 # This transaction and all later ones are lost, and their nonces are free again.
-                for later in [later for later in self._kept if later >= nonce]:
-                    self._kept.pop(later).lost = f"{error} (dropped from the chain and rejected when resent)"
+                for later in [later for later in self._tracked if later >= nonce]:
+                    self._tracked.pop(
+                        later
+                    ).lost = f"{error} (dropped from the chain and rejected when resent)"
                 return
 
     async def _result(self, pending: _Pending, deadline: float) -> TransactionResult | None:
         for version in reversed(pending.hashes):
-            found = await self._patiently(
+            found = await self._with_retry(
                 lambda version=version: self._access.result(version),  # type: ignore[misc]
                 deadline,
                 pending,
@@ -344,7 +346,7 @@ class TransactionSender:
                 return found
         return None
 
-    async def _reason(self, pending: _Pending, result: TransactionResult) -> str:
+    async def _revert_reason(self, pending: _Pending, result: TransactionResult) -> str:
         where = f"transaction 0x{result.transaction.hex()} in block {result.block_number}"
         if result.gas_used >= pending.gas:
             return f"{where} ran out of its {pending.gas} gas: send it again"
@@ -359,19 +361,19 @@ class TransactionSender:
     # ------------------------------------------------------------ chain requests with retries
 
     async def _chain_nonce(self, deadline: float) -> int:
-        return await self._patiently(lambda: self._access.nonce(self.address), deadline)
+        return await self._with_retry(lambda: self._access.nonce(self.address), deadline)
 
     async def _head(self, deadline: float, pending: _Pending) -> Head:
-        return await self._patiently(self._access.head, deadline, pending)
+        return await self._with_retry(self._access.head, deadline, pending)
 
     async def _next_head(self, head: Head, pending: _Pending, deadline: float) -> Head:
         left = deadline - asyncio.get_running_loop().time()
         if left <= 0:
             raise self._overdue("it is still pending", pending)
         wait = min(left, HEAD_SECONDS)
-        return await self._patiently(lambda: self._access.wait_head(head.number, wait), deadline, pending)
+        return await self._with_retry(lambda: self._access.wait_head(head.number, wait), deadline, pending)
 
-    async def _patiently(
+    async def _with_retry(
         self, ask: Callable[[], Awaitable[_T]], deadline: float, pending: _Pending | None = None
     ) -> _T:
         """Retry a request with backoff until the deadline. A definitive error is raised immediately.

@@ -26,12 +26,12 @@ from noria.primitives.types import (
 
 TERMS_TAG: Final = b"noria/terms/1"
 DETAILS_TAG: Final = b"noria/details/1"
-SEAL_TAG: Final = b"noria/seal/1"
+RESULT_COMMITMENT_TAG: Final = b"noria/seal/1"
 
 _WORD: Final = 32
 _UINT16_MAX: Final = 2**16 - 1
 _UINT32_MAX: Final = 2**32 - 1
-_SEAL: Final = struct.Struct(">12s32s32s32s32sB32sQ20s")
+_RESULT_COMMITMENT: Final = struct.Struct(">12s32s32s32s32sB32sQ20s")
 
 _DOMAIN_TYPE: Final = keccak256(
     b"EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)"
@@ -206,8 +206,8 @@ def seal(
         32 unpredictable bytes that prevent guessing the result from the commitment.
     """
     return blake3(
-        _SEAL.pack(
-            SEAL_TAG,
+        _RESULT_COMMITMENT.pack(
+            RESULT_COMMITMENT_TAG,
             _bytes("genesis_root", genesis_root, HASH_BYTES),
             _integer("job", job, UINT256_MAX),
             _bytes("unit_id", unit_id, HASH_BYTES),
@@ -239,9 +239,9 @@ def _digest(domain: Domain, struct_bytes: bytes) -> Hash32:
     return keccak256(b"\x19\x01" + domain.separator + keccak256(struct_bytes))
 
 
-def _integer(name: str, value: int, most: int) -> bytes:
-    if not 0 <= value <= most:
-        raise ValueError(f"{name} must be 0 to {most}, not {value}")
+def _integer(name: str, value: int, limit: int) -> bytes:
+    if not 0 <= value <= limit:
+        raise ValueError(f"{name} is 0 to {limit}, not {value}")
     return value.to_bytes(_WORD, "big")
 
 

@@ -57,7 +57,7 @@ class RpcApp:
 
     async def _http(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["method"] != "POST" or scope["path"] not in ("/", ""):
-            if not await self._told(scope, send):
+            if not await self._serve_monitoring(scope, send):
                 await _other_request(scope, send)
             return
         length, content_type = 0, b""
@@ -86,14 +86,14 @@ class RpcApp:
         else:
             await _respond(send, 200, answer)
 
-    async def _told(self, scope: Scope, send: Send) -> bool:
+    async def _serve_monitoring(self, scope: Scope, send: Send) -> bool:
         """Serve ``/health`` and ``/metrics``; return whether the request was for one of them."""
         view = self.services.consensus
         if view is None or scope["method"] not in ("GET", "HEAD"):
             return False
         if scope["path"] == "/health":
-            well, report = view.health()
-            await _respond(send, 200 if well else 503, msgspec.json.encode(report))
+            healthy, report = view.health()
+            await _respond(send, 200 if healthy else 503, msgspec.json.encode(report))
             return True
         if scope["path"] == "/metrics":
             kind, text = view.metrics()
@@ -243,6 +243,6 @@ async def _other_request(scope: Scope, send: Send) -> None:
     await _respond(send, status, body, close=scope["method"] not in ("GET", "HEAD"))
 
 
-async def _reject_websocket(send: Send, status: int, words: bytes) -> None:
+async def _reject_websocket(send: Send, status: int, message: bytes) -> None:
     await send({"type": "websocket.http.response.start", "status": status, "headers": []})
-    await send({"type": "websocket.http.response.body", "body": words})
+    await send({"type": "websocket.http.response.body", "body": message})

@@ -17,8 +17,8 @@ from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.rpc import errors
 from noria.rpc.errors import RpcError
+from noria.rpc.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc.registry import Method, Registry
-from noria.rpc.shape import MAX_VALUES, has_too_many_values, is_deep, is_simple
 
 _log = structlog.get_logger(__name__)
 
@@ -27,7 +27,7 @@ _TURN_SECONDS: Final = 0.005
 _PARSE_FAILURES: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
-class Request(msgspec.Struct, frozen=True):
+class RpcRequest(msgspec.Struct, frozen=True):
     """A request object; ``id`` and ``params`` keep their JSON text."""
 
     method: str
@@ -70,8 +70,8 @@ class _Refused(msgspec.Struct, frozen=True):
 
 
 _encoder: Final = msgspec.json.Encoder()
-_one_or_many: Final = msgspec.json.Decoder(Request | list[Raw])
-_one: Final = msgspec.json.Decoder(Request)
+_one_or_many: Final = msgspec.json.Decoder(RpcRequest | list[Raw])
+_one: Final = msgspec.json.Decoder(RpcRequest)
 _id_only: Final = msgspec.json.Decoder(dict[str, Raw])
 
 
@@ -102,7 +102,7 @@ class Dispatcher:
             return failure(*_explain(body))
         except _PARSE_FAILURES as error:
             return failure(errors.parse_error(_parse_reason(error)))
-        if isinstance(parsed, Request):
+        if isinstance(parsed, RpcRequest):
             return await self._single(self._prepare(parsed), context)
         if not parsed:
             return failure(errors.invalid_request("empty batch"))
@@ -112,7 +112,7 @@ class Dispatcher:
 
     # -- one request
 
-    def _prepare(self, request: Request) -> _Call | _Refused:
+    def _prepare(self, request: RpcRequest) -> _Call | _Refused:
         text = bytes(request.id)
         request_id = request.id if text else None
         if text and not _valid_id(text):
@@ -165,28 +165,28 @@ class Dispatcher:
     async def _batch(self, items: Sequence[Raw], context: Any) -> bytes | None:
         calls = [self._prepare_item(item) for item in items]
         answers: list[bytes] = []
-        size, place = 0, 0
-        let_others_run_at = time.monotonic() + _TURN_SECONDS
+        size, index = 0, 0
+        yield_at = time.monotonic() + _TURN_SECONDS
         try:
             async with asyncio.timeout(self.request_seconds):
-                while place < len(calls):
-                    run = _run_length(calls, place)
-                    for answer in await self._run(calls[place : place + run], context):
+                while index < len(calls):
+                    run = _run_length(calls, index)
+                    for answer in await self._run(calls[index : index + run], context):
                         if answer is not None:
                             answers.append(answer)
                             size += len(answer) + 1
-                    place += run
+                    index += run
                     if size > self.max_response_bytes:
                         # Drop the last responses until the batch fits the limit.
                         while answers and size > self.max_response_bytes:
                             size -= len(answers.pop()) + 1
-                        return self._cut_short(calls, answers, errors.response_too_large())
-                    if time.monotonic() > let_others_run_at:
+                        return self._fail_remaining(calls, answers, errors.response_too_large())
+                    if time.monotonic() > yield_at:
                         # Synchronous calls never yield, so a long batch would block the event loop.
                         await asyncio.sleep(0)
-                        let_others_run_at = time.monotonic() + _TURN_SECONDS
+                        yield_at = time.monotonic() + _TURN_SECONDS
         except TimeoutError:
-            return self._cut_short(calls, answers, errors.timed_out())
+            return self._fail_remaining(calls, answers, errors.timed_out())
         return b"[" + b",".join(answers) + b"]" if answers else None
 
     def _prepare_item(self, item: Raw) -> _Call | _Refused:
@@ -212,7 +212,7 @@ class Dispatcher:
             results = [rpc_error(error, first.method.name)] * len(together)
         return [self._encode(call, result) for call, result in zip(together, results, strict=True)]
 
-    def _cut_short(
+    def _fail_remaining(
         self, calls: Sequence[_Call | _Refused], done: list[bytes], error: RpcError
     ) -> bytes | None:
         """Answer each remaining call of a batch with `error`."""
@@ -230,17 +230,17 @@ class Dispatcher:
         return b"[" + failure(error) + b"]"
 
 
-def _run_length(calls: Sequence[_Call | _Refused], place: int) -> int:
-    first = calls[place]
+def _run_length(calls: Sequence[_Call | _Refused], index: int) -> int:
+    first = calls[index]
     if isinstance(first, _Refused) or first.method.batch is None:
         return 1
-    end = place + 1
+    end = index + 1
     while end < len(calls):
         call = calls[end]
         if isinstance(call, _Refused) or call.method is not first.method:
             break
         end += 1
-    return end - place
+    return end - index
 
 
 def _valid_id(text: bytes) -> bool:
@@ -300,7 +300,7 @@ def rpc_error(error: Exception, method: str) -> RpcError:
         case UnknownBlock():
             return errors.server_error("header not found")
         case InvalidRequest():
-            return _not_understood(str(error), method)
+            return _engine_request_error(str(error), method)
         case StoreError() | NoriaError():
             _log.error("rpc_engine_failed", method=method, error=repr(error))
             return errors.internal_error()
@@ -309,10 +309,10 @@ def rpc_error(error: Exception, method: str) -> RpcError:
             return errors.internal_error()
 
 
-def _not_understood(words: str, method: str) -> RpcError:
+def _engine_request_error(message: str, method: str) -> RpcError:
     """Convert the engine's parse error for a call object or overrides to an RPC error."""
     options = method == "debug_traceCall"
-    for what, place in (("call object", 0), ("state override", 2), ("block override", 2 if options else 3)):
-        if words.startswith(what):
-            return errors.invalid_params(f"invalid argument {place}: {words}")
-    return errors.server_error(words)
+    for what, index in (("call object", 0), ("state override", 2), ("block override", 2 if options else 3)):
+        if message.startswith(what):
+            return errors.invalid_params(f"invalid argument {index}: {message}")
+    return errors.server_error(message)

@@ -48,7 +48,7 @@ class RecentEntries(Generic[T]):
         self._entries.append(entry)
         self.end += 1
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """Clear the buffer after lost events. `since` then returns ``None`` for all earlier positions."""
         self._entries.clear()
         self.end += 1
@@ -140,7 +140,7 @@ class ChainFeed:
                     self._head_changed(await self._heads.get())
             except SubscriptionClosed as ended:
                 self._heads = None
-                if self._goes_on("heads", self.heads, ended):
+                if self._handle_closed("heads", self.heads, ended):
                     self._heads = self._chain.events.subscribe_heads()
 
     async def _follow_pending(self) -> None:
@@ -150,7 +150,7 @@ class ChainFeed:
                     self._arrived(await self._pending.get())
             except SubscriptionClosed as ended:
                 self._pending = None
-                if self._goes_on("pending", self.pending, ended):
+                if self._handle_closed("pending", self.pending, ended):
                     self._pending = self._chain.events.subscribe_pending()
 
     def _head_changed(self, event: HeadEvent) -> None:
@@ -165,12 +165,12 @@ class ChainFeed:
         for listener in tuple(self._pending_listeners):
             listener(event.transactions)
 
-    def _goes_on(self, topic: str, journal: RecentEntries[Any], ended: SubscriptionClosed) -> bool:
+    def _handle_closed(self, topic: str, buffer: RecentEntries[Any], ended: SubscriptionClosed) -> bool:
         """Report a gap if the subscription overflowed; return whether to subscribe again."""
         if ended.reason != "slow-subscriber":
             return False
         _log.warning("rpc_events_lost", topic=topic)
-        journal.forget()
+        buffer.invalidate()
         for listener in tuple(self._gap_listeners):
             listener()
         return True

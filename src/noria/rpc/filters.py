@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Raw
 
 from noria.rpc.errors import limit_exceeded, server_error
-from noria.rpc.logs import BEGINNING, PIECE_BYTES, LogPlace, change_logs, query_logs
+from noria.rpc.logs import BEGINNING, PAGE_BYTES, LogCursor, change_logs, query_logs
 from noria.rpc.params import LogFilter
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ class _Filter:
     position: int
     expires: float
     logs: LogFilter | None
-    place: LogPlace = BEGINNING
+    cursor: LogCursor = BEGINNING
     """Progress within the head change at `position`."""
     reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -71,7 +71,7 @@ class Filters:
         """
         self.expire()
         node.feed.catch_up()
-        if sum(one.owner == owner for one in self._filters.values()) >= self._max_per_owner:
+        if sum(installed.owner == owner for installed in self._filters.values()) >= self._max_per_owner:
             raise limit_exceeded(f"too many filters: at most {self._max_per_owner}; uninstall some")
         if len(self._filters) >= self._max_total:
             raise limit_exceeded("too many filters on this node, try again later")
@@ -85,15 +85,15 @@ class Filters:
         """Remove a filter; return whether it existed."""
         return self._filters.pop(name, None) is not None
 
-    def forget_owner(self, owner: str) -> None:
+    def uninstall_all(self, owner: str) -> None:
         """Remove all filters of a connection that has closed."""
-        for name in [name for name, one in self._filters.items() if one.owner == owner]:
+        for name in [name for name, installed in self._filters.items() if installed.owner == owner]:
             del self._filters[name]
 
     def expire(self) -> None:
         """Remove the filters that have exceeded the idle time."""
         now = self._now()
-        for name in [name for name, one in self._filters.items() if one.expires <= now]:
+        for name in [name for name, installed in self._filters.items() if installed.expires <= now]:
             del self._filters[name]
 
     async def changes(self, node: Services, name: str) -> list[str] | list[Raw]:
@@ -104,42 +104,44 @@ class Filters:
         RpcError
             -32000 ``filter not found``, also if the filter's changes have left the buffer.
         """
-        one = self._find(name)
+        installed = self._find(name)
         node.feed.catch_up()
-        if one.logs is not None:
-            async with one.reading:
-                return await self._log_changes(node, name, one, one.logs)
-        if one.kind == "pending":
-            hashes = node.feed.pending.since(one.position)
+        if installed.logs is not None:
+            async with installed.reading:
+                return await self._log_changes(node, name, installed, installed.logs)
+        if installed.kind == "pending":
+            hashes = node.feed.pending.since(installed.position)
             if hashes is None:
                 raise self._lost(name)
-            one.position = node.feed.pending.end
+            installed.position = node.feed.pending.end
             return ["0x" + entry.hex() for entry in hashes]
-        changes = node.feed.heads.since(one.position)
+        changes = node.feed.heads.since(installed.position)
         if changes is None:
             raise self._lost(name)
-        one.position = node.feed.heads.end
+        installed.position = node.feed.heads.end
         return ["0x" + header.hash.hex() for change in changes for header in change.added]
 
-    async def _log_changes(self, node: Services, name: str, one: _Filter, wanted: LogFilter) -> list[Raw]:
-        changes = node.feed.heads.since(one.position)
+    async def _log_changes(
+        self, node: Services, name: str, installed: _Filter, criteria: LogFilter
+    ) -> list[Raw]:
+        changes = node.feed.heads.since(installed.position)
         if changes is None:
             raise self._lost(name)
         found: list[Raw] = []
-        position, size = one.position, 0
-        place: LogPlace | None = one.place
+        position, size = installed.position, 0
+        cursor: LogCursor | None = installed.cursor
         for change in changes:
-            if len(found) >= node.config.max_logs or size >= PIECE_BYTES:
+            if len(found) >= node.config.max_logs or size >= PAGE_BYTES:
                 break
-            most = node.config.max_logs - len(found)
-            logs, place = await change_logs(node, change, wanted, place or BEGINNING, most=most)
+            limit = node.config.max_logs - len(found)
+            logs, cursor = await change_logs(node, change, criteria, cursor or BEGINNING, limit=limit)
             found += logs
             size += sum(len(log) for log in logs)
-            if place is not None:
+            if cursor is not None:
                 break
             position += 1
         # Advance last, so that the next poll repeats the logs if this one fails.
-        one.position, one.place = position, place or BEGINNING
+        installed.position, installed.cursor = position, cursor or BEGINNING
         return found
 
     async def logs(self, node: Services, name: str) -> Raw:
@@ -150,18 +152,18 @@ class Filters:
         RpcError
             -32000 ``filter not found``, also for a filter of another kind. See `query_logs` for other errors.
         """
-        one = self._find(name)
-        if one.logs is None:
+        installed = self._find(name)
+        if installed.logs is None:
             raise server_error("filter not found")
-        return await query_logs(node, one.logs)
+        return await query_logs(node, installed.logs)
 
     def _find(self, name: str) -> _Filter:
         self.expire()
-        one = self._filters.get(name)
-        if one is None:
+        installed = self._filters.get(name)
+        if installed is None:
             raise server_error("filter not found")
-        one.expires = self._now() + self._idle_seconds
-        return one
+        installed.expires = self._now() + self._idle_seconds
+        return installed
 
     def _lost(self, name: str) -> Exception:
         self._filters.pop(name, None)

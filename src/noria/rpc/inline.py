@@ -18,9 +18,9 @@ R = TypeVar("R")
 
 QUICK_SECONDS: Final = 0.000_5
 """CPU time below which a kind of call counts as fast."""
-HELD_SECONDS: Final = 0.005
+BLOCKING_SECONDS: Final = 0.005
 """An inline call that blocks the loop for longer than this disables inlining."""
-CLOSED_FACTOR: Final = 100
+COOLDOWN_FACTOR: Final = 100
 _KINDS_KEPT: Final = 4_096
 
 
@@ -59,9 +59,9 @@ class InlineCalls:
             self._quick[kind] = None
         return result
 
-    def _ran_inline(self, kind: Hashable, held_seconds: float, processor_seconds: float) -> None:
+    def _ran_inline(self, kind: Hashable, wall_seconds: float, processor_seconds: float) -> None:
         # Use CPU time: on a busy machine, wall time includes preemption.
         if processor_seconds > QUICK_SECONDS:
             self._quick.pop(kind, None)
-        if held_seconds > HELD_SECONDS and processor_seconds > QUICK_SECONDS:
-            self._open_from = time.monotonic() + CLOSED_FACTOR * held_seconds
+        if wall_seconds > BLOCKING_SECONDS and processor_seconds > QUICK_SECONDS:
+            self._open_from = time.monotonic() + COOLDOWN_FACTOR * wall_seconds

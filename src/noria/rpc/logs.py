@@ -24,11 +24,11 @@ _TRUE = Raw(b"true")
 _NO_LOGS = bytes(256)
 _EVERY_LOG: Final = 2**63 - 1
 """No explicit limit: the block gas limit already bounds the number of logs."""
-PIECE_BYTES: Final = 4 << 20
+PAGE_BYTES: Final = 4 << 20
 """Approximate size limit for one page of logs."""
 
 
-async def query_logs(node: Services, wanted: LogFilter) -> Raw:
+async def query_logs(node: Services, criteria: LogFilter) -> Raw:
     """Return all logs that match, as a JSON array.
 
     Raises
@@ -37,21 +37,21 @@ async def query_logs(node: Services, wanted: LogFilter) -> Raw:
         -32602 for a range that runs backwards, -32005 for one that is too long or matches too much,
         -32000 for an unknown block.
     """
-    topics = list(wanted.topics)
+    topics = list(criteria.topics)
     limit = node.config.max_logs
-    if wanted.block_hash is not None:
-        if node.engine.header(wanted.block_hash) is None:
+    if criteria.block_hash is not None:
+        if node.engine.header(criteria.block_hash) is None:
             raise server_error("unknown block")
         read = node.engine.logs_json
-        return await _limited(node, read, [wanted.block_hash], list(wanted.addresses), topics, limit)
+        return await _limited(node, read, [criteria.block_hash], list(criteria.addresses), topics, limit)
     head = node.chain.head.number
-    first = node.number_of(wanted.first or LATEST)
-    last = node.number_of(wanted.last or LATEST)
+    first = node.number_of(criteria.first or LATEST)
+    last = node.number_of(criteria.last or LATEST)
     if (
         first > last
-        and wanted.first is not None
-        and wanted.last is not None
-        and wanted.last.number is not None
+        and criteria.first is not None
+        and criteria.last is not None
+        and criteria.last.number is not None
     ):
         raise invalid_params(f"invalid block range params: from block {first} is after to block {last}")
     last = min(last, head)
@@ -63,70 +63,70 @@ async def query_logs(node: Services, wanted: LogFilter) -> Raw:
             "ask for a smaller range"
         )
     read_range = node.engine.logs_range_json
-    return await _limited(node, read_range, first, last, list(wanted.addresses), topics, limit)
+    return await _limited(node, read_range, first, last, list(criteria.addresses), topics, limit)
 
 
 @dataclass(frozen=True, slots=True)
-class LogPlace:
+class LogCursor:
     """A position in a head change: the number of blocks read, and of logs read in the next block."""
 
     blocks: int = 0
     logs: int = 0
 
 
-BEGINNING: Final = LogPlace()
+BEGINNING: Final = LogCursor()
 
 
 async def change_logs(
-    node: Services, change: HeadChange, wanted: LogFilter, place: LogPlace = BEGINNING, *, most: int
-) -> tuple[list[Raw], LogPlace | None]:
+    node: Services, change: HeadChange, criteria: LogFilter, cursor: LogCursor = BEGINNING, *, limit: int
+) -> tuple[list[Raw], LogCursor | None]:
     """Return the next page of matching logs in a head change, and the next cursor (``None`` at the end).
 
     Reverted logs come first, newest first and with ``removed: true``, then the new logs. A page has at most
-    ``limit`` logs and about `PIECE_BYTES` bytes.
+    ``limit`` logs and about `PAGE_BYTES` bytes.
     """
     blocks = [(block, True) for block in change.removed]
     blocks += [(header.hash, False) for header in change.added if header.logs_bloom != _NO_LOGS]
     if not blocks:
         return [], None
-    return await node.workers.run(_read_piece, node.engine, blocks, wanted, place, most)
+    return await node.workers.run(_read_page, node.engine, blocks, criteria, cursor, limit)
 
 
-def _read_piece(
-    engine: Engine, blocks: Sequence[tuple[bytes, bool]], wanted: LogFilter, place: LogPlace, most: int
-) -> tuple[list[Raw], LogPlace | None]:
+def _read_page(
+    engine: Engine, blocks: Sequence[tuple[bytes, bool]], criteria: LogFilter, cursor: LogCursor, limit: int
+) -> tuple[list[Raw], LogCursor | None]:
     found: list[Raw] = []
     size = 0
-    for index in range(place.blocks, len(blocks)):
+    for index in range(cursor.blocks, len(blocks)):
         block, is_removed = blocks[index]
-        if not _is_in_range(engine, block, wanted):
+        if not _is_in_range(engine, block, criteria):
             continue
-        read = engine.logs_json([block], list(wanted.addresses), list(wanted.topics), _EVERY_LOG)
+        read = engine.logs_json([block], list(criteria.addresses), list(criteria.topics), _EVERY_LOG)
         logs = _raw_list.decode(read)
         if is_removed:
             logs.reverse()
-        first = place.logs if index == place.blocks else 0
+        first = cursor.logs if index == cursor.blocks else 0
         for number in range(first, len(logs)):
-            if len(found) >= most or size >= PIECE_BYTES:
-                return found, LogPlace(index, number)
+            if len(found) >= limit or size >= PAGE_BYTES:
+                return found, LogCursor(index, number)
             # Copy, because a `Raw` slice keeps the whole buffer alive.
-            log = _taken_back(logs[number]) if is_removed else logs[number].copy()
+            log = _mark_removed(logs[number]) if is_removed else logs[number].copy()
             size += len(log)
             found.append(log)
     return found, None
 
 
-def _is_in_range(engine: Engine, block: bytes, wanted: LogFilter) -> bool:
+def _is_in_range(engine: Engine, block: bytes, criteria: LogFilter) -> bool:
     """Return whether a block is within a filter's numeric bounds. Tags do not restrict the range."""
-    first = None if wanted.first is None else wanted.first.number
-    last = None if wanted.last is None else wanted.last.number
+    first = None if criteria.first is None else criteria.first.number
+    last = None if criteria.last is None else criteria.last.number
     if first is None and last is None:
         return True
     header = engine.header(block)
     return header is not None and (first or 0) <= header.number and (last is None or header.number <= last)
 
 
-def _taken_back(log: Raw) -> Raw:
+def _mark_removed(log: Raw) -> Raw:
     return Raw(_encoder.encode(_log_object.decode(log) | {"removed": _TRUE}))
 
 

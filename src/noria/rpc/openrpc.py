@@ -46,5 +46,5 @@ def _method(method: Method) -> dict[str, Any]:
             for param in method.params
         ],
         "result": {"name": "result", "schema": method.result},
-        "errors": [{"code": code, "message": words} for code, words in sorted(known.items())],
+        "errors": [{"code": code, "message": message} for code, message in sorted(known.items())],
     }

@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from noria.rpc.config import LOCAL_HOSTS
 
-_REMEMBERED: Final = 64
+_CACHED_HOSTS_MAX: Final = 64
 
 
 def header(scope: Scope, name: bytes) -> bytes | None:
@@ -36,7 +36,7 @@ class HostGate:
 
     async def _remember(self, scope: Scope, receive: Receive, send: Send) -> None:
         host = header(scope, b"host")
-        if host is not None and len(self._accepted) < _REMEMBERED:
+        if host is not None and len(self._accepted) < _CACHED_HOSTS_MAX:
             self._accepted.add(host)
         await self._app(scope, receive, send)
 

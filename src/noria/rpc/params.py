@@ -261,12 +261,12 @@ def _slots(values: list[str]) -> list[bytes]:
 def _percentiles(values: list[float]) -> list[float]:
     if len(values) > 100:
         raise ParamError(f"over the query limit 100: {len(values)} reward percentiles")
-    for place, value in enumerate(values):
+    for index, value in enumerate(values):
         if not 0 <= value <= 100:
             raise ParamError(f"invalid reward percentile: {value}")
-        if place and value <= values[place - 1]:
+        if index and value <= values[index - 1]:
             raise ParamError(
-                f"invalid reward percentile: #{place - 1}:{values[place - 1]} >= #{place}:{value}"
+                f"invalid reward percentile: #{index - 1}:{values[index - 1]} >= #{index}:{value}"
             )
     return values
 

@@ -84,17 +84,17 @@ class Method:
             return invalid_params("non-array args")
         if len(given) > len(self.params):
             return invalid_params(f"too many arguments, want at most {len(self.params)}")
-        for place, param in enumerate(self.params):
-            if place >= len(given) or bytes(given[place]) == b"null":
+        for index, param in enumerate(self.params):
+            if index >= len(given) or bytes(given[index]) == b"null":
                 if param.required:
-                    return invalid_params(f"missing value for required argument {place}")
+                    return invalid_params(f"missing value for required argument {index}")
                 continue
             try:
-                msgspec.json.decode(given[place], type=param.codec.wire)
+                msgspec.json.decode(given[index], type=param.codec.wire)
             except msgspec.MsgspecError as error:
-                return invalid_params(f"invalid argument {place}: {_lower_first(str(error))}")
+                return invalid_params(f"invalid argument {index}: {_lower_first(str(error))}")
             except UnicodeDecodeError:
-                return invalid_params(f"invalid argument {place}: text is not UTF-8")
+                return invalid_params(f"invalid argument {index}: text is not UTF-8")
         return invalid_params("invalid arguments")
 
 

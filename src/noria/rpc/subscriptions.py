@@ -15,7 +15,7 @@ import structlog
 from noria._core import Header, Transaction
 from noria.primitives.subscriptions import SubscriptionClosed
 from noria.rpc.errors import limit_exceeded
-from noria.rpc.logs import BEGINNING, LogPlace, change_logs
+from noria.rpc.logs import BEGINNING, LogCursor, change_logs
 from noria.rpc.params import LogFilter
 from noria.rpc.syncing import sync_changes
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from noria.rpc.feed import HeadChange
 
 _log = structlog.get_logger(__name__)
-_CHANGES_WAITING: Final = 1_024
+_BACKLOG_MAX: Final = 1_024
 
 
 @lru_cache(maxsize=64)
@@ -51,7 +51,7 @@ class _Subscription:
 
 
 @dataclass(slots=True)
-class _Held:
+class _Buffered:
     """Notifications buffered until the client has the subscription id, and the task that sends the id."""
 
     answering: asyncio.Task[Any] | None
@@ -79,11 +79,11 @@ class Subscriptions:
 
     node: Services
     send: Callable[[bytes], None]
-    room: Callable[[], Awaitable[None]]
+    drain: Callable[[], Awaitable[None]]
     disconnect: Callable[[str], None]
     limit: int
     _active: dict[str, _Subscription] = field(default_factory=dict)
-    _held: dict[str, _Held] = field(default_factory=dict)
+    _buffered: dict[str, _Buffered] = field(default_factory=dict)
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while reading and queueing logs, so that only one page waits for the client."""
 
@@ -100,7 +100,7 @@ class Subscriptions:
 
         def changed(change: HeadChange) -> None:
             for header in change.added:
-                self._tell(name, _header_json(header))
+                self._notify(name, _header_json(header))
 
         self.node.feed.on_heads(changed)
         self._active[name] = _Subscription(name, lambda: self.node.feed.off_heads(changed))
@@ -112,7 +112,7 @@ class Subscriptions:
 
         def arrived(transactions: list[Transaction]) -> None:
             for transaction in transactions:
-                self._tell(
+                self._notify(
                     name, transaction.to_json() if full else b'"0x' + transaction.hash.hex().encode() + b'"'
                 )
 
@@ -120,12 +120,12 @@ class Subscriptions:
         self._active[name] = _Subscription(name, lambda: self.node.feed.off_pending(arrived))
         return name
 
-    def logs(self, wanted: LogFilter) -> str:
+    def logs(self, criteria: LogFilter) -> str:
         """Subscribe to the logs of new blocks, and to logs that a reorganisation removes."""
         name = self._new_name()
         # A thread reads one head change at a time to preserve chain order. It reads the next page only after
         # the client has consumed the previous one.
-        changes: asyncio.Queue[HeadChange] = asyncio.Queue(_CHANGES_WAITING)
+        changes: asyncio.Queue[HeadChange] = asyncio.Queue(_BACKLOG_MAX)
 
         def changed(change: HeadChange) -> None:
             try:
@@ -134,18 +134,18 @@ class Subscriptions:
                 self.disconnect("the client reads logs too slowly: subscribe again")
 
         async def follow() -> None:
-            if name in self._held:
-                await self._held[name].released.wait()
+            if name in self._buffered:
+                await self._buffered[name].released.wait()
             while True:
                 change = await changes.get()
-                place: LogPlace | None = BEGINNING
-                while place is not None:
+                cursor: LogCursor | None = BEGINNING
+                while cursor is not None:
                     async with self._reading:
-                        await self.room()
-                        most = self.node.config.max_logs
-                        logs, place = await change_logs(self.node, change, wanted, place, most=most)
+                        await self.drain()
+                        limit = self.node.config.max_logs
+                        logs, cursor = await change_logs(self.node, change, criteria, cursor, limit=limit)
                         for entry in logs:
-                            self._tell(name, bytes(entry))
+                            self._notify(name, bytes(entry))
 
         async def guarded() -> None:
             try:
@@ -170,7 +170,7 @@ class Subscriptions:
 
         async def follow() -> None:
             async for status in sync_changes(view):
-                self._tell(name, msgspec.json.encode(status))
+                self._notify(name, msgspec.json.encode(status))
 
         task = asyncio.get_running_loop().create_task(follow(), name=f"rpc-syncing-{name}")
         self._active[name] = _Subscription(name, task.cancel)
@@ -184,7 +184,7 @@ class Subscriptions:
         async def follow() -> None:
             try:
                 async for event in events:
-                    self._tell(name, msgspec.json.encode(view.finality_event(event)))
+                    self._notify(name, msgspec.json.encode(view.finality_event(event)))
             except SubscriptionClosed:
                 self._gap()
 
@@ -200,18 +200,18 @@ class Subscriptions:
     def release(self) -> None:
         """Flush and stop buffering the subscriptions that the current task created."""
         task = asyncio.current_task()
-        for name in [name for name, held in self._held.items() if held.answering is task]:
-            held = self._held.pop(name)
-            for message in held.messages:
+        for name in [name for name, buffered in self._buffered.items() if buffered.answering is task]:
+            buffered = self._buffered.pop(name)
+            for message in buffered.messages:
                 self.send(message)
-            held.released.set()
+            buffered.released.set()
 
     def cancel(self, name: str) -> bool:
         """End a subscription of this connection; return whether it existed."""
         found = self._active.pop(name, None)
         if found is None:
             return False
-        self._held.pop(name, None)
+        self._buffered.pop(name, None)
         found.stop()
         return True
 
@@ -230,15 +230,15 @@ class Subscriptions:
             raise limit_exceeded(f"too many subscriptions: at most {self.limit} per connection")
         self.node.feed.catch_up()
         name = hex(secrets.randbits(127) | 1 << 127)
-        self._held[name] = _Held(asyncio.current_task())
+        self._buffered[name] = _Buffered(asyncio.current_task())
         return name
 
-    def _tell(self, name: str, result: bytes) -> None:
+    def _notify(self, name: str, result: bytes) -> None:
         message = notification(name, result)
-        held = self._held.get(name)
-        if held is None:
+        buffered = self._buffered.get(name)
+        if buffered is None:
             self.send(message)
-        elif len(held.messages) < _CHANGES_WAITING:
-            held.messages.append(message)
+        elif len(buffered.messages) < _BACKLOG_MAX:
+            buffered.messages.append(message)
         else:
             self.disconnect("too many events arrived before the subscription was confirmed: subscribe again")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 if TYPE_CHECKING:
     from noria.node.view import NodeView
 
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 
 
 def sync_status(view: NodeView | None) -> Literal[False] | dict[str, str]:
@@ -26,10 +26,10 @@ def sync_status(view: NodeView | None) -> Literal[False] | dict[str, str]:
 
 async def sync_changes(view: NodeView | None) -> AsyncIterator[bool | dict[str, Any]]:
     """Yield the sync status in geth's format, now and each time syncing starts or ends."""
-    told: bool | None = None
+    reported: bool | None = None
     while True:
         status = sync_status(view)
-        if bool(status) is not told:
-            told = bool(status)
+        if bool(status) is not reported:
+            reported = bool(status)
             yield {"syncing": True, "status": status} if status else False
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)

@@ -30,12 +30,12 @@ class WebSocketSession:
         self._outbox: deque[bytes] = deque()
         self._outbox_bytes = 0
         self._changed = asyncio.Event()
-        self._emptier = asyncio.Event()
+        self._drained = asyncio.Event()
         self._end = asyncio.Event()
         self._end_reason = ""
         self._calls: set[asyncio.Task[None]] = set()
         self._subscriptions = Subscriptions(
-            services, self.queue, self._room, self._disconnect, services.config.max_subscriptions
+            services, self.queue, self._drain, self._disconnect, services.config.max_subscriptions
         )
         self._context = Context(services, f"websocket-{next(_numbers)}", self._subscriptions)
 
@@ -54,7 +54,7 @@ class WebSocketSession:
                 await self._close(self._end_reason)
         finally:
             self._subscriptions.close()
-            self._context.node.filters.forget_owner(self._context.owner)
+            self._context.node.filters.uninstall_all(self._context.owner)
             for task in (*ends, *self._calls):
                 task.cancel()
             await asyncio.gather(*ends, *self._calls, return_exceptions=True)
@@ -77,11 +77,11 @@ class WebSocketSession:
             self._end_reason = reason
             self._end.set()
 
-    async def _room(self) -> None:
+    async def _drain(self) -> None:
         """Wait until the client has read most of its messages."""
         while self._outbox_bytes > _READ_AGAIN_BELOW:
-            self._emptier.clear()
-            await self._emptier.wait()
+            self._drained.clear()
+            await self._drained.wait()
 
     async def _read(self) -> None:
         while True:
@@ -96,7 +96,7 @@ class WebSocketSession:
             task.add_done_callback(self._calls.discard)
             if len(self._calls) >= self._config.max_websocket_calls:
                 await asyncio.wait(self._calls, return_when=asyncio.FIRST_COMPLETED)
-            await self._room()
+            await self._drain()
 
     async def _answer(self, body: bytes | str) -> None:
         answer = await self._dispatcher.answer(body, self._context)
@@ -112,7 +112,7 @@ class WebSocketSession:
             message = self._outbox.popleft()
             await self._send({"type": "websocket.send", "text": message.decode("utf-8", "replace")})
             self._outbox_bytes -= len(message)
-            self._emptier.set()
+            self._drained.set()
 
     async def _close(self, reason: str) -> None:
         # The transport may be stalled, so limit the wait for the close frame.

@@ -6,40 +6,42 @@ import asyncio
 
 import pytest
 
-from noria.market.miner import assignment_table as assignments
+from noria.market.miner import assignment_table
 from noria.work.ids import ProgramId
-from tests.market.miner.world import PRICE, Boss, Miner, declined
+from tests.market.miner.world import PRICE, Miner, Requester, declined
 from tests.work.modules import turns
 
 ENOUGH = 10**13
-DEAR = 10**9
+HIGH_GAS_PRICE = 10**9
 """A gas price at which no batch in these tests covers its commit."""
 
 
 @pytest.fixture(autouse=True)
 def few_assignments(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(assignments, "ASSIGNMENTS_MAX", 3)
+    monkeypatch.setattr(assignment_table, "ASSIGNMENTS_MAX", 3)
 
 
-async def greeted(miner: Miner, program: ProgramId, job: int) -> Boss:
+async def greeted(miner: Miner, program: ProgramId, job: int) -> Requester:
     miner.chain.open(job, program=program)
-    boss = Boss(miner, program, job=job)
-    await boss.hello()
-    return boss
+    requester = Requester(miner, program, job=job)
+    await requester.hello()
+    return requester
 
 
-async def with_result(miner: Miner, program: ProgramId, job: int, units: int = 1) -> Boss:
-    boss = await greeted(miner, program, job)
-    await boss.order(*[boss.unit(number, b"%d" % number) for number in range(units)], allow=ENOUGH)
-    await boss.collect_all(units)
-    return boss
+async def with_result(miner: Miner, program: ProgramId, job: int, units: int = 1) -> Requester:
+    requester = await greeted(miner, program, job)
+    await requester.order(
+        *[requester.unit(number, b"%d" % number) for number in range(units)], voucher=ENOUGH
+    )
+    await requester.collect_all(units)
+    return requester
 
 
 def jobs(miner: Miner) -> list[int]:
-    return sorted(session.record.job for session in miner.service.status().sessions)
+    return sorted(assignment.record.job for assignment in miner.service.status().sessions)
 
 
-async def test_places_that_earn_nothing_keep_nobody_out(miner: Miner, echo: ProgramId) -> None:
+async def test_idle_assignments_are_evicted(miner: Miner, echo: ProgramId) -> None:
     idle = [await greeted(miner, echo, job) for job in (1, 2, 3)]
     new = await with_result(miner, echo, 4)
     assert jobs(miner) == [2, 3, 4]
@@ -52,25 +54,27 @@ async def test_places_that_earn_nothing_keep_nobody_out(miner: Miner, echo: Prog
     await new.collect(0)
 
 
-async def test_what_a_place_that_is_let_go_has_under_way_is_given_up(miner: Miner, spin: ProgramId) -> None:
-    boss = await greeted(miner, spin, 1)
+async def test_eviction_cancels_units_in_flight(miner: Miner, spin: ProgramId) -> None:
+    requester = await greeted(miner, spin, 1)
     slow = turns(10**12)
-    await boss.order(*[boss.unit(number, slow, limit=5 * 10**12) for number in range(4)], allow=ENOUGH)
-    await miner.settled(lambda: miner.pool.stats().running)
-    await boss.collect(0)
-    waiting = asyncio.create_task(boss.collect(20_000))
+    await requester.order(
+        *[requester.unit(number, slow, limit=5 * 10**12) for number in range(4)], voucher=ENOUGH
+    )
+    await miner.wait_until(lambda: miner.pool.stats().running)
+    await requester.collect(0)
+    waiting = asyncio.create_task(requester.collect(20_000))
     await asyncio.sleep(0)
     for job in (2, 3, 4):
         await greeted(miner, spin, job)
     await asyncio.wait_for(waiting, 5)
-    assert boss.failures == dict.fromkeys(range(4), "cancelled")
-    await miner.settled(lambda: miner.pool.stats().running == 0)
+    assert requester.failures == dict.fromkeys(range(4), "cancelled")
+    await miner.wait_until(lambda: miner.pool.stats().running == 0)
 
 
-async def test_a_place_to_which_money_is_owed_stays(miner: Miner, echo: ProgramId) -> None:
+async def test_an_assignment_to_which_money_is_owed_stays(miner: Miner, echo: ProgramId) -> None:
     rich = [await with_result(miner, echo, job) for job in (1, 2, 3)]
     miner.chain.open(4, program=echo)
-    late = Boss(miner, echo, job=4)
+    late = Requester(miner, echo, job=4)
     assert await declined(late.hello()) == "busy"
     # This also holds between the commit and its finality.
     async with asyncio.timeout(20):
@@ -79,18 +83,18 @@ async def test_a_place_to_which_money_is_owed_stays(miner: Miner, echo: ProgramI
             await asyncio.sleep(0.05)
     assert await declined(late.hello()) == "busy"
     async with asyncio.timeout(20):
-        while any(live.settler.is_owed for live in miner.service._assignments):
+        while any(active.settler.has_pending_batches for active in miner.service._assignments):
             miner.chain.mine(1, final=True)
             await asyncio.sleep(0.05)
-    assert all(session.paid for session in miner.service.status().sessions)
+    assert all(assignment.paid for assignment in miner.service.status().sessions)
     await late.hello()
     assert len(jobs(miner)) == 3
     assert 4 in jobs(miner)
     await rich[-1].collect(0)
 
 
-async def test_what_is_not_worth_its_gas_keeps_nobody_out(miner: Miner, echo: ProgramId) -> None:
-    miner.chain.gas_price_wei = DEAR
+async def test_earnings_below_the_gas_cost_do_not_prevent_eviction(miner: Miner, echo: ProgramId) -> None:
+    miner.chain.gas_price_wei = HIGH_GAS_PRICE
     most = await with_result(miner, echo, 1, units=5)
     least = await with_result(miner, echo, 2)
     middle = await with_result(miner, echo, 3, units=3)
@@ -100,25 +104,25 @@ async def test_what_is_not_worth_its_gas_keeps_nobody_out(miner: Miner, echo: Pr
     await least.hello()
     assert jobs(miner) == [1, 2, 3]
     assert await declined(new.hello()) == "busy"
-    for boss in (most, least, middle):
-        total = sum(int(result.fuel) for result in boss.results.values()) * PRICE
-        answer = await boss.collect(0)
+    for requester in (most, least, middle):
+        total = sum(int(result.fuel) for result in requester.results.values()) * PRICE
+        answer = await requester.collect(0)
         assert answer.earned == str(total)
     # The number of a released unit stays reserved.
     assert await least.order(least.unit(0, b"other")) == [(0, "number-taken")]
 
 
-async def test_after_a_restart_those_come_first_to_whom_something_is_owed(
+async def test_unpaid_assignments_resume_first_after_a_restart(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    miner.chain.gas_price_wei = DEAR
+    miner.chain.gas_price_wei = HIGH_GAS_PRICE
     await with_result(miner, echo, 1)
     await greeted(miner, echo, 2)
     await greeted(miner, echo, 3)
-    monkeypatch.setattr(assignments, "ASSIGNMENTS_MAX", 2)
+    monkeypatch.setattr(assignment_table, "ASSIGNMENTS_MAX", 2)
     await miner.restart()
     assert jobs(miner) == [1, 3]
     # Assignment ids continue after the restart.
-    monkeypatch.setattr(assignments, "ASSIGNMENTS_MAX", 3)
+    monkeypatch.setattr(assignment_table, "ASSIGNMENTS_MAX", 3)
     await greeted(miner, echo, 4)
     assert jobs(miner) == [1, 3, 4]

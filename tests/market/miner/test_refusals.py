@@ -32,98 +32,101 @@ from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.primitives.types import Address
 from noria.work.ids import ProgramId, blob_id
-from tests.market.miner.world import MINER, PRICE, PROTOCOL, STRANGER, Boss, Miner, declined
+from tests.market.miner.world import MINER, PRICE, PROTOCOL, STRANGER, Miner, Requester, declined
 from tests.work.modules import turns
 
 
-async def test_anybody_may_ask_what_work_costs(miner: Miner) -> None:
-    quote = await miner.ask(Ask(), "somebody")
+async def test_any_peer_may_request_a_quote(miner: Miner) -> None:
+    quote = await miner.ask(Ask(), "stranger")
     assert isinstance(quote, Quote)
     assert (quote.version, quote.miner, quote.ask_price) == (1, MINER.address, str(PRICE))
     assert (quote.workers, quote.running, quote.queued) == (1, 0, 0)
 
 
 async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: ProgramId) -> None:
-    boss = Boss(miner, echo)
-    assert await declined(boss.hello(version=2)) == "old-version"
-    assert await declined(boss.hello()) == "unknown-job"
+    requester = Requester(miner, echo)
+    assert await declined(requester.hello(version=2)) == "old-version"
+    assert await declined(requester.hello()) == "unknown-job"
     miner.chain.open(program=echo)
-    assert await declined(boss.hello(program=spin)) == "wrong-terms"
-    assert await declined(boss.hello(details=b"others")) == "wrong-terms"
-    assert await declined(replace(boss, k=1).hello()) == "unknown-job"
-    assert await declined(replace(boss, job=2).hello()) == "unknown-job"
-    assert await declined(replace(boss, key=STRANGER).hello()) == "wrong-signature"
+    assert await declined(requester.hello(program=spin)) == "wrong-terms"
+    assert await declined(requester.hello(details=b"others")) == "wrong-terms"
+    assert await declined(replace(requester, k=1).hello()) == "unknown-job"
+    assert await declined(replace(requester, job=2).hello()) == "unknown-job"
+    assert await declined(replace(requester, key=STRANGER).hello()) == "wrong-signature"
     # A session signature is valid only for the peer that it names.
-    good = await boss.hello()
+    good = await requester.hello()
     assert good.known == []
     signed_for_boss = Hello(1, 1, 0, echo, b"details", bytes(65))
     with pytest.raises(Declined, match="wrong-signature"):
         await miner.ask(signed_for_boss, "boss")
-    assert await declined(replace(boss, peer="thief").hello(signature=bytes(64) + b"\1")) == "wrong-signature"
+    assert (
+        await declined(replace(requester, peer="thief").hello(signature=bytes(64) + b"\1"))
+        == "wrong-signature"
+    )
 
 
 async def test_a_job_that_is_not_this_miners_or_is_not_drawn_yet(miner: Miner, echo: ProgramId) -> None:
-    boss = Boss(miner, echo)
+    requester = Requester(miner, echo)
     miner.chain.open(program=echo)
     miner.chain.change_assignment(miner=Address(b"\x09" * 20))
-    assert await declined(boss.hello()) == "unknown-job"
+    assert await declined(requester.hello()) == "unknown-job"
     miner.chain.change_assignment(miner=MINER.address)
     miner.chain.change_job(state=JobState.OPEN)
-    assert await declined(boss.hello()) == "unknown-job"
+    assert await declined(requester.hello()) == "unknown-job"
     miner.chain.change_job(state=JobState.ASSIGNED)
-    await boss.hello()
+    await requester.hello()
 
 
 @pytest.mark.parametrize("state", [JobState.CLOSING, JobState.ENDED])
 async def test_a_job_that_is_over_is_closed(miner: Miner, echo: ProgramId, state: JobState) -> None:
     miner.chain.open(program=echo, state=state)
-    assert await declined(Boss(miner, echo).hello()) == "closed"
+    assert await declined(Requester(miner, echo).hello()) == "closed"
 
 
 async def test_a_job_past_its_deadline_is_closed(miner: Miner, echo: ProgramId) -> None:
     miner.chain.open(program=echo, deadline=miner.chain.times[-1])
-    assert await declined(Boss(miner, echo).hello()) == "closed"
+    assert await declined(Requester(miner, echo).hello()) == "closed"
     miner.chain.open(2, program=echo, deadline=miner.chain.times[-1] + 100)
-    await Boss(miner, echo, job=2).hello()
+    await Requester(miner, echo, job=2).hello()
 
 
-async def test_nobody_says_anything_without_a_session(miner: Miner, echo: ProgramId) -> None:
+async def test_requests_need_a_session(miner: Miner, echo: ProgramId) -> None:
     miner.chain.open(program=echo)
-    boss = Boss(miner, echo)
-    assert await declined(boss.order(boss.unit(1, b"x"))) == "no-session"
-    assert await declined(boss.collect(0)) == "no-session"
-    assert await declined(boss.put(bytes(32), b"x")) == "no-session"
-    assert await declined(boss.read(1, 0)) == "no-session"
-    await boss.hello()
-    other = replace(boss, peer="other")
+    requester = Requester(miner, echo)
+    assert await declined(requester.order(requester.unit(1, b"x"))) == "no-session"
+    assert await declined(requester.collect(0)) == "no-session"
+    assert await declined(requester.put(bytes(32), b"x")) == "no-session"
+    assert await declined(requester.read(1, 0)) == "no-session"
+    await requester.hello()
+    other = replace(requester, peer="other")
     assert await declined(other.collect(0)) == "no-session"
     # The latest `Hello` takes over the session.
     await other.hello()
     await other.collect(0)
-    assert await declined(boss.collect(0)) == "no-session"
+    assert await declined(requester.collect(0)) == "no-session"
 
 
 async def test_units_are_refused_one_by_one(miner: Miner, echo: ProgramId) -> None:
     miner.chain.open(program=echo)
-    boss = Boss(miner, echo)
-    await boss.hello()
+    requester = Requester(miner, echo)
+    await requester.hello()
     absent = BlobPart(b"\x05" * 32, 10)
-    refused = await boss.order(
-        boss.unit(1, b"fine"),
-        boss.unit(2, b"x", limit=UNIT_FUEL_MAX + 1),
-        boss.unit(3, b"x", absent),
-        boss.unit(4, *[b"y" * (256 << 10)] * 15),
-        allow=10**12,
+    refused = await requester.order(
+        requester.unit(1, b"fine"),
+        requester.unit(2, b"x", limit=UNIT_FUEL_MAX + 1),
+        requester.unit(3, b"x", absent),
+        requester.unit(4, *[b"y" * (256 << 10)] * 15),
+        voucher=10**12,
     )
     assert refused == [(2, "fuel-limit"), (3, "blob-missing")]
-    assert await boss.order(boss.unit(1, b"other")) == [(1, "number-taken")]
-    assert await boss.order(boss.unit(1, b"fine")) == []
-    await boss.collect_all(2, taken=[])
-    assert await boss.order(boss.unit(1, b"other")) == [(1, "number-taken")]
-    assert await boss.order(boss.unit(1, b"fine")) == []
-    await boss.collect(0)
-    assert await boss.order(boss.unit(1, b"fine")) == [(1, "number-taken")]
-    assert await declined(boss.read(77, 0)) == "malformed"
+    assert await requester.order(requester.unit(1, b"other")) == [(1, "number-taken")]
+    assert await requester.order(requester.unit(1, b"fine")) == []
+    await requester.collect_all(2, taken=[])
+    assert await requester.order(requester.unit(1, b"other")) == [(1, "number-taken")]
+    assert await requester.order(requester.unit(1, b"fine")) == []
+    await requester.collect(0)
+    assert await requester.order(requester.unit(1, b"fine")) == [(1, "number-taken")]
+    assert await declined(requester.read(77, 0)) == "malformed"
 
 
 def test_an_input_that_is_too_long_in_all() -> None:
@@ -134,59 +137,59 @@ def test_an_input_that_is_too_long_in_all() -> None:
     assert refused.reason == "input-too-large"
 
 
-async def test_a_blob_that_is_not_as_long_as_it_is_said_to_be(miner: Miner, echo: ProgramId) -> None:
+async def test_a_blob_with_a_wrong_declared_size(miner: Miner, echo: ProgramId) -> None:
     miner.chain.open(program=echo)
-    boss = Boss(miner, echo)
-    await boss.hello()
+    requester = Requester(miner, echo)
+    await requester.hello()
     data = bytes(100_000)
     name = blob_id(data)
-    assert (await boss.put(name, data)).complete
+    assert (await requester.put(name, data)).complete
     # The input limit applies to declared sizes, so they must match the stored blobs.
-    understated = boss.unit(1, *[BlobPart(name, 0)] * 16)
-    overstated = boss.unit(2, BlobPart(name, len(data)), BlobPart(name, len(data) + 1))
-    right = boss.unit(3, BlobPart(name, len(data)))
-    refused = await boss.order(understated, overstated, right, allow=10**12)
+    understated = requester.unit(1, *[BlobPart(name, 0)] * 16)
+    overstated = requester.unit(2, BlobPart(name, len(data)), BlobPart(name, len(data) + 1))
+    right = requester.unit(3, BlobPart(name, len(data)))
+    refused = await requester.order(understated, overstated, right, voucher=10**12)
     assert refused == [(1, "blob-size"), (2, "blob-size")]
-    await boss.collect_all(1)
-    assert list(boss.results) == [3]
+    await requester.collect_all(1)
+    assert list(requester.results) == [3]
 
 
 async def test_a_window_that_is_full(miner: Miner, spin: ProgramId) -> None:
     miner.chain.open(program=spin)
-    boss = Boss(miner, spin)
-    welcome = await boss.hello()
+    requester = Requester(miner, spin)
+    welcome = await requester.hello()
     assert welcome.window == WINDOW
     slow = turns(10**12)
     for first in range(0, WINDOW, UNITS_MAX):
         numbers = range(first, min(first + UNITS_MAX, WINDOW))
-        assert await boss.order(*[boss.unit(n, slow, limit=10**12) for n in numbers]) == []
-    assert await boss.order(boss.unit(WINDOW, slow)) == [(WINDOW, "full")]
-    await boss.collect(0, cancel=list(range(WINDOW)))
-    assert await boss.order(boss.unit(WINDOW + 1, turns(1)), allow=10**12) == []
-    await boss.collect_all(1)
+        assert await requester.order(*[requester.unit(n, slow, limit=10**12) for n in numbers]) == []
+    assert await requester.order(requester.unit(WINDOW, slow)) == [(WINDOW, "full")]
+    await requester.collect(0, cancel=list(range(WINDOW)))
+    assert await requester.order(requester.unit(WINDOW + 1, turns(1)), voucher=10**12) == []
+    await requester.collect_all(1)
 
 
-async def test_more_bytes_than_a_place_may_bring_along(miner: Miner, spin: ProgramId) -> None:
+async def test_too_much_inline_input(miner: Miner, spin: ProgramId) -> None:
     miner.chain.open(program=spin)
-    boss = Boss(miner, spin)
-    await boss.hello()
+    requester = Requester(miner, spin)
+    await requester.hello()
     part, each = b"z" * (256 << 10), 15
     fits = INLINE_QUEUED_MAX // (each * len(part))
     for number in range(fits):
-        assert await boss.order(boss.unit(number, *[part] * each, limit=10**12)) == []
-    assert await boss.order(boss.unit(fits, *[part] * each)) == [(fits, "full")]
-    await boss.collect(0, cancel=list(range(fits)))
+        assert await requester.order(requester.unit(number, *[part] * each, limit=10**12)) == []
+    assert await requester.order(requester.unit(fits, *[part] * each)) == [(fits, "full")]
+    await requester.collect(0, cancel=list(range(fits)))
 
 
-async def test_a_chain_that_cannot_be_asked_makes_the_miner_busy(miner: Miner, echo: ProgramId) -> None:
+async def test_an_unavailable_chain_makes_the_miner_busy(miner: Miner, echo: ProgramId) -> None:
     miner.chain.open(program=echo)
     miner.chain.broken = "the node restarts"
-    assert await declined(Boss(miner, echo).hello()) == "busy"
+    assert await declined(Requester(miner, echo).hello()) == "busy"
     miner.chain.broken = None
-    await Boss(miner, echo).hello()
+    await Requester(miner, echo).hello()
 
 
-async def test_a_service_that_stops_says_so(miner: Miner, echo: ProgramId) -> None:
+async def test_a_stopped_service_refuses_requests(miner: Miner, echo: ProgramId) -> None:
     await miner.service.stop()
     assert await declined(miner.ask(Ask())) == "not-mining"
 
@@ -217,7 +220,7 @@ def raw(data: bytes) -> Request:
         encode_message(Ask()) + bytes(MESSAGE_BYTES_MAX),
     ],
 )
-async def test_bytes_that_are_no_message_are_refused_and_blamed(miner: Miner, data: bytes) -> None:
+async def test_malformed_messages_are_refused_and_penalised(miner: Miner, data: bytes) -> None:
     with pytest.raises(Declined, match=r"^malformed: ") as caught:
         await miner.service.answer(raw(data))
     assert len(str(caught.value)) <= 256
@@ -263,13 +266,13 @@ MESSAGES = st.one_of(
 
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.data())
-async def test_whatever_a_peer_says_is_answered_or_refused_by_name(
+async def test_every_request_gets_a_response_or_a_named_rejection(
     miner: Miner, echo: ProgramId, data: st.DataObject
 ) -> None:
     if 1 not in miner.chain.state.jobs:
         miner.chain.open(program=echo)
-    boss = Boss(miner, echo)
-    await boss.hello()
+    requester = Requester(miner, echo)
+    await requester.hello()
     for _ in range(4):
         message = encode_message(data.draw(MESSAGES))
         flipped = bytearray(message)
@@ -282,5 +285,5 @@ async def test_whatever_a_peer_says_is_answered_or_refused_by_name(
             kinds.append(refusal.kind)
         assert set(kinds) <= {"malformed", "busy", "no-session"}
     assert miner.service.status().problem == ""
-    units = [number for live in miner.service.status().sessions for number in live.units]
-    await boss.collect(0, cancel=units[:4096])
+    units = [number for active in miner.service.status().sessions for number in active.units]
+    await requester.collect(0, cancel=units[:4096])

@@ -14,23 +14,23 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import BytesPart, Unit
-from noria.market.miner import interval_set as number_sets
+from noria.market.miner import interval_set
 from noria.market.miner.abandoned import WAIT_FACTOR, Abandoned
 from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.batching import (
+    APPROVAL_WAIT_BLOCKS,
     COMMIT_GAS,
     GAS_MARGIN,
-    PATIENCE_BLOCKS,
-    WORTH,
-    Situation,
-    Step,
-    next_step,
+    INCOME_TO_GAS_RATIO,
+    BatchAction,
+    BatchingState,
+    next_action,
     pay_gas,
 )
-from noria.market.miner.interval_set import IntervalSet, TooScattered, decode_numbers
+from noria.market.miner.interval_set import IntervalSet, TooScattered, decode_interval_set
 from noria.market.miner.journal_records import AssignmentRecord
 from noria.market.miner.terms import agreement_hash
-from noria.market.miner.units import Finished, OrderedUnit, Signing
+from noria.market.miner.units import FinishedUnit, OrderedUnit, Signing
 from noria.primitives.types import Address, Hash32, Wei
 from noria.work.batches import BATCH_RECEIPTS_MAX, build_batch
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id
@@ -40,7 +40,7 @@ from tests.market.miner.world import MINER, ROOT, WEIGHT
 
 # ---------------------------------------------------------------- batching
 
-IDLE = Situation(
+IDLE = BatchingState(
     offered=0,
     approved=False,
     fixed=False,
@@ -54,7 +54,7 @@ IDLE = Situation(
     closing=False,
 )
 UNAPPROVED_GAS = COMMIT_GAS + pay_gas(1)
-WORTHY = WORTH * UNAPPROVED_GAS
+WORTHY = INCOME_TO_GAS_RATIO * UNAPPROVED_GAS
 PAYS, PAYS_APPROVED = GAS_MARGIN * UNAPPROVED_GAS, GAS_MARGIN * COMMIT_GAS
 """Minimum income of a batch, without and with approval."""
 
@@ -62,59 +62,77 @@ PAYS, PAYS_APPROVED = GAS_MARGIN * UNAPPROVED_GAS, GAS_MARGIN * COMMIT_GAS
 @pytest.mark.parametrize(
     ("changes", "step"),
     [
-        ({}, Step.WAIT),
-        ({"flush": True, "closing": True}, Step.WAIT),
-        ({"ready": 5, "ready_wei": WORTHY - 1}, Step.WAIT),
-        ({"ready": 5, "ready_wei": WORTHY}, Step.OFFER),
-        ({"ready": 5, "ready_wei": WORTHY, "credits": True}, Step.WAIT),
-        ({"ready": 1, "flush": True}, Step.OFFER),
-        ({"ready": 1, "closing": True}, Step.OFFER),
-        ({"ready": BATCH_RECEIPTS_MAX}, Step.OFFER),
+        ({}, BatchAction.WAIT),
+        ({"flush": True, "closing": True}, BatchAction.WAIT),
+        ({"ready": 5, "ready_wei": WORTHY - 1}, BatchAction.WAIT),
+        ({"ready": 5, "ready_wei": WORTHY}, BatchAction.OFFER),
+        ({"ready": 5, "ready_wei": WORTHY, "credits": True}, BatchAction.WAIT),
+        ({"ready": 1, "flush": True}, BatchAction.OFFER),
+        ({"ready": 1, "closing": True}, BatchAction.OFFER),
+        ({"ready": BATCH_RECEIPTS_MAX}, BatchAction.OFFER),
         # A valuable offer waits for approval, then falls back to the voucher.
-        ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "approved": True}, Step.COMMIT),
-        ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": PATIENCE_BLOCKS - 1}, Step.WAIT),
-        ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": PATIENCE_BLOCKS}, Step.COMMIT),
-        ({"ready": 9, "offered": 5, "offered_wei": WORTHY, "approved": True}, Step.COMMIT),
+        ({"ready": 5, "offered": 5, "offered_wei": WORTHY, "approved": True}, BatchAction.COMMIT),
+        (
+            {"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": APPROVAL_WAIT_BLOCKS - 1},
+            BatchAction.WAIT,
+        ),
+        (
+            {"ready": 5, "offered": 5, "offered_wei": WORTHY, "age_blocks": APPROVAL_WAIT_BLOCKS},
+            BatchAction.COMMIT,
+        ),
+        ({"ready": 9, "offered": 5, "offered_wei": WORTHY, "approved": True}, BatchAction.COMMIT),
         # A small offer waits to grow, even if approved.
-        ({"ready": 5, "offered": 5, "offered_wei": PAYS, "approved": True, "age_blocks": 99}, Step.WAIT),
-        ({"ready": 9, "offered": 5, "offered_wei": 9, "approved": True, "ready_wei": WORTHY}, Step.OFFER),
-        ({"ready": 9, "offered": 5, "offered_wei": 9, "flush": True}, Step.OFFER),
-        ({"ready": 9, "offered": 5, "offered_wei": 9}, Step.WAIT),
+        (
+            {"ready": 5, "offered": 5, "offered_wei": PAYS, "approved": True, "age_blocks": 99},
+            BatchAction.WAIT,
+        ),
+        (
+            {"ready": 9, "offered": 5, "offered_wei": 9, "approved": True, "ready_wei": WORTHY},
+            BatchAction.OFFER,
+        ),
+        ({"ready": 9, "offered": 5, "offered_wei": 9, "flush": True}, BatchAction.OFFER),
+        ({"ready": 9, "offered": 5, "offered_wei": 9}, BatchAction.WAIT),
         # A closing job commits every batch that covers its gas. The rest waits for cheaper gas.
-        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS}, Step.COMMIT),
-        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS - 1}, Step.WAIT),
-        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS_APPROVED}, Step.WAIT),
+        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS}, BatchAction.COMMIT),
+        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS - 1}, BatchAction.WAIT),
+        ({"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS_APPROVED}, BatchAction.WAIT),
         (
             {"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS_APPROVED, "approved": True},
-            Step.COMMIT,
+            BatchAction.COMMIT,
         ),
         (
             {"ready": 5, "offered": 5, "closing": True, "offered_wei": PAYS_APPROVED - 1, "approved": True},
-            Step.WAIT,
+            BatchAction.WAIT,
         ),
-        ({"ready": 9, "offered": 5, "closing": True, "offered_wei": PAYS, "approved": True}, Step.COMMIT),
-        ({"ready": 9, "offered": 5, "closing": True}, Step.OFFER),
+        (
+            {"ready": 9, "offered": 5, "closing": True, "offered_wei": PAYS, "approved": True},
+            BatchAction.COMMIT,
+        ),
+        ({"ready": 9, "offered": 5, "closing": True}, BatchAction.OFFER),
         # An approved batch that does not cover its gas merges with later receipts.
-        ({"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS}, Step.OFFER),
-        ({"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS - 1}, Step.WAIT),
+        ({"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS}, BatchAction.OFFER),
+        (
+            {"ready": 9, "offered": 5, "closing": True, "approved": True, "ready_wei": PAYS - 1},
+            BatchAction.WAIT,
+        ),
         # A batch that may have been sent keeps its range.
-        ({"ready": 9, "offered": 5, "fixed": True, "closing": True, "offered_wei": PAYS}, Step.COMMIT),
-        ({"ready": 9, "offered": 5, "fixed": True, "offered_wei": PAYS}, Step.COMMIT),
-        ({"ready": 9, "offered": 5, "fixed": True, "flush": True, "offered_wei": 1}, Step.WAIT),
-        ({"ready": 4096, "offered": 4096, "offered_wei": PAYS, "approved": True}, Step.COMMIT),
-        ({"ready": 4096, "offered": 4096, "offered_wei": 1, "approved": True}, Step.WAIT),
+        ({"ready": 9, "offered": 5, "fixed": True, "closing": True, "offered_wei": PAYS}, BatchAction.COMMIT),
+        ({"ready": 9, "offered": 5, "fixed": True, "offered_wei": PAYS}, BatchAction.COMMIT),
+        ({"ready": 9, "offered": 5, "fixed": True, "flush": True, "offered_wei": 1}, BatchAction.WAIT),
+        ({"ready": 4096, "offered": 4096, "offered_wei": PAYS, "approved": True}, BatchAction.COMMIT),
+        ({"ready": 4096, "offered": 4096, "offered_wei": 1, "approved": True}, BatchAction.WAIT),
     ],
 )
-def test_when_a_batch_is_offered_and_when_committed(changes: dict[str, Any], step: Step) -> None:
-    assert next_step(replace(IDLE, **changes)) is step
+def test_when_a_batch_is_offered_and_when_committed(changes: dict[str, Any], step: BatchAction) -> None:
+    assert next_action(replace(IDLE, **changes)) is step
 
 
 @st.composite
-def situations(draw: st.DrawFn) -> Situation:
+def batching_states(draw: st.DrawFn) -> BatchingState:
     """Generate any reachable batching state."""
     ready = draw(st.integers(0, BATCH_RECEIPTS_MAX))
     flags = {name: draw(st.booleans()) for name in ("approved", "fixed", "credits", "flush", "closing")}
-    return Situation(
+    return BatchingState(
         offered=draw(st.integers(0, ready)),
         age_blocks=draw(st.integers(0, 9)),
         offered_wei=draw(st.integers(0, 10**20)),
@@ -125,42 +143,42 @@ def situations(draw: st.DrawFn) -> Situation:
     )
 
 
-@given(situations())
-def test_no_batch_is_committed_that_brings_less_than_its_gas(at: Situation) -> None:
+@given(batching_states())
+def test_no_batch_is_committed_that_brings_less_than_its_gas(at: BatchingState) -> None:
     gas = COMMIT_GAS if at.approved else UNAPPROVED_GAS
-    assert next_step(at) is not Step.COMMIT or at.offered_wei >= gas * at.gas_price_wei
+    assert next_action(at) is not BatchAction.COMMIT or at.offered_wei >= gas * at.gas_price_wei
 
 
-@given(situations())
-def test_a_job_that_closes_never_waits_for_more_than_cheaper_gas(at: Situation) -> None:
+@given(batching_states())
+def test_a_job_that_closes_never_waits_for_more_than_cheaper_gas(at: BatchingState) -> None:
     at = replace(at, closing=True, gas_price_wei=0)
-    assert (next_step(at) is Step.WAIT) == (at.ready == 0)
+    assert (next_action(at) is BatchAction.WAIT) == (at.ready == 0)
 
 
 # ---------------------------------------------------------------- numbers
 
 
 @given(st.lists(st.integers(0, 40)))
-def test_a_set_of_numbers_is_one(values: list[int]) -> None:
+def test_an_interval_set_behaves_like_a_set(values: list[int]) -> None:
     found, expected = IntervalSet(), set()
     for value in values:
         found.add(value)
         expected.add(value)
         assert len(found) == len(expected)
     assert {n for n in range(42) if n in found} == expected
-    again = decode_numbers(found.encode())
+    again = decode_interval_set(found.encode())
     assert list(again.ranges()) == list(found.ranges())
     ranges = list(found.ranges())
     assert all(last + 1 < first for (_, last), (first, _) in pairwise(ranges))
 
 
-def test_numbers_that_are_scattered_take_so_much_room_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(number_sets, "RANGES_MAX", 3)
+def test_scattered_numbers_use_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(interval_set, "RANGES_MAX", 3)
     found = IntervalSet()
     for value in (0, 10, 20):
-        assert found.has_room()
+        assert found.has_capacity()
         found.add(value)
-    assert not found.has_room()
+    assert not found.has_capacity()
     with pytest.raises(TooScattered, match="use consecutive numbers"):
         found.add(30)
     found.add(11)
@@ -171,9 +189,9 @@ def test_numbers_that_are_scattered_take_so_much_room_and_no_more(monkeypatch: p
     "data",
     [b"", b"\xc0", b"\x91\x92\x05\x04", b"\x92\x92\x00\x01\x92\x02\x03", b"\x91\x92\xff\x00", b"\x91\x05"],
 )
-def test_bytes_that_are_no_set_of_numbers(data: bytes) -> None:
+def test_invalid_interval_set_encodings(data: bytes) -> None:
     with pytest.raises(ValueError, match="invalid interval set"):
-        decode_numbers(data)
+        decode_interval_set(data)
 
 
 # ---------------------------------------------------------------- one assignment
@@ -204,8 +222,8 @@ ASSIGNMENT = ChainAssignment(
 )
 
 
-def test_a_place_is_named_by_all_that_was_agreed() -> None:
-    marks = {
+def test_the_agreement_hash_covers_all_terms() -> None:
+    hashes = {
         agreement_hash(job, assignment)
         for job, assignment in (
             (JOB, ASSIGNMENT),
@@ -222,7 +240,7 @@ def test_a_place_is_named_by_all_that_was_agreed() -> None:
             (JOB, replace(ASSIGNMENT, miner=JOB.requester)),
         )
     }
-    assert len(marks) == 12
+    assert len(hashes) == 12
     # Fields that change during the job do not affect the hash.
     later = replace(ASSIGNMENT, cap=Wei(9), committed=Wei(3), next_index=7)
     assert agreement_hash(replace(JOB, state=JobState.CLOSING, free=Wei(1)), later) == agreement_hash(
@@ -260,10 +278,12 @@ def new_assignment() -> Assignment:
     return Assignment(record(), JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
 
 
-def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: bytes | None = None) -> Finished:
+def finished(
+    unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: bytes | None = None
+) -> FinishedUnit:
     """Build a unit's outcome, optionally with a large output."""
     output = b"output" if long is None else long
-    return Finished(
+    return FinishedUnit(
         unit=UnitId(Hash32(unit.number.to_bytes(32, "big"))),
         input=blob_id(b""),
         input_bytes=0,
@@ -277,8 +297,8 @@ def finished(unit: OrderedUnit, fuel: int = 1, milliseconds: int = 1, long: byte
     )
 
 
-def test_numbers_have_their_room_before_their_units_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(number_sets, "RANGES_MAX", 4)
+def test_ranges_are_reserved_before_units_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(interval_set, "RANGES_MAX", 4)
     assignment = new_assignment()
     assignment.record.allow_total = CAP
     assignment.record.spent.add(1_000)
@@ -291,7 +311,7 @@ def test_numbers_have_their_room_before_their_units_run(monkeypatch: pytest.Monk
     assert [each.index for each in made] == [0, 1, 2]
     assert len(list(assignment.record.spent.ranges())) == 4
     # Cancelling a unit frees its reserved range.
-    monkeypatch.setattr(number_sets, "RANGES_MAX", 5)
+    monkeypatch.setattr(interval_set, "RANGES_MAX", 5)
     assignment.released(made)
     assert assignment.order(Unit(50, 100, [])) is None
     assert assignment.order(Unit(60, 100, [])) is not None
@@ -309,7 +329,7 @@ def run_all(assignment: Assignment, seconds: float, long: bytes | None = None) -
 
 
 @pytest.mark.parametrize("sealed", [False, True])
-def test_units_that_were_taken_back_after_they_had_run_are_still_a_risk(sealed: bool) -> None:
+def test_units_that_were_cancelled_after_they_had_run_are_still_a_risk(sealed: bool) -> None:
     now = [1_000.0]
     assignment = new_assignment()
     assignment._abandoned = Abandoned(lambda: now[0])
@@ -325,14 +345,14 @@ def test_units_that_were_taken_back_after_they_had_run_are_still_a_risk(sealed: 
     assert run_all(assignment, 10) == 1
     # Paid work offsets the remaining units one by one.
     assignment.record.allow_total = CAP
-    assignment.open(range(200))
+    assignment.reveal(range(200))
     assert len(assignment.release()) == 1
     assert run_all(assignment, 10) == 2
     assert len(assignment.release()) == 2
     assert run_all(assignment, 10) == 4
 
 
-def test_units_that_are_taken_back_before_they_run_cost_nothing() -> None:
+def test_units_that_are_cancelled_before_they_run_cost_nothing() -> None:
     assignment = new_assignment()
     for number in range(3):
         assignment.order(Unit(number, 100, []))
@@ -345,22 +365,22 @@ def test_units_that_are_taken_back_before_they_run_cost_nothing() -> None:
     assert assignment.abandoned == 1
 
 
-def test_little_that_is_paid_for_does_not_make_up_for_much() -> None:
+def test_short_paid_work_does_not_offset_long_abandoned_work() -> None:
     now = [0.0]
     abandoned = Abandoned(lambda: now[0])
-    abandoned.make_up(100)
+    abandoned.offset(100)
     abandoned.add(60)
     abandoned.add(1)
     for _ in range(59):
-        abandoned.make_up(1)
+        abandoned.offset(1)
     assert len(abandoned) == 2
-    abandoned.make_up(1)
+    abandoned.offset(1)
     assert len(abandoned) == 1
     now[0] += WAIT_FACTOR
     assert len(abandoned) == 0
 
 
-def test_a_long_output_is_let_go_by_each_unit_that_had_it() -> None:
+def test_a_long_output_is_dropped_by_each_unit_that_had_it() -> None:
     assignment = new_assignment()
     for number in range(4):
         assignment.order(Unit(number, 100, [], number == 3))
@@ -374,7 +394,7 @@ def test_a_long_output_is_let_go_by_each_unit_that_had_it() -> None:
     assignment.record.allow_total = CAP
     assignment.released(assignment.release())
     assert list(assignment.results) == [2]
-    assignment.take([2, 2])
+    assignment.acknowledge([2, 2])
     assert len(assignment.unwanted) == 4
 
 
@@ -384,7 +404,7 @@ class OneAssignment(RuleBasedStateMachine):
     @initialize()
     def begin(self) -> None:
         self.record = record()
-        self.session = Assignment(
+        self.assignment = Assignment(
             self.record, JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True
         )
         self.running: list[OrderedUnit] = []
@@ -394,74 +414,76 @@ class OneAssignment(RuleBasedStateMachine):
 
     @rule(number=st.integers(0, 30), sealed=st.booleans(), size=st.integers(0, 2))
     def order(self, number: int, sealed: bool, size: int) -> None:
-        known = number in self.session.known()
-        refused = self.session.order(Unit(number, 100, [BytesPart(bytes(size))], sealed))
+        known = number in self.assignment.known()
+        refused = self.assignment.order(Unit(number, 100, [BytesPart(bytes(size))], sealed))
         if refused is None:
-            assert number in self.session.known()
+            assert number in self.assignment.known()
         elif number in self.record.spent:
             assert refused.reason in ("number-taken", "closing", "unpaid", "full")
-        assert not known or number in self.session.known()
+        assert not known or number in self.assignment.known()
 
-    @precondition(lambda self: self.session.may_begin())
+    @precondition(lambda self: self.assignment.may_begin())
     @rule()
     def run(self) -> None:
-        self.running.append(self.session.begin())
+        self.running.append(self.assignment.begin())
 
     @precondition(lambda self: self.running)
     @rule(data=st.data(), fuel=st.integers(0, 100), status=st.sampled_from(list(Status)))
     def end(self, data: st.DataObject, fuel: int, status: Status) -> None:
         unit = self.running.pop(data.draw(st.integers(0, len(self.running) - 1)))
         if data.draw(st.booleans()):
-            self.session.fail(unit, "machine", "it broke")
+            self.assignment.fail(unit, "machine", "it broke")
             return
         output = BlobId(blob_id(b"output"))
         name = UnitId(Hash32(unit.number.to_bytes(32, "big")))
-        self.session.finish(unit, Finished(name, blob_id(b""), 0, status, fuel, output, b"output", 6, b"", 1))
+        self.assignment.finish(
+            unit, FinishedUnit(name, blob_id(b""), 0, status, fuel, output, b"output", 6, b"", 1)
+        )
 
     @rule(numbers=st.lists(st.integers(0, 30), max_size=5))
-    def open(self, numbers: list[int]) -> None:
-        self.session.open(numbers)
+    def reveal(self, numbers: list[int]) -> None:
+        self.assignment.reveal(numbers)
 
     @rule(numbers=st.lists(st.integers(0, 30), max_size=5))
     def cancel(self, numbers: list[int]) -> None:
-        for unit in self.session.cancel(numbers):
+        for unit in self.assignment.cancel(numbers):
             assert unit in self.running
 
     @rule(total=st.integers(0, 2 * CAP))
-    def allow(self, total: int) -> None:
+    def voucher(self, total: int) -> None:
         self.record.allow_total = max(self.record.allow_total, total)
 
     @rule()
     def release(self) -> None:
-        made = self.session.release()
+        made = self.assignment.release()
         self.unwritten.append(made)
 
     @precondition(lambda self: self.unwritten)
     @rule()
     def write(self) -> None:
         made = self.unwritten.pop(0)
-        self.session.released(made)
+        self.assignment.released(made)
         self.written += made
 
     @rule(numbers=st.lists(st.integers(0, 30), max_size=8))
-    def take(self, numbers: list[int]) -> None:
-        indices = set(self.session.take(numbers))
+    def acknowledge(self, numbers: list[int]) -> None:
+        indices = set(self.assignment.acknowledge(numbers))
         assert not indices & self.taken
         self.taken |= indices
 
     @precondition(lambda self: len(self.written) > 5)
     @rule()
     def close(self) -> None:
-        self.session.closing = True
+        self.assignment.closing = True
 
     @invariant()
-    def nothing_beyond_the_allow(self) -> None:
+    def nothing_beyond_the_voucher(self) -> None:
         if hasattr(self, "assignment"):
             made = [each for group in self.unwritten for each in group]
-            price = self.session.price
+            price = self.assignment.price
             assert self.record.earned == sum(each.fuel for each in self.written + made) * price
             assert self.record.earned <= min(self.record.allow_total, CAP)
-            assert self.session.told_earned == sum(each.fuel for each in self.written) * price
+            assert self.assignment.told_earned == sum(each.fuel for each in self.written) * price
 
     @invariant()
     def receipts_are_consecutive_and_of_different_units(self) -> None:
@@ -470,21 +492,21 @@ class OneAssignment(RuleBasedStateMachine):
             assert [each.index for each in made] == list(range(len(made)))
             assert len({each.number for each in made}) == len(made)
             assert all(each.number in self.record.spent for each in made)
-            told = {untaken.result.index for untaken in self.session.results.values()}
-            assert told == {each.index for each in self.written} - self.taken
+            reported = {pending.result.index for pending in self.assignment.results.values()}
+            assert reported == {each.index for each in self.written} - self.taken
 
     @invariant()
     def the_counts_are_right(self) -> None:
         if hasattr(self, "assignment"):
-            session = self.session
-            assert session.running == len(self.running)
-            assert session.unreleased <= UNRELEASED_MAX + session.running
-            assert session._inline_bytes == sum(unit.inline_bytes for unit in session.units.values())
-            assert session._untaken_bytes == sum(each.size for each in session.results.values())
-            held = [unit for unit in session.units.values() if unit.state.value == "held"]
-            sealed = [unit for unit in session.units.values() if unit.state.value == "unrevealed"]
-            assert (session.held, session._sealed) == (len(held), len(sealed))
-            assert session.queued == sum(u.state.value == "queued" for u in session.units.values())
+            assignment = self.assignment
+            assert assignment.running == len(self.running)
+            assert assignment.unreleased <= UNRELEASED_MAX + assignment.running
+            assert assignment._inline_bytes == sum(unit.inline_bytes for unit in assignment.units.values())
+            assert assignment._unacknowledged_bytes == sum(each.size for each in assignment.results.values())
+            held = [unit for unit in assignment.units.values() if unit.state.value == "held"]
+            sealed = [unit for unit in assignment.units.values() if unit.state.value == "unrevealed"]
+            assert (assignment.held, assignment._unrevealed) == (len(held), len(sealed))
+            assert assignment.queued == sum(u.state.value == "queued" for u in assignment.units.values())
 
     def teardown(self) -> None:
         if not hasattr(self, "assignment") or not self.written:
@@ -505,7 +527,7 @@ class OneAssignment(RuleBasedStateMachine):
             for each in self.written
         ]
         batch = build_batch(receipts).commitment
-        assert batch.fuel * self.session.price == self.session.told_earned
+        assert batch.fuel * self.assignment.price == self.assignment.told_earned
 
 
 TestOneAssignment = OneAssignment.TestCase

@@ -237,7 +237,7 @@ class FakeChain:
         return self.gas_price_wei
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
+        self, batch: BatchCommitment, voucher: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         def work(state: State) -> None:
             job, where = state.jobs[batch.job], state.assignments[batch.job, batch.k]
@@ -249,10 +249,10 @@ class FakeChain:
             _require(committed <= where.cap, "more than the place's cap")
             speakers = (job.session_key, job.requester)
             if approval is None:
-                _require(allow is not None and committed <= allow.total, "more than was allowed")
-                assert allow is not None
-                digest = allow_digest(DOMAIN, batch.job, batch.k, allow.total)
-                _require(signer_of(digest, allow.signature) in speakers, "not the requester's allow")
+                _require(voucher is not None and committed <= voucher.total, "more than was allowed")
+                assert voucher is not None
+                digest = allow_digest(DOMAIN, batch.job, batch.k, voucher.total)
+                _require(signer_of(digest, voucher.signature) in speakers, "not the requester's voucher")
             else:
                 digest = approval_digest(DOMAIN, batch.job, batch.k, batch)
                 _require(signer_of(digest, approval) in speakers, "not the requester's approval")
@@ -402,7 +402,7 @@ class Miner:
         answer = await self.service.answer(Request(PROTOCOL, PeerId(peer), encode_message(message)))
         return decode_answer(answer)
 
-    async def settled(self, check: Callable[[], T | None], seconds: float = 20.0) -> T:
+    async def wait_until(self, check: Callable[[], T | None], seconds: float = 20.0) -> T:
         """Poll until `check` returns a true value, without driving the service."""
         end = asyncio.get_running_loop().time() + seconds
         while True:
@@ -430,7 +430,7 @@ async def a_miner(
 
 
 @dataclass
-class Boss:
+class Requester:
     """A requester with one job on one miner. It verifies every response."""
 
     miner: Miner
@@ -454,7 +454,7 @@ class Boss:
         assert isinstance(answer, Welcome)
         return answer
 
-    def allow(self, total: int) -> Allow:
+    def voucher(self, total: int) -> Allow:
         self.allowed = max(total, self.allowed)
         return Allow(str(total), sign_allow(self.key, DOMAIN, self.job, self.k, total))
 
@@ -464,15 +464,15 @@ class Boss:
         self.units[number] = unit
         return unit
 
-    async def order(self, *units: Unit, allow: int | None = None) -> list[tuple[int, str]]:
-        message = Order(self.job, self.k, list(units), None if allow is None else self.allow(allow))
+    async def order(self, *units: Unit, voucher: int | None = None) -> list[tuple[int, str]]:
+        message = Order(self.job, self.k, list(units), None if voucher is None else self.voucher(voucher))
         answer = await self.miner.ask(message, self.peer)
         assert isinstance(answer, Ordered)
         return [(refused.number, refused.reason) for refused in answer.refused]
 
-    async def collect(self, wait: int = 5_000, *, take: bool = True, **fields: Any) -> Collected:
+    async def collect(self, wait: int = 5_000, *, acknowledge: bool = True, **fields: Any) -> Collected:
         """Poll for results. The next poll acknowledges them."""
-        if take and "taken" not in fields:
+        if acknowledge and "taken" not in fields:
             fields["taken"] = [*self.results, *self.failures][-4096:]
         answer = await self.miner.ask(Collect(self.job, self.k, wait, **fields), self.peer)
         assert isinstance(answer, Collected)

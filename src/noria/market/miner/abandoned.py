@@ -27,14 +27,14 @@ class Abandoned:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._seconds: deque[float] = deque()
-        self._made_up = 0.0
-        self._looked = clock()
+        self._offset_seconds = 0.0
+        self._updated_at = clock()
 
     def __len__(self) -> int:
         """Return the number of abandoned units that are not yet offset."""
         now = self._clock()
-        waited, self._looked = now - self._looked, now
-        self.make_up(waited / WAIT_FACTOR)
+        waited, self._updated_at = now - self._updated_at, now
+        self.offset(waited / WAIT_FACTOR)
         return len(self._seconds)
 
     def add(self, seconds: float) -> None:
@@ -42,11 +42,11 @@ class Abandoned:
         len(self)
         self._seconds.append(seconds)
 
-    def make_up(self, seconds: float) -> None:
+    def offset(self, seconds: float) -> None:
         """Offset `seconds` of abandoned worker time."""
-        self._made_up += seconds
-        while self._seconds and self._made_up >= self._seconds[0]:
-            self._made_up -= self._seconds.popleft()
+        self._offset_seconds += seconds
+        while self._seconds and self._offset_seconds >= self._seconds[0]:
+            self._offset_seconds -= self._seconds.popleft()
         if not self._seconds:
             # Paid work does not build up credit for later cancellations.
-            self._made_up = 0.0
+            self._offset_seconds = 0.0

@@ -104,8 +104,8 @@ def check_hello(domain: Domain, job: Job, hello: Hello, peer: str) -> None:
         raise Declined("wrong-signature", f"the session key of job {hello.job} did not sign for peer {peer}")
 
 
-def check_allow(
-    domain: Domain, job: Job, k: int, allow: Allow, held: HeldVoucher | None
+def check_voucher(
+    domain: Domain, job: Job, k: int, voucher: Allow, held: HeldVoucher | None
 ) -> HeldVoucher | None:
     """Verify and return a payment voucher; return None if its total does not exceed that of `held`.
 
@@ -114,13 +114,13 @@ def check_allow(
     Declined
         ``wrong-signature`` if neither the session key nor the requester signed it.
     """
-    total = int(allow.total)
+    total = int(voucher.total)
     if held is not None and total <= held.total:
         return None
-    signer = signer_of(allow_digest(domain, job.number, k, total), allow.signature)
+    signer = signer_of(allow_digest(domain, job.number, k, total), voucher.signature)
     if signer not in (job.session_key, job.requester):
         raise Declined("wrong-signature", f"the voucher for {total} wei is not signed for job {job.number}")
-    return HeldVoucher(total, Signature(allow.signature))
+    return HeldVoucher(total, Signature(voucher.signature))
 
 
 def is_approved(domain: Domain, job: Job, k: int, batch: BatchFields, approval: Approval) -> bool:

@@ -6,7 +6,6 @@ to the journal before the requester can see it.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -33,12 +32,13 @@ from noria.market.messages import (
 from noria.market.miner.abandoned import Abandoned
 from noria.market.miner.admission import check_unit, inline_bytes, unit_digest
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.long_poll import LongPoll
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
-    Finished,
+    FinishedUnit,
     OrderedUnit,
     Signing,
-    Unacknowledged,
+    UnacknowledgedResult,
     UnitStage,
     unacknowledged_of,
 )
@@ -52,15 +52,15 @@ WINDOW: Final = 512
 UNRELEASED_MAX: Final = 64
 """Most started but unpaid units per assignment. Bounds the miner's loss."""
 UNTAKEN_MAX: Final = 2_048
-UNTAKEN_BYTES_MAX: Final = 32 << 20
+UNACKNOWLEDGED_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
 """Most bytes of inline input in the unreleased units of one assignment."""
-ANSWER_BYTES_MAX: Final = 3 << 20
+RESPONSE_BYTES_MAX: Final = 3 << 20
 FAILURES_MAX: Final = 4_096
 
 
 class Assignment:
-    """This miner's part in one job.
+    """A miner's part in one job.
 
     Parameters
     ----------
@@ -90,20 +90,20 @@ class Assignment:
     stale_outputs
         Large outputs that are no longer needed. The caller drops them from the store.
     generation
-        Identifies this activation to `noria.market.miner.outputs`.
+        Identifies this activation to `noria.market.miner.output_store`.
     """
 
     def __init__(
         self,
         record: AssignmentRecord,
         job: Job,
-        assignment: ChainAssignment,
+        on_chain: ChainAssignment,
         signing: Signing,
         *,
         pinned: bool,
     ) -> None:
-        self.record, self.job, self.assignment, self.pinned = record, job, assignment, pinned
-        self._signing = signing
+        self.record, self.job, self.assignment, self.pinned = record, job, on_chain, pinned
+        self._signer = signing
         self.peer: str | None = None
         self.is_here = True
         self.closing = False
@@ -114,22 +114,19 @@ class Assignment:
         self.note = ""
         self.offers: list[BatchOffer] = []
         self.units: dict[int, OrderedUnit] = {}
-        self.results: dict[int, Unacknowledged] = {}
+        self.results: dict[int, UnacknowledgedResult] = {}
         self.failures: dict[int, Failure] = {}
         self.running = 0
         self.told_earned = record.earned
         self.unwanted: list[BlobId] = []
-        self.turn = 0
+        self.generation = 0
         self._queue: deque[OrderedUnit] = deque()
         self._abandoned = Abandoned()
         self._held: deque[OrderedUnit] = deque()
-        self._sealed = 0
+        self._unrevealed = 0
         self._inline_bytes = 0
-        self._untaken_bytes = 0
-        self._news = True
-        self._sent_seconds = 0.0
-        self._collects = 0
-        self._wakeup = asyncio.Event()
+        self._unacknowledged_bytes = 0
+        self._poll = LongPoll()
 
     # ------------------------------------------------------------ money
 
@@ -144,7 +141,7 @@ class Assignment:
         return min(self.record.allow_total, self.assignment.cap)
 
     @property
-    def allow(self) -> HeldVoucher | None:
+    def voucher(self) -> HeldVoucher | None:
         """The latest payment voucher."""
         total, signature = self.record.allow_total, self.record.allow_signature
         return HeldVoucher(total, Signature(signature)) if signature else None
@@ -158,11 +155,11 @@ class Assignment:
         assert unit.finished is not None
         return unit.finished.fuel * self.price
 
-    def _pays_for_next(self) -> bool:
-        return bool(self._held) and self._goes_on and self.needed <= self.budget
+    def _can_release_next(self) -> bool:
+        return bool(self._held) and self._is_accepting and self.needed <= self.budget
 
     @property
-    def _goes_on(self) -> bool:
+    def _is_accepting(self) -> bool:
         return self.is_here and not self.closing and not self.problem
 
     # ------------------------------------------------------------ orders
@@ -172,13 +169,13 @@ class Assignment:
         number, digest = unit.number, unit_digest(unit)
         known = self.units.get(number)
         if known is not None:
-            return None if known.digest == digest else _taken(number)
+            return None if known.digest == digest else _number_in_use(number)
         if number in self.failures:
             return None
         if number in self.record.spent:
             released = self.results.get(number)
-            return None if released is not None and released.digest == digest else _taken(number)
-        refused = self._has_room(unit) or check_unit(unit)
+            return None if released is not None and released.digest == digest else _number_in_use(number)
+        refused = self._check_capacity(unit) or check_unit(unit)
         if refused is not None:
             return refused
         entry = OrderedUnit(
@@ -189,7 +186,7 @@ class Assignment:
         self._queue.append(entry)
         return None
 
-    def _has_room(self, unit: Unit) -> Refused | None:
+    def _check_capacity(self, unit: Unit) -> Refused | None:
         number = unit.number
         if self.closing:
             return Refused(number, "closing", "the job is over")
@@ -197,15 +194,17 @@ class Assignment:
             return Refused(number, "full", self.problem)
         if len(self.units) >= WINDOW or len(self.results) >= UNTAKEN_MAX:
             return Refused(number, "full", f"{len(self.units)} units in flight: acknowledge results or wait")
-        if self._untaken_bytes > UNTAKEN_BYTES_MAX or len(self.failures) >= FAILURES_MAX:
+        if self._unacknowledged_bytes > UNACKNOWLEDGED_BYTES_MAX or len(self.failures) >= FAILURES_MAX:
             return Refused(number, "full", "too many unacknowledged results: acknowledge them first")
         if self._inline_bytes + inline_bytes(unit) > INLINE_QUEUED_MAX:
             return Refused(number, "full", "too much inline input is queued: upload shared data as a blob")
         # Reserve a range for each unit in flight: a later failure would leave a gap in the receipts.
-        if not self.record.spent.has_room(len(self.units) + 1):
+        if not self.record.spent.has_capacity(len(self.units) + 1):
             return Refused(number, "full", "unit numbers are too scattered: use consecutive numbers")
         if len(self._held) >= UNRELEASED_MAX:
-            return Refused(number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei")
+            return Refused(
+                number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei"
+            )
         if self.record.earned >= self.assignment.cap:
             return Refused(number, "unpaid", f"the assignment's cap of {self.assignment.cap} wei is used up")
         return None
@@ -230,11 +229,11 @@ class Assignment:
     @property
     def unreleased(self) -> int:
         """Number of started but unreleased units, including abandoned ones."""
-        return self.running + self._sealed + len(self._held) + self.abandoned
+        return self.running + self._unrevealed + len(self._held) + self.abandoned
 
     def may_begin(self) -> bool:
         """Return whether a queued unit may start."""
-        return bool(self._queue) and self._goes_on and self.unreleased < UNRELEASED_MAX
+        return bool(self._queue) and self._is_accepting and self.unreleased < UNRELEASED_MAX
 
     def begin(self) -> OrderedUnit:
         """Dequeue the next unit and mark it as running. Check `may_begin` first."""
@@ -243,40 +242,40 @@ class Assignment:
         self.running += 1
         return unit
 
-    def finish(self, unit: OrderedUnit, finished: Finished) -> None:
+    def finish(self, unit: OrderedUnit, finished: FinishedUnit) -> None:
         """Record the result of a unit."""
-        if not self._ended(unit):
-            self._let_go(finished)
+        if not self._mark_stopped(unit):
+            self._discard_output(finished)
             return
-        unit.finished, unit.future, unit.parts = finished, None, self._kept_parts(unit, finished)
-        if unit.sealed:
+        unit.finished, unit.future, unit.parts = finished, None, self._parts_to_archive(unit, finished)
+        if unit.commit_first:
             record = self.record
-            unit.state = UnitStage.SEALED
+            unit.state = UnitStage.UNREVEALED
             # Also if the reveal was requested already: the result must match a commitment from before a
             # restart.
-            unit.nonce = self._signing.nonce(record.job, record.k, unit.number, finished.unit)
-            unit.seal = seal(
-                self._signing.genesis_root,
+            unit.nonce = self._signer.nonce(record.job, record.k, unit.number, finished.unit)
+            unit.commitment = seal(
+                self._signer.genesis_root,
                 record.job,
                 finished.unit,
                 unit.nonce,
                 finished.status,
                 finished.output_id,
                 finished.fuel,
-                self._signing.key.address,
+                self._signer.key.address,
             )
-        if unit.sealed and not unit.opened:
-            self._sealed += 1
-            self.tell()
+        if unit.commit_first and not unit.reveal_requested:
+            self._unrevealed += 1
+            self.notify()
         else:
             self._hold(unit)
 
     def fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
         """Record that this miner could not run a unit."""
-        if self._ended(unit):
+        if self._mark_stopped(unit):
             self._drop(unit, reason, message)
 
-    def _ended(self, unit: OrderedUnit) -> bool:
+    def _mark_stopped(self, unit: OrderedUnit) -> bool:
         if unit.state is UnitStage.RUNNING:
             self.running -= 1
         return self.units.get(unit.number) is unit
@@ -284,15 +283,17 @@ class Assignment:
     def _hold(self, unit: OrderedUnit) -> None:
         unit.state = UnitStage.HELD
         self._held.append(unit)
-        if len(self._held) == 1 and not self._pays_for_next():
-            self.tell()
+        if len(self._held) == 1 and not self._can_release_next():
+            self.notify()
 
-    def _kept_parts(self, unit: OrderedUnit, finished: Finished) -> tuple[BytesPart | BlobPart, ...]:
+    def _parts_to_archive(
+        self, unit: OrderedUnit, finished: FinishedUnit
+    ) -> tuple[BytesPart | BlobPart, ...]:
         """Return the input parts if a work certificate may need them."""
         return unit.parts if self._weight(unit, finished) else ()
 
-    def _weight(self, unit: OrderedUnit, finished: Finished) -> int:
-        carries = self._signing.rules.carries_weight(
+    def _weight(self, unit: OrderedUnit, finished: FinishedUnit) -> int:
+        carries = self._signer.rules.carries_weight(
             fuel_limit=unit.fuel_limit,
             input_bytes=finished.input_bytes,
             pinned=self.pinned,
@@ -302,15 +303,15 @@ class Assignment:
 
     # ------------------------------------------------------------ requests
 
-    def open(self, numbers: Iterable[int]) -> None:
+    def reveal(self, numbers: Iterable[int]) -> None:
         """Allow the release of results for which only a commitment was sent."""
         for number in numbers:
             unit = self.units.get(number)
             if unit is None:
                 continue
-            unit.opened = True
-            if unit.state is UnitStage.SEALED:
-                self._sealed -= 1
+            unit.reveal_requested = True
+            if unit.state is UnitStage.UNREVEALED:
+                self._unrevealed -= 1
                 self._hold(unit)
 
     def cancel(
@@ -332,35 +333,35 @@ class Assignment:
                 running.append(unit)
             elif unit.state is UnitStage.QUEUED:
                 self._queue.remove(unit)
-            elif unit.state is UnitStage.SEALED:
-                self._sealed -= 1
+            elif unit.state is UnitStage.UNREVEALED:
+                self._unrevealed -= 1
             elif unit.state is UnitStage.HELD:
                 self._held.remove(unit)
             self._drop(unit, reason, message)
         return running
 
-    def take(self, numbers: Iterable[int]) -> list[int]:
+    def acknowledge(self, numbers: Iterable[int]) -> list[int]:
         """Drop the results and failures that the requester has received; return their receipt indices."""
         indices = []
         for number in numbers:
             self.failures.pop(number, None)
-            untaken = self.results.pop(number, None)
-            if untaken is not None:
-                self._untaken_bytes -= untaken.size
-                if untaken.result.output is None:
-                    self.unwanted.append(BlobId(Hash32(untaken.result.output_id)))
-                indices.append(untaken.result.index)
+            pending = self.results.pop(number, None)
+            if pending is not None:
+                self._unacknowledged_bytes -= pending.size
+                if pending.result.output is None:
+                    self.unwanted.append(BlobId(Hash32(pending.result.output_id)))
+                indices.append(pending.result.index)
         return indices
 
     def _drop(self, unit: OrderedUnit, reason: str, message: str) -> None:
         del self.units[unit.number]
         self._inline_bytes -= unit.inline_bytes
         if unit.finished is not None:
-            self._let_go(unit.finished)
+            self._discard_output(unit.finished)
         self.failures[unit.number] = Failure(unit.number, reason, message[:REASON_CHARACTERS_MAX])
-        self.tell()
+        self.notify()
 
-    def _let_go(self, finished: Finished) -> None:
+    def _discard_output(self, finished: FinishedUnit) -> None:
         if finished.output is None:
             self.unwanted.append(finished.output_id)
 
@@ -368,17 +369,17 @@ class Assignment:
 
     def release(self) -> list[ReceiptRecord]:
         """Sign receipts, in order, for the results that the budget covers. `released` publishes them."""
-        made = []
-        while self._pays_for_next():
+        records = []
+        while self._can_release_next():
             unit = self._held[0]
-            made.append(self._receipt(unit))
+            records.append(self._receipt(unit))
             unit.state = UnitStage.RELEASING
             self._held.popleft()
-            self._abandoned.make_up(unit.spent_seconds)
-        return made
+            self._abandoned.offset(unit.spent_seconds)
+        return records
 
     def _receipt(self, unit: OrderedUnit) -> ReceiptRecord:
-        record, finished, signing = self.record, unit.finished, self._signing
+        record, finished, signing = self.record, unit.finished, self._signer
         assert finished is not None
         record.spent.add(unit.number)
         weight = self._weight(unit, finished)
@@ -426,76 +427,58 @@ class Assignment:
             if unit is not None:
                 self._inline_bytes -= unit.inline_bytes
             self.told_earned += record.fuel * self.price
-            self.remember(record)
-        self.tell()
+            self.retain(record)
+        self.notify()
 
-    def remember(self, record: ReceiptRecord) -> None:
+    def retain(self, record: ReceiptRecord) -> None:
         """Retain a released result until the requester acknowledges it."""
-        untaken = unacknowledged_of(record)
-        self.results[record.number] = untaken
-        self._untaken_bytes += untaken.size
+        pending = unacknowledged_of(record)
+        self.results[record.number] = pending
+        self._unacknowledged_bytes += pending.size
 
     # ------------------------------------------------------------ responses
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Wake the pending `Collect` request."""
-        self._news = True
-        self._wakeup.set()
+        self._poll.notify()
 
-    def greet(self, peer: str) -> None:
+    def set_peer(self, peer: str) -> None:
         """Make `peer` the requester's peer and resend all unacknowledged results."""
         self.peer = peer
-        self._collects += 1
-        self.tell()
+        self._poll.reset()
 
-    async def wait_for_news(self, wait_seconds: float, again_seconds: float) -> bool:
+    async def wait_for_update(self, wait_seconds: float, resend_seconds: float) -> bool:
         """Wait up to `wait_seconds` for an update; return False if a newer request replaced this one.
 
         Unacknowledged results and failures count as an update again after `resend_seconds`.
         """
-        loop = asyncio.get_running_loop()
-        self._collects += 1
-        mine = self._collects
-        self._wakeup.set()
-        end = loop.time() + wait_seconds
-        while mine == self._collects and not self._news:
-            due = end
-            if self.results or self.failures:
-                due = min(end, self._sent_seconds + again_seconds)
-            if loop.time() >= due:
-                break
-            self._wakeup = asyncio.Event() if self._wakeup.is_set() else self._wakeup
-            try:
-                async with asyncio.timeout_at(due):
-                    await self._wakeup.wait()
-            except TimeoutError:
-                continue
-        return mine == self._collects
+        return await self._poll.wait(
+            wait_seconds, resend_seconds, lambda: bool(self.results or self.failures)
+        )
 
     def collected(self, *, empty: bool = False) -> Collected:
         """Build the response to `Collect`. With `empty`, omit results, commitments and failures."""
         results: list[Result] = []
         failures: list[Failure] = []
-        seals: list[Seal] = []
+        commitments: list[Seal] = []
         if not empty:
             size = 0
-            for untaken in self.results.values():
-                size += untaken.size
-                if len(results) == UNITS_MAX or (results and size > ANSWER_BYTES_MAX):
+            for pending in self.results.values():
+                size += pending.size
+                if len(results) == UNITS_MAX or (results and size > RESPONSE_BYTES_MAX):
                     break
-                results.append(untaken.result)
+                results.append(pending.result)
             failures = list(islice(self.failures.values(), UNITS_MAX))
-            seals = [
-                Seal(unit.number, unit.seal)
+            commitments = [
+                Seal(unit.number, unit.commitment)
                 for unit in self.units.values()
-                if unit.state is UnitStage.SEALED and unit.seal is not None
+                if unit.state is UnitStage.UNREVEALED and unit.commitment is not None
             ]
-            # If some entries did not fit, answer the next request immediately.
-            self._news = len(results) < len(self.results) or len(failures) < len(self.failures)
-            self._sent_seconds = asyncio.get_running_loop().time()
+            has_more = len(results) < len(self.results) or len(failures) < len(self.failures)
+            self._poll.mark_sent(has_more=has_more)
         return Collected(
             results=results,
-            seals=seals,
+            seals=commitments,
             failures=failures,
             running=self.running,
             queued=self.queued,
@@ -513,5 +496,5 @@ class Assignment:
         return [*self.units, *self.results, *self.failures]
 
 
-def _taken(number: int) -> Refused:
+def _number_in_use(number: int) -> Refused:
     return Refused(number, "number-taken", "this unit number is in use or was acknowledged: use a new one")

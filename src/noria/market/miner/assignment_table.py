@@ -12,7 +12,7 @@ import structlog
 
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import ChainAssignment, Job, JobState, MarketRules
-from noria.market.miner import journal_records as book
+from noria.market.miner import journal_records
 from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.batch_archive import BatchArchive
@@ -94,10 +94,10 @@ class AssignmentTable:
         clock: Callable[[], float],
     ) -> None:
         self._access, self._chain = access, chain
-        self._journal, self._deliveries, self._keeper = journal, deliveries, keeper
-        self._signing, self._domain, self._rules, self._pinned = signing, domain, rules, pinned
+        self._journal, self._uploads, self._archive = journal, deliveries, keeper
+        self._signer, self._domain, self._rules, self._pinned = signing, domain, rules, pinned
         self._clock = clock
-        self.shop = UnitScheduler(pool, workers, deliveries, self.release)
+        self.scheduler = UnitScheduler(pool, workers, deliveries, self.release)
         self.problem = ""
         self._live: dict[int, ActiveAssignment] = {}
         self._at: dict[tuple[int, int], ActiveAssignment] = {}
@@ -114,7 +114,7 @@ class AssignmentTable:
 
     def programs(self) -> frozenset[bytes]:
         """Return the program ids of all active assignments."""
-        return frozenset(live.session.record.program for live in self._live.values())
+        return frozenset(active.session.record.program for active in self._live.values())
 
     # ------------------------------------------------------------ life cycle
 
@@ -128,69 +128,69 @@ class AssignmentTable:
         """
         self._next_id = 1 + max([record.id for record in await self._journal.assignments(limit=1)], default=0)
         waiting = await self._journal.open_assignments(ASSIGNMENTS_MAX)
-        await asyncio.to_thread(self._deliveries.clean, [record.id for record in waiting])
+        await asyncio.to_thread(self._uploads.clean, [record.id for record in waiting])
         for record in reversed(waiting):
             await self.resume(record)
 
     async def stop(self) -> None:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
-        await self.shop.close()
-        for live in self:
-            for unit in live.session.units.values():
-                self.shop.stop(unit)
-            live.session.tell()
+        await self.scheduler.close()
+        for active in self:
+            for unit in active.session.units.values():
+                self.scheduler.stop(unit)
+            active.session.notify()
         await self._tasks.stop()
 
     async def resume(self, record: AssignmentRecord) -> None:
         """Activate an assignment from its journal record."""
         job = await self._chain.job(record.job)
-        assignment = None if job is None else await self._chain.assignment(record.job, record.k)
-        if job is None or assignment is None or agreement_hash(job, assignment) != record.mark:
+        on_chain = None if job is None else await self._chain.assignment(record.job, record.k)
+        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.mark:
             # Only the journal has the assignment, but a reorganisation may bring it back.
-            job, assignment = _remembered(record, self._signing)
-        live = await self._begin(record, job, assignment)
-        live.session.is_here = agreement_hash(job, assignment) == record.mark
-        await self._remember(live)
-        live.wake.set()
+            job, on_chain = _placeholders(record, self._signer)
+        active = await self._activate(record, job, on_chain)
+        active.session.is_here = agreement_hash(job, on_chain) == record.mark
+        await self._load_results(active)
+        active.wake.set()
 
-    async def _remember(self, live: ActiveAssignment) -> None:
+    async def _load_results(self, active: ActiveAssignment) -> None:
         """Load the unacknowledged results from the journal."""
-        assignment, turn = live.session.record.id, live.session.turn
-        receipts = await self._journal.untaken(assignment)
+        assignment_id, generation = active.session.record.id, active.session.generation
+        receipts = await self._journal.untaken(assignment_id)
         long = [(BlobId(Hash32(r.output_id)), r.output_bytes) for r in receipts if r.output is None]
         with suppress(BlobStoreError):
-            await asyncio.to_thread(self._deliveries.resume, assignment, turn, long)
+            await asyncio.to_thread(self._uploads.resume, assignment_id, generation, long)
         for receipt in receipts:
-            live.session.remember(receipt)
+            active.session.retain(receipt)
 
-    async def _begin(
-        self, record: AssignmentRecord, job: Job, assignment: ChainAssignment
+    async def _activate(
+        self, record: AssignmentRecord, job: Job, on_chain: ChainAssignment
     ) -> ActiveAssignment:
-        session = Assignment(
-            record, job, assignment, self._signing, pinned=ProgramId(Hash32(record.program)) in self._pinned
+        assignment = Assignment(
+            record, job, on_chain, self._signer, pinned=ProgramId(Hash32(record.program)) in self._pinned
         )
         if (releasing := self._releasing.get(record.id)) is not None:
             await asyncio.wait([releasing])
-        session.turn = self._deliveries.begin(record.id)
+        assignment.generation = self._uploads.begin(record.id)
         batches = await self._journal.batches(record.id)
         settler = Settler(
-            session,
+            assignment,
             self._journal,
-            self._keeper,
+            self._archive,
             self._access,
             self._chain,
             self._domain,
             self._rules,
             batches,
-            lambda: self._looked(session),
+            lambda: self._on_refresh(assignment),
         )
-        live = ActiveAssignment(session, settler)
-        self._live[record.id] = self._at[record.job, record.k] = live
-        self.shop.add(session)
-        live.task = self._tasks.spawn(self._settle(live))
-        return live
+        active = ActiveAssignment(assignment, settler)
+        self._live[record.id] = self._at[record.job, record.k] = active
+        self.scheduler.add(assignment)
+        active.task = self._tasks.spawn(self._settle(active))
+        return active
 
-    async def admit(self, program: Hash32, job: Job, assignment: ChainAssignment) -> ActiveAssignment:
+    async def admit(self, program: Hash32, job: Job, on_chain: ChainAssignment) -> ActiveAssignment:
         """Activate a new or previously evicted assignment.
 
         Raises
@@ -200,32 +200,32 @@ class AssignmentTable:
         ChainAccessError, MinerJournalError
             If the chain or the journal is unavailable.
         """
-        mark = agreement_hash(job, assignment)
-        live = self._find(job.number, assignment.k, mark)
-        if live is not None:
-            if live.settler.finished:
+        agreement = agreement_hash(job, on_chain)
+        active = self._find(job.number, on_chain.k, agreement)
+        if active is not None:
+            if active.settler.finished:
                 raise Declined("busy", f"job {job.number} is being cleaned up: try again later")
-            self._at[job.number, assignment.k] = live
-            live.wake.set()
-            return live
-        record = await self._journal.assignment(job.number, assignment.k, mark)
-        await self._make_room(record)
+            self._at[job.number, on_chain.k] = active
+            active.wake.set()
+            return active
+        record = await self._journal.assignment(job.number, on_chain.k, agreement)
+        await self._evict_if_full(record)
         if record is None:
             record = AssignmentRecord(
                 id=self._next_id,
                 job=job.number,
-                k=assignment.k,
-                mark=mark,
+                k=on_chain.k,
+                mark=agreement,
                 program=program,
-                price=assignment.price,
+                price=on_chain.price,
                 royalty=job.royalty,
                 credits=job.earns_credit,
                 state="open",
                 allow_total=0,
                 allow_signature=b"",
                 spent=IntervalSet(),
-                next_index=assignment.next_index,
-                earned=assignment.committed,
+                next_index=on_chain.next_index,
+                earned=on_chain.committed,
                 fuel=0,
                 weight=0,
                 paid=0,
@@ -235,99 +235,103 @@ class AssignmentTable:
                 seen=(await self._access.head()).number,
             )
             self._next_id += 1
-            await self._journal.write(book.begin_assignment(record), book.keep_sums(record))
-            live = await self._begin(record, job, assignment)
+            await self._journal.write(
+                journal_records.begin_assignment(record), journal_records.keep_sums(record)
+            )
+            active = await self._activate(record, job, on_chain)
         else:
             record.state = "open"
-            await self._journal.write(book.keep_income(record))
-            live = await self._begin(record, job, assignment)
-            await self._remember(live)
-        live.wake.set()
-        return live
+            await self._journal.write(journal_records.keep_income(record))
+            active = await self._activate(record, job, on_chain)
+            await self._load_results(active)
+        active.wake.set()
+        return active
 
-    def _find(self, job: int, k: int, mark: bytes) -> ActiveAssignment | None:
+    def _find(self, job: int, k: int, agreement: bytes) -> ActiveAssignment | None:
         """Find an active assignment, even if its job number now refers to a different job."""
-        for live in self._live.values():
-            record = live.session.record
-            if (record.job, record.k, record.mark) == (job, k, mark):
-                return live
+        for active in self._live.values():
+            record = active.session.record
+            if (record.job, record.k, record.mark) == (job, k, agreement):
+                return active
         return None
 
-    async def _make_room(self, record: AssignmentRecord | None) -> None:
+    async def _evict_if_full(self, record: AssignmentRecord | None) -> None:
         """If the table is full, evict the assignment that has earned least for its age."""
         if len(self._live) < ASSIGNMENTS_MAX:
             return
         gas_wei = COMMIT_GAS * await self._chain.gas_price()
-        least = min(
-            (live for live in self._live.values() if not _is_owed(live, gas_wei)),
-            key=lambda live: self._rank(live.session.record),
+        lowest = min(
+            (active for active in self._live.values() if not _has_money_at_stake(active, gas_wei)),
+            key=lambda active: self._rank(active.session.record),
             default=None,
         )
         # An evicted assignment returns only if it ranks higher, or assignments would evict each other for
         # ever.
-        if least is None or (record is not None and self._rank(record) < self._rank(least.session.record)):
+        if lowest is None or (record is not None and self._rank(record) < self._rank(lowest.session.record)):
             raise Declined("busy", f"this miner already has {ASSIGNMENTS_MAX} assignments: try again later")
-        _log.info("market_place_let_go", job=least.session.record.job, k=least.session.record.k)
-        await self._let_go(least)
+        _log.info("market_place_let_go", job=lowest.session.record.job, k=lowest.session.record.k)
+        await self._evict(lowest)
 
     def _rank(self, record: AssignmentRecord) -> tuple[float, int]:
         """Return the eviction rank, lowest first: wei per second of age, then order of admission."""
         return record.earned / max(1.0, self._clock() - record.opened), record.id
 
-    async def _let_go(self, live: ActiveAssignment) -> None:
+    async def _evict(self, active: ActiveAssignment) -> None:
         """Deactivate an unfinished assignment, but keep the results that the requester has paid for."""
-        session = live.session
-        self._leave(live)
-        for unit in session.cancel(list(session.units), "cancelled", "this miner evicted the assignment"):
-            self.shop.stop(unit)
-        self.release(session)
-        assignment = session.record.id
-        self._deliveries.let_go(assignment)
+        assignment = active.session
+        self._remove(active)
+        for unit in assignment.cancel(
+            list(assignment.units), "cancelled", "this miner evicted the assignment"
+        ):
+            self.scheduler.stop(unit)
+        self.release(assignment)
+        assignment_id = assignment.record.id
+        self._uploads.deactivate(assignment_id)
         # The clean-up must finish even if the request that caused the eviction is cancelled.
-        releasing = self._tasks.spawn(self._release_inputs(assignment))
-        self._releasing[assignment] = releasing
-        releasing.add_done_callback(lambda _: self._releasing.pop(assignment, None))
+        releasing = self._tasks.spawn(self._release_inputs(assignment_id))
+        self._releasing[assignment_id] = releasing
+        releasing.add_done_callback(lambda _: self._releasing.pop(assignment_id, None))
         await asyncio.shield(releasing)
 
-    async def _release_inputs(self, assignment: int) -> None:
+    async def _release_inputs(self, assignment_id: int) -> None:
         with suppress(BlobStoreError):
-            await asyncio.to_thread(self._deliveries.release_inputs, assignment)
+            await asyncio.to_thread(self._uploads.release_inputs, assignment_id)
 
-    def _leave(self, live: ActiveAssignment) -> None:
-        record = live.session.record
-        self.shop.remove(live.session)
+    def _remove(self, active: ActiveAssignment) -> None:
+        record = active.session.record
+        self.scheduler.remove(active.session)
         self._live.pop(record.id, None)
-        if self._at.get((record.job, record.k)) is live:
+        if self._at.get((record.job, record.k)) is active:
             del self._at[record.job, record.k]
-        if live.task is not None and live.task is not asyncio.current_task():
-            live.task.cancel()
+        if active.task is not None and active.task is not asyncio.current_task():
+            active.task.cancel()
 
     # ------------------------------------------------------------ release
 
-    def release(self, session: Assignment) -> None:
+    def release(self, assignment: Assignment) -> None:
         """Journal the payable results and publish them once they are on disk. Drop stale outputs."""
-        if session.unwanted:
-            unwanted, session.unwanted = session.unwanted, []
-            self._tasks.spawn(self._drop(session.record.id, session.turn, unwanted))
+        if assignment.unwanted:
+            unwanted, assignment.unwanted = assignment.unwanted, []
+            self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, unwanted))
         if self.problem:
             return
-        records = session.release()
+        records = assignment.release()
         if not records:
             return
-        assignment = session.record.id
-        statements = [book.release(assignment, record) for record in records]
-        written = self._journal.write_soon(*statements, book.keep_sums(session.record))
-        written.add_done_callback(lambda done: self._on_disk(session, records, done))
+        assignment_id = assignment.record.id
+        statements = [journal_records.release(assignment_id, record) for record in records]
+        written = self._journal.write_soon(*statements, journal_records.keep_sums(assignment.record))
+        written.add_done_callback(lambda done: self._on_written(assignment, records, done))
 
-    def _on_disk(
-        self, session: Assignment, records: Sequence[ReceiptRecord], done: asyncio.Future[None]
+    def _on_written(
+        self, assignment: Assignment, records: Sequence[ReceiptRecord], done: asyncio.Future[None]
     ) -> None:
         error = None if done.cancelled() else done.exception()
         if done.cancelled() or error is not None:
             self.fail(error or MinerJournalError("the journal was closed"))
             return
-        session.released(records)
-        self.shop.fill()
+        assignment.released(records)
+        self.scheduler.fill()
 
     def fail(self, error: BaseException) -> None:
         """Stop releasing results after a journal failure."""
@@ -335,72 +339,75 @@ class AssignmentTable:
             self.problem = "this miner cannot write its journal"
             _log.error("market_journal_failed", reason=str(error))
 
-    async def _settle(self, live: ActiveAssignment) -> None:
-        session = live.session
-        while not live.settler.finished:
-            await live.wake.wait()
-            live.wake.clear()
+    async def _settle(self, active: ActiveAssignment) -> None:
+        assignment = active.session
+        while not active.settler.finished:
+            await active.wake.wait()
+            active.wake.clear()
             try:
-                await live.settler.step()
+                await active.settler.step()
             except ChainAccessError as error:
-                _log.info("market_step_later", job=session.record.job, reason=str(error))
+                _log.info("market_step_later", job=assignment.record.job, reason=str(error))
             except MinerJournalError as error:
                 self.fail(error)
                 return
             except Exception as error:
                 # Suspend work that might go unpaid, and retry at the next block.
-                _log.exception("market_step_failed", job=session.record.job, k=session.record.k)
-                session.problem = f"this miner cannot settle the job: {type(error).__name__}"
+                _log.exception("market_step_failed", job=assignment.record.job, k=assignment.record.k)
+                assignment.problem = f"this miner cannot settle the job: {type(error).__name__}"
             else:
-                if session.problem:
-                    session.problem = ""
-                    self.release(session)
-                    self.shop.fill()
+                if assignment.problem:
+                    assignment.problem = ""
+                    self.release(assignment)
+                    self.scheduler.fill()
             await asyncio.sleep(PAUSE_SECONDS)
         # Remove it from the table last, so that it cannot be readmitted before its blobs are released.
-        self._deliveries.let_go(session.record.id)
-        await asyncio.to_thread(self._release_blobs, session.record.id)
-        self._leave(live)
+        self._uploads.deactivate(assignment.record.id)
+        await asyncio.to_thread(self._release_blobs, assignment.record.id)
+        self._remove(active)
 
-    def _looked(self, session: Assignment) -> None:
+    def _on_refresh(self, assignment: Assignment) -> None:
         """React to fresh chain state: continue the job, or stop its units if it is over."""
-        if session.closing or not session.is_here:
+        if assignment.closing or not assignment.is_here:
             reason, message = "closing", "the job is over"
-            if not session.closing:
+            if not assignment.closing:
                 reason, message = "cancelled", "a reorganisation removed the job"
-            for unit in session.cancel(list(session.units), reason, message):
-                self.shop.stop(unit)
-        self.release(session)
-        self.shop.fill()
+            for unit in assignment.cancel(list(assignment.units), reason, message):
+                self.scheduler.stop(unit)
+        self.release(assignment)
+        self.scheduler.fill()
 
-    async def _drop(self, assignment: int, turn: int, outputs: Sequence[BlobId]) -> None:
-        await asyncio.to_thread(self._drop_outputs, assignment, turn, outputs)
-        self.shop.fill()
+    async def _drop(self, assignment_id: int, generation: int, outputs: Sequence[BlobId]) -> None:
+        await asyncio.to_thread(self._drop_outputs, assignment_id, generation, outputs)
+        self.scheduler.fill()
 
-    def _drop_outputs(self, assignment: int, turn: int, outputs: Sequence[BlobId]) -> None:
+    def _drop_outputs(self, assignment_id: int, generation: int, outputs: Sequence[BlobId]) -> None:
         for output in outputs:
             with suppress(BlobStoreError):
-                self._deliveries.drop_output(assignment, turn, output)
+                self._uploads.drop_output(assignment_id, generation, output)
 
-    def _release_blobs(self, assignment: int) -> None:
+    def _release_blobs(self, assignment_id: int) -> None:
         with suppress(BlobStoreError):
-            self._deliveries.release(assignment)
+            self._uploads.release(assignment_id)
 
 
-def _is_owed(live: ActiveAssignment, gas_wei: int) -> bool:
+def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
     """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch."""
-    session = live.session
-    return session.record.earned - session.assignment.committed > gas_wei or live.settler.is_owed
+    assignment = active.session
+    return (
+        assignment.record.earned - assignment.assignment.committed > gas_wei
+        or active.settler.has_pending_batches
+    )
 
 
-def _remembered(record: AssignmentRecord, signing: Signing) -> tuple[Job, ChainAssignment]:
+def _placeholders(record: AssignmentRecord, signing: Signing) -> tuple[Job, ChainAssignment]:
     """Build placeholders for a job and an assignment until they return to the canonical chain."""
-    nobody, zero = Address(bytes(20)), Wei(0)
+    no_address, zero = Address(bytes(20)), Wei(0)
     job = Job(
         number=record.job,
         state=JobState.OPEN,
-        requester=nobody,
-        session_key=nobody,
+        requester=no_address,
+        session_key=no_address,
         terms=Hash32(bytes(32)),
         opened_block=0,
         closing_block=0,
@@ -413,7 +420,7 @@ def _remembered(record: AssignmentRecord, signing: Signing) -> tuple[Job, ChainA
         free=zero,
         share=zero,
         deadline=0,
-        developer=nobody,
+        developer=no_address,
         royalty=record.royalty,
     )
     miner = signing.key.address

@@ -41,7 +41,7 @@ class BatchArchive:
     def __init__(
         self, journal: MinerJournal, deliveries: UploadStore, work: WorkArchive, signing: Signing
     ) -> None:
-        self._journal, self._deliveries, self._work, self._signing = journal, deliveries, work, signing
+        self._journal, self._uploads, self._work, self._signer = journal, deliveries, work, signing
 
     async def build(
         self, assignment: AssignmentRecord, first: int, count: int
@@ -51,7 +51,7 @@ class BatchArchive:
         return await asyncio.to_thread(self._build, assignment, records), records
 
     def _build(self, assignment: AssignmentRecord, records: Sequence[ReceiptRecord]) -> Batch:
-        signing = self._signing
+        signing = self._signer
         return build_batch(
             [
                 Receipt(
@@ -74,7 +74,7 @@ class BatchArchive:
         """Return whether a batch is archived. Reads the disk."""
         return self._work.has(root)
 
-    async def keep(
+    async def store(
         self, assignment: AssignmentRecord, batch: Batch, records: Sequence[ReceiptRecord]
     ) -> None:
         """Archive a batch with the inputs of its weighted units.
@@ -103,11 +103,11 @@ class BatchArchive:
                 if part.blob not in blobs:
                     if len(blobs) >= 8:
                         blobs.clear()
-                    blobs[part.blob] = self._deliveries.read(BlobId(Hash32(part.blob)))
+                    blobs[part.blob] = self._uploads.read(BlobId(Hash32(part.blob)))
                 parts.append(blobs[part.blob])
             yield tuple(parts)
 
-    def forget_old(self, in_window: Set[Hash32], pending: Set[Hash32]) -> list[Hash32]:
+    def prune(self, in_window: Set[Hash32], pending: Set[Hash32]) -> list[Hash32]:
         """Delete the batches that no certificate can select, and return their roots. Blocks on the disk.
 
         Parameters

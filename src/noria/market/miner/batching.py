@@ -23,14 +23,13 @@ CREDIT_BATCH_GAS: Final = 45_000
 """Gas to credit paid batches: per transaction, and per batch in it."""
 GAS_MARGIN: Final = 2
 """Safety factor on the current gas price, because the base fee can rise before inclusion."""
-WORTH: Final = 20
+INCOME_TO_GAS_RATIO: Final = 20
 """A running job's batch must be worth this multiple of its gas cost, so gas takes at most 5 %."""
-PATIENCE_BLOCKS: Final = 4
+APPROVAL_WAIT_BLOCKS: Final = 4
 """Blocks to wait for an approval before committing with the payment voucher."""
-BATCH_FUEL_MAX: Final = 2**56 - 1
 
 
-class Step(Enum):
+class BatchAction(Enum):
     """The next action for an assignment's uncommitted receipts."""
 
     WAIT = "wait"
@@ -41,7 +40,7 @@ class Step(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Situation:
+class BatchingState:
     """The state of an assignment's uncommitted receipts.
 
     Attributes
@@ -79,26 +78,39 @@ class Situation:
     closing: bool
 
 
-def next_step(at: Situation) -> Step:
+def next_action(state: BatchingState) -> BatchAction:
     """Decide whether to wait, offer a batch or commit the offered batch."""
-    if not at.offered:
-        is_due = at.flush or at.closing or at.ready >= BATCH_RECEIPTS_MAX or _is_worth(at, at.ready_wei)
-        return Step.OFFER if at.ready and is_due else Step.WAIT
-    commit = Step.COMMIT if covers(at.offered_wei, _gas_to_pay(at.approved), at.gas_price_wei) else Step.WAIT
-    if at.fixed:
+    if not state.offered:
+        is_due = (
+            state.flush
+            or state.closing
+            or state.ready >= BATCH_RECEIPTS_MAX
+            or _is_worth(state, state.ready_wei)
+        )
+        return BatchAction.OFFER if state.ready and is_due else BatchAction.WAIT
+    commit = (
+        BatchAction.COMMIT
+        if covers(state.offered_wei, _gas_to_pay(state.approved), state.gas_price_wei)
+        else BatchAction.WAIT
+    )
+    if state.fixed:
         return commit
-    grows = at.ready > at.offered
-    is_full = at.offered >= BATCH_RECEIPTS_MAX
-    if at.closing:
+    grows = state.ready > state.offered
+    is_full = state.offered >= BATCH_RECEIPTS_MAX
+    if state.closing:
         # An approved batch is paid immediately. Later receipts get their own batch, unless only the combined
         # batch covers its gas.
-        joins = not at.approved or (
-            commit is Step.WAIT and covers(at.ready_wei, _gas_to_pay(False), at.gas_price_wei)
+        joins = not state.approved or (
+            commit is BatchAction.WAIT and covers(state.ready_wei, _gas_to_pay(False), state.gas_price_wei)
         )
-        return Step.OFFER if grows and joins and not is_full else commit
-    if is_full or _is_worth(at, at.offered_wei):
-        return commit if at.approved or at.age_blocks >= PATIENCE_BLOCKS else Step.WAIT
-    return Step.OFFER if grows and (at.flush or _is_worth(at, at.ready_wei)) else Step.WAIT
+        return BatchAction.OFFER if grows and joins and not is_full else commit
+    if is_full or _is_worth(state, state.offered_wei):
+        return commit if state.approved or state.age_blocks >= APPROVAL_WAIT_BLOCKS else BatchAction.WAIT
+    return (
+        BatchAction.OFFER
+        if grows and (state.flush or _is_worth(state, state.ready_wei))
+        else BatchAction.WAIT
+    )
 
 
 def covers(income_wei: int, gas: int, gas_price_wei: int) -> bool:
@@ -121,6 +133,6 @@ def _gas_to_pay(approved: bool) -> int:
     return COMMIT_GAS if approved else COMMIT_GAS + pay_gas(1)
 
 
-def _is_worth(at: Situation, wei: int) -> bool:
-    gas = _gas_to_pay(at.approved) + (credit_gas(1) if at.credits else 0)
-    return wei >= WORTH * gas * at.gas_price_wei
+def _is_worth(state: BatchingState, wei: int) -> bool:
+    gas = _gas_to_pay(state.approved) + (credit_gas(1) if state.credits else 0)
+    return wei >= INCOME_TO_GAS_RATIO * gas * state.gas_price_wei

@@ -96,13 +96,13 @@ class MarketStatus:
 
 
 def report(
-    records: Sequence[AssignmentRecord], live: Mapping[int, Assignment], totals: Mapping[str, int]
+    records: Sequence[AssignmentRecord], active: Mapping[int, Assignment], totals: Mapping[str, int]
 ) -> Earnings:
     """Combine journal records with the newer figures of the active assignments."""
-    paid = sum(session.paid - session.record.paid for session in live.values())
-    credited = sum(session.credited - session.record.credited for session in live.values())
+    paid = sum(assignment.paid - assignment.record.paid for assignment in active.values())
+    credited = sum(assignment.credited - assignment.record.credited for assignment in active.values())
     return Earnings(
-        tuple(_earnings_of(record, live.get(record.id)) for record in records),
+        tuple(_earnings_of(record, active.get(record.id)) for record in records),
         Totals(
             jobs=totals["jobs"],
             fuel=totals["fuel"],
@@ -114,11 +114,11 @@ def report(
     )
 
 
-def _earnings_of(record: AssignmentRecord, session: Assignment | None) -> AssignmentEarnings:
+def _earnings_of(record: AssignmentRecord, assignment: Assignment | None) -> AssignmentEarnings:
     state = record.state
-    if session is not None and session.closing and state == "open":
+    if assignment is not None and assignment.closing and state == "open":
         state = "closing"
-    paid = record.paid if session is None else session.paid
+    paid = record.paid if assignment is None else assignment.paid
     return AssignmentEarnings(
         job=record.job,
         k=record.k,
@@ -128,9 +128,9 @@ def _earnings_of(record: AssignmentRecord, session: Assignment | None) -> Assign
         weight=record.weight,
         price=record.price,
         earned=Wei(record.earned),
-        committed=Wei(paid if session is None else session.assignment.committed),
+        committed=Wei(paid if assignment is None else assignment.assignment.committed),
         paid=Wei(paid),
-        credited=record.credited if session is None else session.credited,
+        credited=record.credited if assignment is None else assignment.credited,
         gas=Wei(record.gas),
         opened=record.opened,
     )

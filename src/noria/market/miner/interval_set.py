@@ -48,7 +48,7 @@ class IntervalSet:
         """Return (first, last) of each range, in order."""
         return zip(self._firsts, self._lasts, strict=True)
 
-    def has_room(self, count: int = 1) -> bool:
+    def has_capacity(self, count: int = 1) -> bool:
         """Return whether `count` arbitrary numbers would fit."""
         return len(self._firsts) + count <= RANGES_MAX
 
@@ -72,7 +72,7 @@ class IntervalSet:
             self._lasts[index] = number
         elif joins_right:
             self._firsts[index + 1] = number
-        elif self.has_room():
+        elif self.has_capacity():
             self._firsts.insert(index + 1, number)
             self._lasts.insert(index + 1, number)
         else:
@@ -83,7 +83,7 @@ class IntervalSet:
         return msgspec.msgpack.encode(list(self.ranges()))
 
 
-def decode_numbers(data: bytes) -> IntervalSet:
+def decode_interval_set(data: bytes) -> IntervalSet:
     """Decode the output of `IntervalSet.encode`.
 
     Raises

@@ -141,7 +141,7 @@ class MinerJournal:
                 raise JournalForeign(
                     f"{self._path} is the journal of another miner or chain: use another folder"
                 )
-            _forget_oldest(connection)
+            _prune_assignments(connection)
 
     def _open_to_read(self) -> None:
         self._read_from = open_database(self._path, synchronous="FULL")
@@ -162,7 +162,7 @@ class MinerJournal:
     def write_soon(self, *statements: Statement) -> asyncio.Future[None]:
         """Queue statements in call order. The future completes when they are on disk."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        future.add_done_callback(_looked_at)
+        future.add_done_callback(_retrieve_exception)
         if self._broken is None and len(self._waiting) > WAITING_MAX:
             self._broken = MinerJournalError(f"{self._path}: the disk cannot keep up with writes")
         if self._broken is not None:
@@ -213,11 +213,11 @@ class MinerJournal:
         except (sqlite3.Error, ValueError) as error:
             raise MinerJournalError(f"{self._path} cannot be read: {error}") from error
 
-    async def assignment(self, job: int, k: int, mark: bytes) -> AssignmentRecord | None:
+    async def assignment(self, job: int, k: int, agreement: bytes) -> AssignmentRecord | None:
         """Return the assignment with this job number, index and agreement hash, if any."""
         query = f"SELECT {ASSIGNMENT_COLUMNS} FROM place WHERE job = ? AND k = ? AND mark = ?"
         return await self._read(
-            lambda connection: next(map(assignment_of, connection.execute(query, (job, k, mark))), None)
+            lambda connection: next(map(assignment_of, connection.execute(query, (job, k, agreement))), None)
         )
 
     async def assignments(self, *, limit: int) -> list[AssignmentRecord]:
@@ -237,34 +237,34 @@ class MinerJournal:
             lambda connection: list(map(assignment_of, connection.execute(query, (limit,))))
         )
 
-    async def receipts(self, assignment: int, first: int, count: int) -> list[ReceiptRecord]:
+    async def receipts(self, assignment_id: int, first: int, count: int) -> list[ReceiptRecord]:
         """Return receipts by index, without outputs and logs."""
         columns = RECEIPT_COLUMNS.replace(" output,", " NULL,").replace(" log,", " x'',")
         query = f"SELECT {columns} FROM receipt WHERE place = ? AND idx >= ? ORDER BY idx LIMIT ?"
         return await self._read(
             lambda connection: [
-                ReceiptRecord(*row) for row in connection.execute(query, (assignment, first, count))
+                ReceiptRecord(*row) for row in connection.execute(query, (assignment_id, first, count))
             ]
         )
 
-    async def sums(self, assignment: int, first: int, count: int) -> tuple[int, int]:
+    async def sums(self, assignment_id: int, first: int, count: int) -> tuple[int, int]:
         """Return the number and fuel of up to `count` receipts from `first`; zeros if `first` is missing."""
         query = (
             "SELECT COUNT(*), COALESCE(SUM(fuel), 0), MIN(idx) FROM receipt"
             " WHERE place = ? AND idx >= ? AND idx < ?"
         )
-        values = (assignment, first, first + count)
+        values = (assignment_id, first, first + count)
         found, fuel, least = await self._read(lambda connection: connection.execute(query, values).fetchone())
         return (found, fuel) if least == first else (0, 0)
 
-    async def untaken(self, assignment: int) -> list[ReceiptRecord]:
+    async def untaken(self, assignment_id: int) -> list[ReceiptRecord]:
         """Return the unacknowledged receipts in order, with outputs and logs."""
         query = f"SELECT {RECEIPT_COLUMNS} FROM receipt WHERE place = ? AND taken = 0 ORDER BY idx"
         return await self._read(
-            lambda connection: [ReceiptRecord(*row) for row in connection.execute(query, (assignment,))]
+            lambda connection: [ReceiptRecord(*row) for row in connection.execute(query, (assignment_id,))]
         )
 
-    async def batches(self, assignment: int) -> list[BatchRecord]:
+    async def batches(self, assignment_id: int) -> list[BatchRecord]:
         """Return the batches of an assignment in order."""
         query = (
             "SELECT root, first_index, count, fuel, weight, approval, fixed FROM batch WHERE place = ?"
@@ -274,7 +274,7 @@ class MinerJournal:
             lambda connection: [
                 BatchRecord(Hash32(root), first, count, fuel, weight, approval, bool(fixed))
                 for root, first, count, fuel, weight, approval, fixed in connection.execute(
-                    query, (assignment,)
+                    query, (assignment_id,)
                 )
             ]
         )
@@ -309,7 +309,7 @@ def _totals(connection: sqlite3.Connection) -> dict[str, int]:
     return found
 
 
-def _forget_oldest(connection: sqlite3.Connection) -> None:
+def _prune_assignments(connection: sqlite3.Connection) -> None:
     """Delete ended assignments beyond `ASSIGNMENTS_MAX`, but keep their earnings in the totals."""
     before = _totals(connection)
     connection.execute(
@@ -323,6 +323,6 @@ def _forget_oldest(connection: sqlite3.Connection) -> None:
     connection.execute("INSERT OR REPLACE INTO about VALUES ('forgotten', ?)", (sums.encode(),))
 
 
-def _looked_at(future: asyncio.Future[None]) -> None:
+def _retrieve_exception(future: asyncio.Future[None]) -> None:
     if not future.cancelled():
         future.exception()

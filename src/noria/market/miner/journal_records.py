@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-from noria.market.miner.interval_set import IntervalSet, decode_numbers
+from noria.market.miner.interval_set import IntervalSet, decode_interval_set
 from noria.primitives.types import Hash32
 
 Statement: TypeAlias = tuple[str, tuple[Any, ...]]
@@ -141,20 +141,20 @@ def begin_assignment(record: AssignmentRecord) -> Statement:
     )
 
 
-def keep_allow(assignment: int, total: int, signature: bytes) -> Statement:
+def keep_allow(assignment_id: int, total: int, signature: bytes) -> Statement:
     """Store the latest payment voucher."""
     return (
         "UPDATE place SET allow_total = ?, allow_signature = ? WHERE id = ?",
-        (str(total), signature, assignment),
+        (str(total), signature, assignment_id),
     )
 
 
-def release(assignment: int, record: ReceiptRecord) -> Statement:
+def release(assignment_id: int, record: ReceiptRecord) -> Statement:
     """Insert a released receipt."""
     return (
         f"INSERT INTO receipt (place, {RECEIPT_COLUMNS}) VALUES (?, {', '.join('?' * 17)})",
         (
-            assignment,
+            assignment_id,
             record.index,
             record.number,
             record.digest,
@@ -199,21 +199,21 @@ def keep_income(record: AssignmentRecord) -> Statement:
     )
 
 
-def take(assignment: int, index: int) -> Statement:
+def take(assignment_id: int, index: int) -> Statement:
     """Delete the output and log of an acknowledged result, but keep its receipt."""
     return (
         "UPDATE receipt SET taken = 1, output = NULL, log = x'' WHERE place = ? AND idx = ?",
-        (assignment, index),
+        (assignment_id, index),
     )
 
 
-def offer(assignment: int, batch: BatchRecord) -> Statement:
+def offer(assignment_id: int, batch: BatchRecord) -> Statement:
     """Insert an offered batch."""
     return (
         "INSERT OR IGNORE INTO batch VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
         (
             batch.root,
-            assignment,
+            assignment_id,
             batch.first_index,
             batch.count,
             batch.fuel,
@@ -224,37 +224,37 @@ def offer(assignment: int, batch: BatchRecord) -> Statement:
     )
 
 
-def keep_approval(root: Hash32, signature: bytes) -> Statement:
+def update_approval(root: Hash32, signature: bytes) -> Statement:
     """Store the requester's approval of a batch."""
     return ("UPDATE batch SET approval = ? WHERE root = ?", (signature, root))
 
 
-def fix(root: Hash32) -> Statement:
+def mark_fixed(root: Hash32) -> Statement:
     """Record that a batch's commit may have been sent."""
     return ("UPDATE batch SET fixed = 1 WHERE root = ?", (root,))
 
 
-def drop_batch(root: Hash32) -> Statement:
+def delete_batch(root: Hash32) -> Statement:
     """Delete a batch, but keep its receipts for another batch."""
     return ("DELETE FROM batch WHERE root = ?", (root,))
 
 
-def forget_batch(assignment: int, batch: BatchRecord) -> tuple[Statement, Statement]:
+def delete_settled_batch(assignment_id: int, batch: BatchRecord) -> tuple[Statement, Statement]:
     """Delete a finally settled batch and its acknowledged receipts."""
     return (
         ("DELETE FROM batch WHERE root = ?", (batch.root,)),
         (
             "DELETE FROM receipt WHERE place = ? AND idx >= ? AND idx < ? AND taken = 1",
-            (assignment, batch.first_index, batch.end),
+            (assignment_id, batch.first_index, batch.end),
         ),
     )
 
 
-def forget_receipts(assignment: int) -> tuple[Statement, Statement]:
+def delete_receipts(assignment_id: int) -> tuple[Statement, Statement]:
     """Delete an assignment's receipts and batches, but keep its earnings."""
     return (
-        ("DELETE FROM receipt WHERE place = ?", (assignment,)),
-        ("DELETE FROM batch WHERE place = ?", (assignment,)),
+        ("DELETE FROM receipt WHERE place = ?", (assignment_id,)),
+        ("DELETE FROM batch WHERE place = ?", (assignment_id,)),
     )
 
 
@@ -264,5 +264,5 @@ def assignment_of(row: tuple[Any, ...]) -> AssignmentRecord:
     for column in (5, 6, 9, 13, 16, 18):
         values[column] = int(values[column])
     values[7] = bool(values[7])
-    values[11] = decode_numbers(values[11])
+    values[11] = decode_interval_set(values[11])
     return AssignmentRecord(*values)

@@ -68,13 +68,13 @@ class OnChain:
         return (await self._access.head()).base_fee + await self._access.tip()
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
+        self, batch: BatchCommitment, voucher: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         """Commit a batch with its approval if there is one, otherwise with the payment voucher."""
         job, k = batch.job, batch.k
         if approval is not None:
             return await self._send(commit_approved_call(job, k, batch, approval))
-        total, signature = (allow.total, allow.signature) if allow else (0, NO_SIGNATURE)
+        total, signature = (voucher.total, voucher.signature) if voucher else (0, NO_SIGNATURE)
         return await self._send(commit_call(job, k, batch, total, signature))
 
     async def approve(

@@ -38,7 +38,7 @@ from noria.work.ids import ProgramId
 from noria.work.workers import WorkerPool
 
 HEAD_SECONDS: Final = 30.0
-KEEPING_BLOCKS: Final = 64
+PRUNE_INTERVAL_BLOCKS: Final = 64
 """Blocks between two scans for batches that have left the weight window."""
 HISTORY_BLOCKS: Final = 256
 """Most blocks to search backwards for missed `Assigned` events."""
@@ -90,7 +90,7 @@ class MinerService:
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
-        self._journal, self._keeper, self._signing, self._counting = journal, keeper, signing, counting
+        self._journal, self._archive, self._signer, self._counting = journal, keeper, signing, counting
         self._assignments = AssignmentTable(
             access,
             chain,
@@ -147,25 +147,25 @@ class MinerService:
     # ------------------------------------------------------------ the chain
 
     async def _follow(self, number: int) -> None:
-        kept = number
+        last_pruned = number
         while True:
             try:
                 head = await self._access.wait_head(number, HEAD_SECONDS)
                 if head.number > number:
-                    await self._note_assigned(number + 1, head.number)
+                    await self._record_assigned(number + 1, head.number)
                 number = head.number
                 self._stream.ask_price = await self._chain.ask_price()
             except ChainAccessError as error:
                 _log.warning("market_chain_unreadable", reason=str(error))
                 await asyncio.sleep(1.0)
                 continue
-            for live in self._assignments:
-                live.wake.set()
-            if self._counting is not None and number >= kept + KEEPING_BLOCKS:
-                kept = number
-                self._tasks.spawn(self._forget_old())
+            for active in self._assignments:
+                active.wake.set()
+            if self._counting is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
+                last_pruned = number
+                self._tasks.spawn(self._prune_archive())
 
-    async def _note_assigned(self, first: int, last: int) -> None:
+    async def _record_assigned(self, first: int, last: int) -> None:
         for job, k in await self._chain.assigned(max(first, last - HISTORY_BLOCKS), last):
             if (job, k) not in self._assigned:
                 _log.info("market_assigned", job=job, k=k)
@@ -173,27 +173,27 @@ class MinerService:
             while len(self._assigned) > ASSIGNED_MAX:
                 del self._assigned[next(iter(self._assigned))]
 
-    async def _forget_old(self) -> None:
+    async def _prune_archive(self) -> None:
         assert self._counting is not None
         # Read the journal first: a batch that leaves it between the two reads is already credited.
         pending = await self._journal.roots()
         counting = await asyncio.to_thread(self._counting)
         if counting is not None:
-            await asyncio.to_thread(self._keeper.forget_old, counting, pending)
+            await asyncio.to_thread(self._archive.prune, counting, pending)
 
     # ------------------------------------------------------------ reports
 
     def status(self) -> MarketStatus:
         """Return the miner's current market activity."""
         return MarketStatus(
-            miner=self._signing.key.address,
+            miner=self._signer.key.address,
             ask_price=self._stream.ask_price,
-            workers=self._assignments.shop.workers,
-            running=self._assignments.shop.running,
-            queued=self._assignments.shop.queued,
+            workers=self._assignments.scheduler.workers,
+            running=self._assignments.scheduler.running,
+            queued=self._assignments.scheduler.queued,
             assigned=len(self._assigned),
             problem=self._assignments.problem,
-            sessions=tuple(live.session for live in self._assignments),
+            sessions=tuple(active.session for active in self._assignments),
         )
 
     async def earnings(self, limit: int) -> Earnings:
@@ -205,5 +205,5 @@ class MinerService:
             If reading the journal fails.
         """
         assignments = await self._journal.assignments(limit=limit)
-        live = {each.session.record.id: each.session for each in self._assignments}
-        return report(assignments, live, await self._journal.totals())
+        active = {each.session.record.id: each.session for each in self._assignments}
+        return report(assignments, active, await self._journal.totals())

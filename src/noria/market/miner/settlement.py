@@ -13,23 +13,22 @@ from typing import Final
 import structlog
 
 from noria.market.access import CallReverted, ChainAccess, TransactionResult
-from noria.market.contracts import LIST_MAX, Job, JobState, MarketRules, SettledBatch
+from noria.market.contracts import FUEL_MAX, LIST_MAX, Job, JobState, MarketRules, SettledBatch
 from noria.market.messages import Approval, BatchOffer
-from noria.market.miner import journal_records as book
+from noria.market.miner import journal_records
 from noria.market.miner.admission import is_approved
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.batch_archive import BatchArchive, NotArchived
 from noria.market.miner.batching import (
-    BATCH_FUEL_MAX,
-    Situation,
-    Step,
+    BatchAction,
+    BatchingState,
     covers,
     credit_gas,
-    next_step,
+    next_action,
     pay_gas,
 )
 from noria.market.miner.journal import MinerJournal
-from noria.market.miner.journal_records import BatchRecord
+from noria.market.miner.journal_records import BatchRecord, ReceiptRecord
 from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.typed_data import Domain
 from noria.primitives.types import Hash32, Signature
@@ -39,7 +38,7 @@ APPROVE_BLOCKS: Final = 64
 """A late approval is worth a transaction only if the challenge period is longer than this."""
 BASIS_POINTS: Final = 10_000
 OFFERS_MAX: Final = 64
-CREDITS_MAX: Final = 3
+CREDIT_RETRIES_MAX: Final = 3
 CREDIT_PAUSE_BLOCKS: Final = 32
 """Number of retries, and backoff step in blocks, if crediting yields nothing or costs too much."""
 
@@ -68,7 +67,7 @@ class Settler:
 
     def __init__(
         self,
-        session: Assignment,
+        assignment: Assignment,
         journal: MinerJournal,
         keeper: BatchArchive,
         access: ChainAccess,
@@ -76,11 +75,11 @@ class Settler:
         domain: Domain,
         rules: MarketRules,
         batches: Sequence[BatchRecord],
-        looked: Callable[[], None] = lambda: None,
+        on_refresh: Callable[[], None] = lambda: None,
     ) -> None:
-        self.session, self.finished = session, False
-        self._journal, self._keeper, self._access, self._chain = journal, keeper, access, chain
-        self._domain, self._rules, self._looked = domain, rules, looked
+        self.assignment, self.finished = assignment, False
+        self._journal, self._archive, self._access, self._chain = journal, keeper, access, chain
+        self._domain, self._rules, self._on_refresh = domain, rules, on_refresh
         self._batches = list(batches)
         self._approvals: dict[Hash32, bytes] = {b.root: b.approval for b in batches if b.approval}
         self._offered_block: int | None = None
@@ -93,7 +92,7 @@ class Settler:
         self._gone_block: int | None = None
 
     @property
-    def is_owed(self) -> bool:
+    def has_pending_batches(self) -> bool:
         """Whether a batch may have been committed but is not finally settled."""
         return any(batch.fixed for batch in self._batches)
 
@@ -107,13 +106,13 @@ class Settler:
             batch = next((batch for batch in self._batches if batch.root == root), None)
             if batch is None or root in self._approvals:
                 continue
-            session = self.session
-            if not is_approved(self._domain, session.job, session.record.k, batch, approval):
+            assignment = self.assignment
+            if not is_approved(self._domain, assignment.job, assignment.record.k, batch, approval):
                 continue
-            await self._journal.write(book.keep_approval(root, approval.signature))
+            await self._journal.write(journal_records.update_approval(root, approval.signature))
             self._approvals[root] = approval.signature
             found = True
-        self._tell_offers()
+        self._update_offers()
         return found
 
     # ------------------------------------------------------------ one step
@@ -127,41 +126,39 @@ class Settler:
             If the chain or the journal is unavailable. The caller can retry at the next block.
         """
         while True:
-            is_here = await self._look()
-            self._looked()
+            is_here = await self._refresh()
+            self._on_refresh()
             if not is_here or not await self._act():
                 return
 
-    async def _look(self) -> bool:
+    async def _refresh(self) -> bool:
         """Update the assignment from the chain; return whether it exists there and is unfinished."""
-        session, record = self.session, self.session.record
+        assignment, record = self.assignment, self.assignment.record
         head = await self._access.head()
         job = await self._chain.job(record.job)
-        assignment = None if job is None else await self._chain.assignment(record.job, record.k)
-        if job is None or assignment is None or agreement_hash(job, assignment) != record.mark:
-            await self._miss(head.number)
+        on_chain = None if job is None else await self._chain.assignment(record.job, record.k)
+        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.mark:
+            await self._handle_missing(head.number)
             return False
-        session.is_here, self._gone_block = True, None
-        session.job, session.assignment = job, assignment
+        assignment.is_here, self._gone_block = True, None
+        assignment.job, assignment.assignment = job, on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
-            session.closing = True
-        if assignment.next_index > record.next_index:
+            assignment.closing = True
+        if on_chain.next_index > record.next_index:
             # The journal is out of date: the chain has receipts that it lacks.
-            _log.warning(
-                "journal_behind", job=record.job, index=assignment.next_index, known=record.next_index
-            )
-            record.next_index = assignment.next_index
-            await self._journal.write(book.keep_sums(record))
+            _log.warning("journal_behind", job=record.job, index=on_chain.next_index, known=record.next_index)
+            record.next_index = on_chain.next_index
+            await self._journal.write(journal_records.keep_sums(record))
         await self._end_if_over(job, head.number)
         return not self.finished
 
-    async def _miss(self, head: int) -> None:
+    async def _handle_missing(self, head: int) -> None:
         """Handle an assignment that a reorganisation removed. It may return until its removal is final."""
-        self.session.is_here = False
+        self.assignment.is_here = False
         if self._gone_block is None:
             self._gone_block = head
-            _log.warning("place_taken_back", job=self.session.record.job, k=self.session.record.k)
-        elif await self._access.finalised_number() >= max(self._gone_block, self.session.record.seen):
+            _log.warning("place_taken_back", job=self.assignment.record.job, k=self.assignment.record.k)
+        elif await self._access.finalised_number() >= max(self._gone_block, self.assignment.record.seen):
             await self._finish("gone")
 
     async def _end_if_over(self, job: Job, head: int) -> None:
@@ -173,19 +170,21 @@ class Settler:
             return
         if self._ended_block is None:
             self._ended_block = head
-        committed = [b for b in self._batches if b.end <= self.session.assignment.next_index]
+        committed = [b for b in self._batches if b.end <= self.assignment.assignment.next_index]
         if not committed and await self._access.finalised_number() >= self._ended_block:
             await self._finish("ended")
 
     async def _finish(self, state: str) -> None:
-        session, record = self.session, self.session.record
-        lost = record.next_index - session.assignment.next_index
+        assignment, record = self.assignment, self.assignment.record
+        lost = record.next_index - assignment.assignment.next_index
         if lost > 0:
             _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state)
         record.state = state
-        await self._journal.write(book.keep_income(record), *book.forget_receipts(record.id))
+        await self._journal.write(
+            journal_records.keep_income(record), *journal_records.delete_receipts(record.id)
+        )
         self.finished = True
-        session.tell()
+        assignment.notify()
 
     # ------------------------------------------------------------ offers and commits
 
@@ -195,14 +194,14 @@ class Settler:
             changed = await self._commit_next()
         except CallReverted as error:
             # Continue, because earlier commits still need payment.
-            _log.warning("commit_refused", job=self.session.record.job, reason=str(error))
+            _log.warning("commit_refused", job=self.assignment.record.job, reason=str(error))
             changed = False
-        return changed or await self._collect_pay()
+        return changed or await self._claim_payments()
 
     async def _commit_next(self) -> bool:
-        session = self.session
-        first = session.assignment.next_index
-        await self._dissolve_misfits(first)
+        assignment = self.assignment
+        first = assignment.assignment.next_index
+        await self._drop_conflicting_batches(first)
         pending = [batch for batch in self._batches if batch.first_index >= first]
         offered = pending[0] if pending else None
         if self._ended_block is not None or (offered is not None and offered.first_index != first):
@@ -212,8 +211,8 @@ class Settler:
         head = (await self._access.head()).number
         if self._offered_block is None:
             self._offered_block = head
-        step = next_step(
-            Situation(
+        step = next_action(
+            BatchingState(
                 offered=offered.count if offered else 0,
                 approved=offered is not None and offered.root in self._approvals,
                 fixed=offered is not None and offered.fixed,
@@ -222,96 +221,99 @@ class Settler:
                 ready=ready,
                 ready_wei=self._income(ready_fuel),
                 gas_price_wei=await self._chain.gas_price(),
-                credits=session.job.earns_credit,
-                flush=session.flush,
-                closing=session.closing,
+                credits=assignment.job.earns_credit,
+                flush=assignment.flush,
+                closing=assignment.closing,
             )
         )
-        if step is Step.OFFER:
+        if step is BatchAction.OFFER:
             await self._offer(offered, first, ready, head)
-            return session.closing
-        self._tell_offers()
-        return step is Step.COMMIT and offered is not None and await self._commit(offered)
+            return assignment.closing
+        self._update_offers()
+        return step is BatchAction.COMMIT and offered is not None and await self._commit(offered)
 
     def _income(self, fuel: int) -> int:
         part = BASIS_POINTS - self._rules.fee_basis_points
-        return fuel * self.session.record.price * part // BASIS_POINTS
+        return fuel * self.assignment.record.price * part // BASIS_POINTS
 
     async def _ready(self, first: int) -> tuple[int, int]:
         """Return the number of receipts for the next batch, and their fuel."""
-        count, fuel = await self._journal.sums(self.session.record.id, first, BATCH_RECEIPTS_MAX)
-        if fuel > BATCH_FUEL_MAX:
-            count, fuel = await self._journal.sums(self.session.record.id, first, 1)
+        count, fuel = await self._journal.sums(self.assignment.record.id, first, BATCH_RECEIPTS_MAX)
+        if fuel > FUEL_MAX:
+            count, fuel = await self._journal.sums(self.assignment.record.id, first, 1)
         return count, fuel
 
-    async def _dissolve_misfits(self, first: int) -> None:
+    async def _drop_conflicting_batches(self, first: int) -> None:
         """Drop batches whose ranges conflict with the chain because the journal is out of date."""
         if any(batch.first_index < first < batch.end for batch in self._batches):
-            misfits = [batch for batch in self._batches if batch.end > first]
-            _log.warning("batches_do_not_fit", job=self.session.record.job, count=len(misfits))
-            for batch in misfits:
+            conflicting = [batch for batch in self._batches if batch.end > first]
+            _log.warning("batches_do_not_fit", job=self.assignment.record.job, count=len(conflicting))
+            for batch in conflicting:
                 self._batches.remove(batch)
-                await self._journal.write(book.drop_batch(batch.root))
+                await self._journal.write(journal_records.delete_batch(batch.root))
 
     async def _offer(self, old: BatchRecord | None, first: int, count: int, head: int) -> None:
-        batch, _ = await self._keeper.build(self.session.record, first, count)
-        made = batch.commitment
-        record = BatchRecord(made.root, first, made.count, made.fuel, made.weight, b"", False)
-        statements = [book.offer(self.session.record.id, record)]
+        batch, _ = await self._archive.build(self.assignment.record, first, count)
+        commitment = batch.commitment
+        record = BatchRecord(
+            commitment.root, first, commitment.count, commitment.fuel, commitment.weight, b"", False
+        )
+        statements = [journal_records.offer(self.assignment.record.id, record)]
         if old is not None and old.root != record.root:
-            statements.insert(0, book.drop_batch(old.root))
+            statements.insert(0, journal_records.delete_batch(old.root))
             self._batches.remove(old)
             self._approvals.pop(old.root, None)
         await self._journal.write(*statements)
         if all(batch.root != record.root for batch in self._batches):
             self._batches.append(record)
         self._offered_block = head
-        self._tell_offers()
-        self.session.tell()
+        self._update_offers()
+        self.assignment.notify()
 
-    def _tell_offers(self) -> None:
-        first = self.session.assignment.next_index
-        self.session.offers = [
+    def _update_offers(self) -> None:
+        first = self.assignment.assignment.next_index
+        self.assignment.offers = [
             BatchOffer(batch.root, batch.first_index, batch.count, batch.fuel, batch.weight)
             for batch in self._batches
-            if batch.root not in self._approvals and (batch.first_index >= first or self._is_slow)
+            if batch.root not in self._approvals
+            and (batch.first_index >= first or self._wants_late_approvals)
         ][:OFFERS_MAX]
 
     @property
-    def _is_slow(self) -> bool:
+    def _wants_late_approvals(self) -> bool:
         """Whether the challenge period is long enough to make an approval useful after the commit."""
         return self._rules.challenge_blocks > APPROVE_BLOCKS
 
     async def _commit(self, record: BatchRecord) -> bool:
-        session, approval = self.session, self._approvals.get(record.root)
-        if approval is None and session.allow is None:
+        assignment, approval = self.assignment, self._approvals.get(record.root)
+        if approval is None and assignment.voucher is None:
             return False  # free work has no voucher, so its commit needs an approval
-        batch, receipts = await self._keeper.build(session.record, record.first_index, record.count)
+        batch, receipts = await self._archive.build(assignment.record, record.first_index, record.count)
         if batch.commitment.root != record.root:
-            _log.error("batch_differs", job=session.record.job, root=record.root.hex())
+            _log.error("batch_differs", job=assignment.record.job, root=record.root.hex())
             self._batches.remove(record)
-            await self._journal.write(book.drop_batch(record.root))
+            await self._journal.write(journal_records.delete_batch(record.root))
             return True
-        if session.job.earns_credit and record.weight:
-            await self._keep(batch, receipts)
+        if assignment.job.earns_credit and record.weight:
+            await self._archive_batch(batch, receipts)
         if not record.fixed:
-            await self._journal.write(book.fix(record.root))
+            await self._journal.write(journal_records.mark_fixed(record.root))
             fixed = BatchRecord(
                 record.root, record.first_index, record.count, record.fuel, record.weight, b"", True
             )
             self._batches[self._batches.index(record)] = record = fixed
         result = await self._chain.commit(
-            batch.commitment, session.allow, None if approval is None else Signature(approval)
+            batch.commitment, assignment.voucher, None if approval is None else Signature(approval)
         )
-        self._tell_offers()
-        return await self._settled(result, "commit", [record.root])
+        self._update_offers()
+        return await self._record_transaction(result, "commit", [record.root])
 
-    async def _keep(self, batch: Batch, receipts: Sequence[book.ReceiptRecord]) -> None:
+    async def _archive_batch(self, batch: Batch, receipts: Sequence[ReceiptRecord]) -> None:
         root = batch.commitment.root
-        if await asyncio.to_thread(self._keeper.has, root):
+        if await asyncio.to_thread(self._archive.has, root):
             return
         try:
-            await self._keeper.keep(self.session.record, batch, receipts)
+            await self._archive.store(self.assignment.record, batch, receipts)
         except NotArchived as error:
             # Claim payment but no credit: the miner could not build a certificate from this batch.
             self._unkept.add(root)
@@ -319,16 +321,16 @@ class Settler:
 
     # ------------------------------------------------------------ payment and credit
 
-    async def _collect_pay(self) -> bool:
+    async def _claim_payments(self) -> bool:
         """Claim payment and credit for committed batches, and delete finally settled ones."""
-        session, record = self.session, self.session.record
+        assignment, record = self.assignment, self.assignment.record
         final = await self._access.finalised_number()
         head = (await self._access.head()).number
         approve: list[tuple[Hash32, Signature]] = []
         finalize: list[Hash32] = []
         credit: list[Hash32] = []
-        paid, credited, forgotten = record.paid, record.credited, False
-        for batch in [b for b in self._batches if b.end <= session.assignment.next_index]:
+        paid, credited, retired = record.paid, record.credited, False
+        for batch in [b for b in self._batches if b.end <= assignment.assignment.next_index]:
             found = await self._chain.batch(batch.root)
             if found is None:
                 continue
@@ -336,35 +338,35 @@ class Settler:
                 self._done.pop(batch.root, None)
             is_due = head >= found.block + self._rules.challenge_blocks
             if found.paid:
-                paid += batch.fuel * session.price
+                paid += batch.fuel * assignment.price
                 credited += found.weight if found.credited else 0
                 if self._may_be_credited(found):
                     if is_due and head >= self._not_before.get(batch.root, (0, 0))[0]:
                         credit.append(batch.root)
                 elif self._done.setdefault(batch.root, head) <= final:
-                    await self._forget(batch, found)
-                    forgotten = True
+                    await self._retire(batch, found)
+                    retired = True
                 continue
             self._done.pop(batch.root, None)
             if is_due:
                 finalize.append(batch.root)
-            elif batch.root in self._approvals and self._is_slow:
+            elif batch.root in self._approvals and self._wants_late_approvals:
                 approve.append((batch.root, Signature(self._approvals[batch.root])))
-        session.paid, session.credited = paid, credited
+        assignment.paid, assignment.credited = paid, credited
         job, k = record.job, record.k
         approve, finalize, credit = approve[:LIST_MAX], finalize[:LIST_MAX], credit[:LIST_MAX]
         if approve and await self._is_worth_paying([root for root, _ in approve]):
             result = await self._chain.approve(job, k, approve)
-            if await self._settled(result, "approve", [root for root, _ in approve]):
+            if await self._record_transaction(result, "approve", [root for root, _ in approve]):
                 return True
         if finalize and await self._is_worth_paying(finalize):
             result = await self._chain.finalize(job, k, finalize)
-            if await self._settled(result, "finalize", finalize):
+            if await self._record_transaction(result, "finalize", finalize):
                 return True
         if credit and await self._credit(credit, head):
             return True
         # If the job has ended, the next pass may finish the assignment.
-        return forgotten and self._ended_block is not None
+        return retired and self._ended_block is not None
 
     async def _is_worth_paying(self, roots: Sequence[Hash32]) -> bool:
         """Return whether the income from these batches covers the gas to claim it."""
@@ -373,43 +375,52 @@ class Settler:
 
     async def _credit(self, roots: Sequence[Hash32], head: int) -> bool:
         """Claim credit if the assignment's net income covers the gas; return whether the call succeeded."""
-        session, record = self.session, self.session.record
-        left = self._income(session.paid // session.price if session.price else 0) - record.gas
+        assignment, record = self.assignment, self.assignment.record
+        left = self._income(assignment.paid // assignment.price if assignment.price else 0) - record.gas
         if not covers(left, credit_gas(len(roots)), await self._chain.gas_price()):
             for root in roots:
-                self._put_off(root, head)
+                self._defer_credit(root, head)
             return False
-        if not await self._settled(await self._chain.credit(record.job, record.k, roots), "credit", roots):
+        if not await self._record_transaction(
+            await self._chain.credit(record.job, record.k, roots), "credit", roots
+        ):
             return False
         for root in roots:
             now = await self._chain.batch(root)
             if now is not None and not now.credited:
-                self._put_off(root, head)
+                self._defer_credit(root, head)
         return True
 
     def _may_be_credited(self, found: SettledBatch) -> bool:
         """Return whether a batch can still earn credit."""
         if found.credited or found.void or not found.weight or found.root in self._unkept:
             return False
-        return self.session.job.earns_credit and self._not_before.get(found.root, (0, 0))[1] <= CREDITS_MAX
+        return (
+            self.assignment.job.earns_credit
+            and self._not_before.get(found.root, (0, 0))[1] <= CREDIT_RETRIES_MAX
+        )
 
-    def _put_off(self, root: Hash32, head: int) -> None:
+    def _defer_credit(self, root: Hash32, head: int) -> None:
         """Schedule a retry after crediting yielded nothing or would have cost too much."""
         tries = self._not_before.get(root, (0, 0))[1] + 1
         self._not_before[root] = (head + CREDIT_PAUSE_BLOCKS * tries, tries)
 
-    async def _forget(self, batch: BatchRecord, found: SettledBatch) -> None:
-        record = self.session.record
-        record.paid += batch.fuel * self.session.price
+    async def _retire(self, batch: BatchRecord, found: SettledBatch) -> None:
+        record = self.assignment.record
+        record.paid += batch.fuel * self.assignment.price
         record.credited += found.weight if found.credited else 0
         self._batches.remove(batch)
         for known in (self._approvals, self._done, self._not_before):
             known.pop(batch.root, None)
-        await self._journal.write(book.keep_income(record), *book.forget_batch(record.id, batch))
+        await self._journal.write(
+            journal_records.keep_income(record), *journal_records.delete_settled_batch(record.id, batch)
+        )
 
-    async def _settled(self, result: TransactionResult | None, what: str, roots: Sequence[Hash32]) -> bool:
+    async def _record_transaction(
+        self, result: TransactionResult | None, what: str, roots: Sequence[Hash32]
+    ) -> bool:
         """Log a transaction and record its gas cost; return whether it succeeded."""
-        record = self.session.record
+        record = self.assignment.record
         if result is None:
             return False
         record.gas += result.fee
@@ -423,5 +434,5 @@ class Settler:
             block=result.block_number,
             fee_wei=result.fee,
         )
-        await self._journal.write(book.keep_income(record))
+        await self._journal.write(journal_records.keep_income(record))
         return result.ok

@@ -12,7 +12,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Signature
 from noria.work.batches import BatchCommitment
 
-MARK_TAG: Final = b"noria/place/1"
+AGREEMENT_TAG: Final = b"noria/place/1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ def agreement_hash(job: Job, assignment: ChainAssignment) -> Hash32:
         job.replicas,
     )
     return blake3(
-        MARK_TAG
+        AGREEMENT_TAG
         + job.requester
         + job.session_key
         + job.terms
@@ -81,7 +81,7 @@ class MarketChain(Protocol):
         ...
 
     async def commit(
-        self, batch: BatchCommitment, allow: HeldVoucher | None, approval: Signature | None
+        self, batch: BatchCommitment, voucher: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         """Commit a batch with its approval if there is one, otherwise with the payment voucher."""
         ...

@@ -15,7 +15,7 @@ import structlog
 
 from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart
 from noria.market.miner.assignment import Assignment
-from noria.market.miner.units import Finished, OrderedUnit
+from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.market.miner.upload_store import UploadStore
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
@@ -31,7 +31,7 @@ from noria.work.workers import (
     WorkerPool,
 )
 
-AHEAD: Final = 2
+UNITS_PER_WORKER: Final = 2
 """Units in the pool per worker, so that the next one is ready when a unit ends."""
 JOIN_BYTES_MAX: Final = 1 << 20
 """Largest input to concatenate on the event loop. Larger inputs use a thread."""
@@ -55,16 +55,20 @@ class UnitScheduler:
     """
 
     def __init__(
-        self, pool: WorkerPool, workers: int, deliveries: UploadStore, ended: Callable[[Assignment], None]
+        self,
+        pool: WorkerPool,
+        workers: int,
+        deliveries: UploadStore,
+        on_unit_done: Callable[[Assignment], None],
     ) -> None:
-        self._pool, self._deliveries, self._ended = pool, deliveries, ended
+        self._pool, self._uploads, self._on_unit_done = pool, deliveries, on_unit_done
         self.workers = workers
         self._sessions: dict[int, Assignment] = {}
         self._in_pool = 0
         self._tasks = BackgroundTasks("work")
         self._loop = asyncio.get_running_loop()
         self._closed = False
-        self._turn = 0.0
+        self._virtual_seconds = 0.0
 
     @property
     def running(self) -> int:
@@ -74,16 +78,16 @@ class UnitScheduler:
     @property
     def queued(self) -> int:
         """Number of units that wait for the pool."""
-        return sum(session.queued for session in self._sessions.values())
+        return sum(assignment.queued for assignment in self._sessions.values())
 
-    def add(self, session: Assignment) -> None:
+    def add(self, assignment: Assignment) -> None:
         """Start scheduling an assignment."""
-        session.spent_seconds = max(session.spent_seconds, self._turn)
-        self._sessions[session.record.id] = session
+        assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
+        self._sessions[assignment.record.id] = assignment
 
-    def remove(self, session: Assignment) -> None:
+    def remove(self, assignment: Assignment) -> None:
         """Stop scheduling an assignment."""
-        self._sessions.pop(session.record.id, None)
+        self._sessions.pop(assignment.record.id, None)
 
     async def close(self) -> None:
         """Stop submitting units."""
@@ -103,20 +107,20 @@ class UnitScheduler:
 
     def fill(self) -> None:
         """Submit queued units until the pool is full."""
-        while not self._closed and self._in_pool < self.workers * AHEAD:
+        while not self._closed and self._in_pool < self.workers * UNITS_PER_WORKER:
             ready = [
-                session
-                for session in self._sessions.values()
-                if session.may_begin() and self._deliveries.has_room_for_outputs(session.record.id)
+                assignment
+                for assignment in self._sessions.values()
+                if assignment.may_begin() and self._uploads.has_output_quota(assignment.record.id)
             ]
             if not ready:
                 return
-            session = min(ready, key=lambda each: (each.spent_seconds, each.record.id))
+            assignment = min(ready, key=lambda each: (each.spent_seconds, each.record.id))
             # An idle assignment does not accumulate a claim to worker time.
-            self._turn = max(self._turn, session.spent_seconds)
-            session.spent_seconds = max(session.spent_seconds, self._turn)
+            self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
+            assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
             self._in_pool += 1
-            self._begin(session.begin())
+            self._begin(assignment.begin())
 
     def stop(self, unit: OrderedUnit) -> None:
         """Stop a cancelled unit, even if it is running."""
@@ -124,12 +128,12 @@ class UnitScheduler:
             unit.future.stop()
 
     def _begin(self, unit: OrderedUnit) -> None:
-        source = self._deliveries.program(ProgramId(Hash32(unit.session.record.program)))
+        source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
         if source is None:
-            self._give_up(unit, "program", "the program's module was evicted: upload it again")
+            self._fail(unit, "program", "the program's module was evicted: upload it again")
             return
         found = [
-            self._deliveries.cached(part.blob) if isinstance(part, BlobPart) else part.data
+            self._uploads.cached(part.blob) if isinstance(part, BlobPart) else part.data
             for part in unit.parts
         ]
         pieces = [piece for piece in found if piece is not None]
@@ -141,12 +145,12 @@ class UnitScheduler:
     async def _load(self, unit: OrderedUnit, source: ProgramSource) -> None:
         try:
             pieces = [
-                await self._deliveries.load(part.blob) if isinstance(part, BlobPart) else part.data
+                await self._uploads.load(part.blob) if isinstance(part, BlobPart) else part.data
                 for part in unit.parts
             ]
             data = await asyncio.to_thread(b"".join, pieces)
         except BlobStoreError as error:
-            self._give_up(unit, "machine", f"a part of the input cannot be read: {type(error).__name__}")
+            self._fail(unit, "machine", f"a part of the input cannot be read: {type(error).__name__}")
         except BaseException:
             self._in_pool -= 1
             raise
@@ -154,18 +158,22 @@ class UnitScheduler:
             self._submit(unit, source, data)
 
     def _submit(self, unit: OrderedUnit, source: ProgramSource, data: bytes) -> None:
-        if unit.session.units.get(unit.number) is not unit:
-            self._give_up(unit, "cancelled", "")
+        if unit.assignment.units.get(unit.number) is not unit:
+            self._fail(unit, "cancelled", "")
             return
-        assignment, turn, deliveries = unit.session.record.id, unit.session.turn, self._deliveries
+        assignment_id, generation, deliveries = (
+            unit.assignment.record.id,
+            unit.assignment.generation,
+            self._uploads,
+        )
 
-        def conclude(outcome: Outcome) -> Finished:
+        def to_finished(outcome: Outcome) -> FinishedUnit:
             record = future.record
             assert record is not None
             is_long = len(outcome.output) > INLINE_BYTES_MAX
             if is_long:
-                deliveries.keep_output(assignment, turn, record.output_id, outcome.output)
-            return Finished(
+                deliveries.keep_output(assignment_id, generation, record.output_id, outcome.output)
+            return FinishedUnit(
                 unit=record.unit_id,
                 input=blob_id(data),
                 input_bytes=len(data),
@@ -178,17 +186,17 @@ class UnitScheduler:
                 milliseconds=int(outcome.seconds * 1000),
             )
 
-        future: UnitFuture[Finished] = UnitFuture(source, data, unit.fuel_limit, conclude)
+        future: UnitFuture[FinishedUnit] = UnitFuture(source, data, unit.fuel_limit, to_finished)
         unit.future = future
-        future.add_done_callback(lambda done: self._call_back(unit, done))
+        future.add_done_callback(lambda done: self._on_future_done(unit, done))
         try:
             self._pool.put(future, is_bounded=True)
         except (PoolClosed, InputTooLarge) as error:
-            self._give_up(unit, "machine", str(error))
+            self._fail(unit, "machine", str(error))
 
     # ------------------------------------------------------------ completion
 
-    def _call_back(self, unit: OrderedUnit, future: Future[Any]) -> None:
+    def _on_future_done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         """Pass a finished unit to the event loop. Runs in a pool thread."""
         try:
             self._loop.call_soon_threadsafe(self._done, unit, future)
@@ -196,31 +204,31 @@ class UnitScheduler:
             return  # the loop is closed, so the result has no receiver
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
-        session = unit.session
+        assignment = unit.assignment
         self._in_pool -= 1
         try:
-            finished: Finished = future.result()
+            finished: FinishedUnit = future.result()
         except CancelledError:
-            session.fail(unit, "cancelled", "")
+            assignment.fail(unit, "cancelled", "")
         except InvalidProgram as error:
-            program, message = session.record.program, str(error.args[-1])
-            self._deliveries.refuse(program, message)
-            session.fail(unit, "program", message)
+            program, message = assignment.record.program, str(error.args[-1])
+            self._uploads.refuse(program, message)
+            assignment.fail(unit, "program", message)
         except Exception as error:
-            _log.warning("unit_failed", job=session.record.job, number=unit.number, reason=str(error))
-            session.fail(unit, "machine", str(error))
+            _log.warning("unit_failed", job=assignment.record.job, number=unit.number, reason=str(error))
+            assignment.fail(unit, "machine", str(error))
         else:
-            session.spent_seconds += finished.milliseconds / 1000 + 0.001
-            session.finish(unit, finished)
-        self._after(session)
+            assignment.spent_seconds += finished.milliseconds / 1000 + 0.001
+            assignment.finish(unit, finished)
+        self._reschedule(assignment)
 
-    def _give_up(self, unit: OrderedUnit, reason: str, message: str) -> None:
+    def _fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
         self._in_pool -= 1
-        unit.session.fail(unit, reason, message)
+        unit.assignment.fail(unit, reason, message)
         # Defer the call: a series of failures would otherwise recurse through `fill`.
-        self._loop.call_soon(self._after, unit.session)
+        self._loop.call_soon(self._reschedule, unit.assignment)
 
-    def _after(self, session: Assignment) -> None:
+    def _reschedule(self, assignment: Assignment) -> None:
         if not self._closed:
-            self._ended(session)
+            self._on_unit_done(assignment)
             self.fill()

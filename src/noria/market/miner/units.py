@@ -28,7 +28,7 @@ class UnitStage(Enum):
 
     QUEUED = "queued"
     RUNNING = "running"
-    SEALED = "sealed"
+    UNREVEALED = "unrevealed"
     """The result commitment is available, and the requester has not asked for the reveal."""
     HELD = "held"
     """The result waits for a higher payment voucher or cap."""
@@ -37,7 +37,7 @@ class UnitStage(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
+class FinishedUnit:
     """The outcome of a unit. `output` is None if it is large and therefore in the blob store."""
 
     unit: UnitId
@@ -56,20 +56,20 @@ class Finished:
 class OrderedUnit:
     """An accepted unit whose result is not yet released."""
 
-    session: Assignment
+    assignment: Assignment
     number: int
     fuel_limit: int
     parts: tuple[BytesPart | BlobPart, ...]
     digest: bytes
     inline_bytes: int
-    sealed: bool
-    opened: bool = False
+    commit_first: bool
+    reveal_requested: bool = False
     begun_seconds: float = 0.0
     state: UnitStage = UnitStage.QUEUED
-    future: UnitFuture[Finished] | None = None
-    finished: Finished | None = None
+    future: UnitFuture[FinishedUnit] | None = None
+    finished: FinishedUnit | None = None
     nonce: Hash32 = NO_NONCE
-    seal: Hash32 | None = None
+    commitment: Hash32 | None = None
 
     @property
     def spent_seconds(self) -> float:
@@ -104,7 +104,7 @@ class Signing:
 
 
 @dataclass(frozen=True, slots=True)
-class Unacknowledged:
+class UnacknowledgedResult:
     """A released result that the requester has not acknowledged, and the digest of its unit."""
 
     result: Result
@@ -116,7 +116,7 @@ class Unacknowledged:
         return len(self.result.output or b"") + len(self.result.log) + 320
 
 
-def unacknowledged_of(record: ReceiptRecord) -> Unacknowledged:
+def unacknowledged_of(record: ReceiptRecord) -> UnacknowledgedResult:
     """Build the result message for a journal record."""
     result = Result(
         number=record.number,
@@ -132,4 +132,4 @@ def unacknowledged_of(record: ReceiptRecord) -> Unacknowledged:
         milliseconds=record.milliseconds,
         signature=record.signature,
     )
-    return Unacknowledged(result, record.digest)
+    return UnacknowledgedResult(result, record.digest)

@@ -15,7 +15,7 @@ from typing import Final
 
 from noria.market.messages import PIECE_BYTES_MAX, Put, Stored
 from noria.market.miner.admission import Declined
-from noria.market.miner.outputs import Outputs
+from noria.market.miner.output_store import Outputs
 from noria.primitives.types import Hash32
 from noria.work.blob_errors import BlobMissing, BlobStoreError, DiskFull, QuotaExceeded
 from noria.work.blobs import BlobStore
@@ -80,14 +80,14 @@ class UploadStore:
         """Close the store and leave its contents on disk."""
         self._store.close()
 
-    def begin(self, assignment: int) -> int:
+    def begin(self, assignment_id: int) -> int:
         """Activate an assignment; return the generation to pass to `keep_output` and `drop_output`."""
-        self._here.setdefault(assignment, {})
-        return self._outputs.begin(assignment)
+        self._here.setdefault(assignment_id, {})
+        return self._outputs.begin(assignment_id)
 
     # ------------------------------------------------------------ uploads
 
-    async def put(self, assignment: int, request: Put, programs: Set[bytes]) -> Stored:
+    async def put(self, assignment_id: int, request: Put, programs: Set[bytes]) -> Stored:
         """Store one piece of a blob or program.
 
         Parameters
@@ -105,7 +105,7 @@ class UploadStore:
             ``malformed`` if the upload is invalid, ``busy`` if there is no space, ``closed`` if the
             assignment is inactive.
         """
-        here = self._held_for(assignment)
+        sizes = self._sizes_of(assignment_id)
         if request.kind not in ("input", "program"):
             raise Declined("malformed", f"blob kind must be input or program, not {request.kind!r:.40}")
         is_program = request.kind == "program"
@@ -113,23 +113,23 @@ class UploadStore:
             raise Declined("malformed", f"the program exceeds the limit of {self._program_bytes_max} bytes")
         try:
             # Process the pieces of one assignment one at a time.
-            async with self._locks.setdefault(assignment, asyncio.Lock()):
-                return await self._put(assignment, here, request, programs)
+            async with self._locks.setdefault(assignment_id, asyncio.Lock()):
+                return await self._put(assignment_id, sizes, request, programs)
         except (BlobStoreError, OSError) as error:
-            raise _no_room(error) from None
+            raise _storage_refusal(error) from None
 
     async def _put(
-        self, assignment: int, here: dict[bytes, int], request: Put, programs: Set[bytes]
+        self, assignment_id: int, sizes: dict[bytes, int], request: Put, programs: Set[bytes]
     ) -> Stored:
         is_program = request.kind == "program"
         if is_program:
             is_stored = await asyncio.to_thread(self.program, ProgramId(Hash32(request.blob))) is not None
         else:
-            is_stored = await self.hold(assignment, request.blob) is not None
+            is_stored = await self.hold(assignment_id, request.blob) is not None
         if is_stored:
             return Stored(request.size, True)
-        self._check_room(assignment, request.size)
-        partial = self._partials / f"{assignment}-{request.blob.hex()}"
+        self._check_quota(assignment_id, request.size)
+        partial = self._partials / f"{assignment_id}-{request.blob.hex()}"
         have = await asyncio.to_thread(_append, partial, request, self._partials)
         if have < request.size:
             return Stored(have, False)
@@ -141,43 +141,47 @@ class UploadStore:
         if is_program:
             await asyncio.to_thread(self._keep_program, name, data, programs)
         else:
-            await asyncio.to_thread(self._store.put, data, holder=_holder(assignment))
-            await self._note_held(assignment, here, name, data)
+            await asyncio.to_thread(self._store.put, data, holder=_holder(assignment_id))
+            await self._record_pin(assignment_id, sizes, name, data)
         await asyncio.to_thread(partial.unlink, missing_ok=True)
         return Stored(len(data), True)
 
-    def _check_room(self, assignment: int, size: int) -> None:
-        if self._bytes(assignment) + size > self._assignment_bytes_max:
+    def _check_quota(self, assignment_id: int, size: int) -> None:
+        if self._bytes(assignment_id) + size > self._assignment_bytes_max:
             raise Declined("busy", f"this job would exceed its quota of {self._assignment_bytes_max} bytes")
-        if len(self._held_for(assignment)) >= BLOBS_MAX:
+        if len(self._sizes_of(assignment_id)) >= BLOBS_MAX:
             raise Declined("busy", f"this job has reached the limit of {BLOBS_MAX} blobs")
 
-    def _held_for(self, assignment: int) -> dict[bytes, int]:
+    def _sizes_of(self, assignment_id: int) -> dict[bytes, int]:
         """Return the sizes of the blobs pinned in an assignment's current generation."""
-        here = self._here.get(assignment)
-        if here is None:
+        sizes = self._here.get(assignment_id)
+        if sizes is None:
             raise Declined("closed", "the assignment is not active on this miner")
-        return here
+        return sizes
 
-    def _bytes(self, assignment: int) -> int:
-        return self._here_bytes[assignment] + self._outputs.total(assignment)
+    def _bytes(self, assignment_id: int) -> int:
+        return self._here_bytes[assignment_id] + self._outputs.total(assignment_id)
 
-    def has_room_for_outputs(self, assignment: int) -> bool:
+    def has_output_quota(self, assignment_id: int) -> bool:
         """Return whether more units may start: the assignment is within its quota or holds no outputs."""
-        return not self._outputs.total(assignment) or self._bytes(assignment) < self._assignment_bytes_max
+        return (
+            not self._outputs.total(assignment_id) or self._bytes(assignment_id) < self._assignment_bytes_max
+        )
 
-    async def _note_held(self, assignment: int, here: dict[bytes, int], blob: bytes, data: bytes) -> None:
+    async def _record_pin(
+        self, assignment_id: int, sizes: dict[bytes, int], blob: bytes, data: bytes
+    ) -> None:
         """Count a pinned blob against the quota, or unpin it if the assignment became inactive meanwhile."""
-        if assignment not in self._here:
-            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment))
-        if self._held_for(assignment) is not here:
+        if assignment_id not in self._here:
+            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment_id))
+        if self._sizes_of(assignment_id) is not sizes:
             raise Declined("busy", "the assignment was reactivated during the request: try again")
-        if blob not in here:
-            here[blob] = len(data)
-            self._here_bytes[assignment] += len(data)
-        self._remember(blob, data)
+        if blob not in sizes:
+            sizes[blob] = len(data)
+            self._here_bytes[assignment_id] += len(data)
+        self._add_to_cache(blob, data)
 
-    def _remember(self, blob: bytes, data: bytes) -> None:
+    def _add_to_cache(self, blob: bytes, data: bytes) -> None:
         if blob in self._cache:
             self._cache.move_to_end(blob)
         elif len(data) <= CACHE_BYTES_MAX:
@@ -189,29 +193,29 @@ class UploadStore:
 
     # ------------------------------------------------------------ blobs
 
-    async def hold(self, assignment: int, blob: bytes) -> int | None:
+    async def hold(self, assignment_id: int, blob: bytes) -> int | None:
         """Pin a blob for an assignment and return its size in bytes, or None if it is missing."""
-        here = self._held_for(assignment)
-        if blob in here:
-            return here[blob]
+        sizes = self._sizes_of(assignment_id)
+        if blob in sizes:
+            return sizes[blob]
         try:
-            data = await asyncio.to_thread(self._hold, assignment, BlobId(Hash32(blob)))
+            data = await asyncio.to_thread(self._hold, assignment_id, BlobId(Hash32(blob)))
         except BlobMissing:
             return None
         except BlobStoreError as error:
-            raise _no_room(error) from None
-        if blob in here:
-            return here[blob]
+            raise _storage_refusal(error) from None
+        if blob in sizes:
+            return sizes[blob]
         try:
-            self._check_room(assignment, len(data))
+            self._check_quota(assignment_id, len(data))
         except Declined:
-            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment))
+            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment_id))
             raise
-        await self._note_held(assignment, here, blob, data)
+        await self._record_pin(assignment_id, sizes, blob, data)
         return len(data)
 
-    def _hold(self, assignment: int, blob: BlobId) -> bytes:
-        self._store.pin(blob, _holder(assignment))
+    def _hold(self, assignment_id: int, blob: BlobId) -> bytes:
+        self._store.pin(blob, _holder(assignment_id))
         return self._store.get(blob)
 
     def cached(self, blob: bytes) -> bytes | None:
@@ -232,7 +236,7 @@ class UploadStore:
         found = self.cached(blob)
         if found is None:
             found = await asyncio.to_thread(self.read, BlobId(Hash32(blob)))
-            self._remember(blob, found)
+            self._add_to_cache(blob, found)
         return found
 
     def read(self, blob: BlobId) -> bytes:
@@ -247,7 +251,7 @@ class UploadStore:
 
     # ------------------------------------------------------------ outputs
 
-    def keep_output(self, assignment: int, turn: int, output: BlobId, data: bytes) -> None:
+    def keep_output(self, assignment_id: int, generation: int, output: BlobId, data: bytes) -> None:
         """Store a large output until `drop_output`. Thread-safe; writes to disk.
 
         Raises
@@ -255,27 +259,13 @@ class UploadStore:
         BlobStoreError
             If storing the output fails.
         """
-        self._outputs.keep(assignment, turn, output, data)
+        self._outputs.keep(assignment_id, generation, output, data)
 
-    async def output(self, output: BlobId) -> bytes:
-        """Return a long output.
-
-        Raises
-        ------
-        BlobStoreError
-            Where it cannot be read.
-        """
-        found = self.cached(output)
-        if found is None:
-            found = await asyncio.to_thread(self._store.get, output)
-            self._remember(output, found)
-        return found
-
-    def drop_output(self, assignment: int, turn: int, output: BlobId) -> None:
+    def drop_output(self, assignment_id: int, generation: int, output: BlobId) -> None:
         """Drop one unit's reference to a large output. Thread-safe; writes to disk."""
-        self._outputs.drop(assignment, turn, output)
+        self._outputs.drop(assignment_id, generation, output)
 
-    def resume(self, assignment: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
+    def resume(self, assignment_id: int, generation: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
         """Pin only the given outputs of unacknowledged results. Thread-safe; writes to disk.
 
         Raises
@@ -283,7 +273,7 @@ class UploadStore:
         BlobStoreError
             If updating the pins fails.
         """
-        self._outputs.resume(assignment, turn, outputs)
+        self._outputs.resume(assignment_id, generation, outputs)
 
     # ------------------------------------------------------------ programs
 
@@ -301,10 +291,10 @@ class UploadStore:
         """Return the reason why the sandbox rejected a program; empty if no rejection is cached."""
         return self._refused.get(program, "")
 
-    def refuse(self, program: bytes, why: str) -> None:
+    def refuse(self, program: bytes, reason: str) -> None:
         """Cache the reason why the sandbox rejected a program."""
         self._refused.pop(program, None)
-        self._refused[program] = why
+        self._refused[program] = reason
         while len(self._refused) > REFUSED_MAX:
             del self._refused[next(iter(self._refused))]
 
@@ -324,26 +314,26 @@ class UploadStore:
 
     # ------------------------------------------------------------ clean-up
 
-    def let_go(self, assignment: int) -> None:
+    def deactivate(self, assignment_id: int) -> None:
         """Refuse further uploads for an assignment. Call it on the event loop before releasing the blobs."""
-        self._here.pop(assignment, None)
-        self._here_bytes.pop(assignment, None)
-        self._locks.pop(assignment, None)
+        self._here.pop(assignment_id, None)
+        self._here_bytes.pop(assignment_id, None)
+        self._locks.pop(assignment_id, None)
 
-    def release(self, assignment: int) -> None:
+    def release(self, assignment_id: int) -> None:
         """Release an assignment's inputs and outputs. Thread-safe; writes to disk."""
-        self.release_inputs(assignment)
-        self._outputs.release(assignment)
+        self.release_inputs(assignment_id)
+        self._outputs.release(assignment_id)
 
-    def release_inputs(self, assignment: int) -> None:
+    def release_inputs(self, assignment_id: int) -> None:
         """Release an assignment's inputs and incomplete uploads. Thread-safe; writes to disk."""
-        self._store.release(_holder(assignment))
-        for path in self._partials.glob(f"{assignment}-*"):
+        self._store.release(_holder(assignment_id))
+        for path in self._partials.glob(f"{assignment_id}-*"):
             path.unlink(missing_ok=True)
 
-    def clean(self, assignments: Iterable[int]) -> None:
+    def clean(self, assignment_ids: Iterable[int]) -> None:
         """Delete the incomplete uploads of all but the given assignments. Writes to disk."""
-        wanted = {str(assignment) for assignment in assignments}
+        wanted = {str(assignment_id) for assignment_id in assignment_ids}
         for path in self._partials.iterdir():
             if path.name.partition("-")[0] not in wanted:
                 path.unlink(missing_ok=True)
@@ -370,11 +360,11 @@ def _read(partial: Path, size: int) -> bytes:
         return file.read(size)
 
 
-def _no_room(error: Exception) -> Declined:
+def _storage_refusal(error: Exception) -> Declined:
     if isinstance(error, QuotaExceeded | DiskFull):
         return Declined("busy", "this miner's blob store is full")
     return Declined("busy", f"this miner cannot store blobs: {type(error).__name__}")
 
 
-def _holder(assignment: int) -> str:
-    return f"place/{assignment}"
+def _holder(assignment_id: int) -> str:
+    return f"place/{assignment_id}"

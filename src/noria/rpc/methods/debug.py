@@ -9,6 +9,7 @@ from msgspec import Raw
 
 from noria.rpc.context import Context
 from noria.rpc.errors import RpcError, invalid_params, server_error
+from noria.rpc.methods.eth import get_raw_transaction_by_hash
 from noria.rpc.params import (
     DATA,
     LATEST,
@@ -38,11 +39,11 @@ class _TraceOptions(msgspec.Struct, frozen=True):
     blockOverrides: Raw = Raw(b"null")
 
 
-def _options(text: bytes, place: int) -> _TraceOptions:
+def _options(text: bytes, index: int) -> _TraceOptions:
     try:
         options = msgspec.json.decode(text, type=_TraceOptions | None) or _TraceOptions()
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise invalid_params(f"invalid argument {place}: {error}") from None
+        raise invalid_params(f"invalid argument {index}: {error}") from None
     if options.tracer != "callTracer":
         named = "the default struct logger" if options.tracer is None else f'tracer "{options.tracer[:64]}"'
         raise unsupported_tracer(named)
@@ -98,12 +99,7 @@ async def trace_call(
 @registry.method("debug_getRawTransaction", nullable(DATA))
 def get_raw_transaction(context: Context, transaction_hash: HashArg) -> str:
     """Return a transaction of the canonical chain or of the mempool in its network encoding."""
-    engine = context.node.engine
-    location = engine.transaction_location(transaction_hash)
-    if location is not None:
-        return "0x" + (engine.raw_transaction(location[0], location[2]) or b"").hex()
-    pending = context.node.chain.mempool.get(transaction_hash)
-    return "0x" if pending is None else "0x" + pending.raw.hex()
+    return get_raw_transaction_by_hash(context, transaction_hash) or "0x"
 
 
 @registry.method("debug_getRawBlock", DATA)

@@ -143,8 +143,8 @@ async def sign_typed(context: Context, address: AddressArg, document: JsonArg) -
 async def mine(context: Context, options: _MineArg = (None, 1)) -> str:
     """Mine one block, or several; the first gets the given timestamp in seconds."""
     timestamp, blocks = options
-    for place in range(blocks):
-        await context.node.chain.mine(timestamp if place == 0 else None)
+    for index in range(blocks):
+        await context.node.chain.mine(timestamp if index == 0 else None)
     return "0x0"
 
 

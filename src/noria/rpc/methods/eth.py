@@ -274,7 +274,7 @@ def get_transaction_receipt(context: Context, transaction_hash: HashArg) -> Raw 
     return None if location is None else _raw(engine.receipt_json(location[0], location[2]))
 
 
-async def _send_together(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
+async def _send_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
     outcomes = await context.node.chain.submit([arguments[0] for arguments in calls])
     return [
         rpc_error(outcome, "eth_sendRawTransaction")
@@ -284,7 +284,7 @@ async def _send_together(context: Context, calls: Sequence[tuple[Any, ...]]) -> 
     ]
 
 
-@registry.method("eth_sendRawTransaction", HASH, batch=_send_together)
+@registry.method("eth_sendRawTransaction", HASH, batch=_send_batch)
 async def send_raw_transaction(context: Context, transaction: DataArg) -> str:
     """Submit a signed transaction in its network encoding and return its hash."""
     return await submit_one(context, transaction)

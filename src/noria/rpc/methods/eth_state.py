@@ -116,30 +116,30 @@ def _call_each(
     return answers
 
 
-async def _call_together(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
+async def _call_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
     node = context.node
     deadline = time.monotonic() + node.config.request_seconds
     answers: list[Any] = [None] * len(calls)
     last: BlockRef | None = None
     block_hash = b""
-    ready, places = [], []
-    for place, (request, block, state_overrides, block_overrides) in enumerate(calls):
+    ready, indices = [], []
+    for index, (request, block, state_overrides, block_overrides) in enumerate(calls):
         try:
             if block is not last:
                 block_hash, last = node.state_hash(block), block
         except Exception as error:
-            answers[place] = rpc_error(error, "eth_call")
+            answers[index] = rpc_error(error, "eth_call")
             continue
         ready.append((block_hash, request, state_overrides, block_overrides))
-        places.append(place)
+        indices.append(index)
     cap, limit = node.config.call_gas_cap, node.config.max_response_bytes
     results = await node.workers.run(_call_each, node.engine, ready, cap, deadline, limit)
-    for place, result in zip(places, results, strict=True):
-        answers[place] = result
+    for index, result in zip(indices, results, strict=True):
+        answers[index] = result
     return answers
 
 
-@registry.method("eth_call", DATA, batch=_call_together)
+@registry.method("eth_call", DATA, batch=_call_batch)
 async def call(
     context: Context,
     transaction: CallArg,
@@ -191,10 +191,10 @@ async def estimate_gas(
 ) -> str:
     """Return the lowest gas limit with which a transaction succeeds on the state of a block."""
     assert transaction is not None
-    return hex(await least_gas(context, transaction, block, state_overrides))
+    return hex(await lowest_gas_limit(context, transaction, block, state_overrides))
 
 
-async def least_gas(
+async def lowest_gas_limit(
     context: Context, transaction: bytes, block: BlockRef = LATEST, state_overrides: bytes | None = None
 ) -> int:
     """Return the lowest gas limit with which a transaction succeeds.

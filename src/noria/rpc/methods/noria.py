@@ -20,7 +20,7 @@ registry: Final = Registry()
 _NUMBER: Final = {"type": "integer", "minimum": 0}
 NOW: Final = -1
 """Sentinel for an omitted epoch argument."""
-LEDGER: Final = 100
+DEFAULT_JOBS: Final = 100
 """Default number of jobs in ``noria_earnings``."""
 
 
@@ -122,7 +122,7 @@ def market(context: Context) -> dict[str, Any] | None:
 
 
 @registry.method("noria_earnings", nullable(an_object("Earnings")))
-async def earnings(context: Context, jobs: CountArg = LEDGER) -> dict[str, Any] | None:
+async def earnings(context: Context, jobs: CountArg = DEFAULT_JOBS) -> dict[str, Any] | None:
     """Return the earnings of this node's miner, in total and for its latest jobs."""
     try:
         return await _view(context).earnings(jobs)

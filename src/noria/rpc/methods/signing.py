@@ -10,7 +10,7 @@ import msgspec
 from noria.rpc.context import Context
 from noria.rpc.errors import ParamError, invalid_params, server_error
 from noria.rpc.methods.eth import current_tip
-from noria.rpc.methods.eth_state import least_gas
+from noria.rpc.methods.eth_state import lowest_gas_limit
 from noria.rpc.params import MAX_UINT256, address, data, hash32, quantity
 
 
@@ -80,7 +80,7 @@ async def complete(
         nonce = node.engine.account(node.chain.head.hash, sender).nonce
         fields["nonce"] = node.chain.mempool.pending_nonce(sender, nonce)
     if "gas" not in fields:
-        fields["gas"] = await least_gas(context, text)
+        fields["gas"] = await lowest_gas_limit(context, text)
     return sender, fields
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from noria.market.miner.outputs import Outputs
+from noria.market.miner.output_store import Outputs
 from noria.work.blobs import BlobStore
 from noria.work.ids import BlobId, ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
@@ -44,43 +44,41 @@ def before_it_is_stored(monkeypatch: pytest.MonkeyPatch, store: BlobStore, event
     monkeypatch.setattr(store, "put", late)
 
 
-def test_an_output_that_comes_when_its_place_is_over_is_not_held(
+def test_an_output_that_comes_when_its_assignment_is_over_is_not_held(
     monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: Outputs
 ) -> None:
-    turn = outputs.begin(1)
+    generation = outputs.begin(1)
     before_it_is_stored(monkeypatch, store, lambda: outputs.release(1))
-    outputs.keep(1, turn, NAME, DATA)
-    outputs.drop(1, turn, NAME)
+    outputs.keep(1, generation, NAME, DATA)
+    outputs.drop(1, generation, NAME)
     assert (store.holders(NAME), outputs.total(1)) == ([], 0)
-    outputs.keep(1, turn, NAME, DATA)
+    outputs.keep(1, generation, NAME, DATA)
     assert (store.holders(NAME), outputs.total(1)) == ([], 0)
 
 
 @pytest.mark.parametrize("untaken", [0, 1])
-def test_an_output_that_comes_when_its_place_has_its_next_turn_changes_nothing(
+def test_an_output_of_an_earlier_generation_is_ignored(
     monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: Outputs, untaken: int
 ) -> None:
     store.put(DATA)
-    turn = outputs.begin(1)
+    generation = outputs.begin(1)
     turns: list[int] = []
 
-    def take_on() -> None:
+    def activate() -> None:
         turns.append(outputs.begin(1))
         outputs.resume(1, turns[0], [(NAME, len(DATA))] * untaken)
 
-    before_it_is_stored(monkeypatch, store, take_on)
-    outputs.keep(1, turn, NAME, DATA)
+    before_it_is_stored(monkeypatch, store, activate)
+    outputs.keep(1, generation, NAME, DATA)
     expected = (["output/1"] * untaken, len(DATA) * untaken)
     assert (store.holders(NAME), outputs.total(1)) == expected
-    outputs.drop(1, turn, NAME)
+    outputs.drop(1, generation, NAME)
     assert (store.holders(NAME), outputs.total(1)) == expected
     outputs.drop(1, turns[0], NAME)
     assert (store.holders(NAME), outputs.total(1)) == ([], 0)
 
 
-def test_what_an_earlier_turn_drops_late_stays_for_the_results_of_this_one(
-    store: BlobStore, outputs: Outputs
-) -> None:
+def test_a_late_drop_does_not_affect_the_next_generation(store: BlobStore, outputs: Outputs) -> None:
     first = outputs.begin(1)
     for _ in range(2):
         outputs.keep(1, first, NAME, DATA)
@@ -97,16 +95,16 @@ def test_what_an_earlier_turn_drops_late_stays_for_the_results_of_this_one(
     assert store.holders(NAME) == []
 
 
-async def test_a_place_that_is_taken_on_again_holds_the_outputs_of_its_results_and_no_others(
+async def test_reactivation_pins_only_the_outputs_of_released_results(
     tmp_path: Path, pool: WorkerPool, pinned: dict[ProgramId, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program, path = program_id(COPIES), tmp_path / "copies.wasm"
     path.write_bytes(COPIES)
     entered, go_on = threading.Event(), threading.Event()
     async with a_miner(tmp_path / "m", pool, {**pinned, program: path}) as miner:
-        boss = await copying(miner, program)
-        await boss.order(boss.unit(0, LONG), allow=ENOUGH)
-        await boss.collect_all(1, taken=[])
+        requester = await copying(miner, program)
+        await requester.order(requester.unit(0, LONG), voucher=ENOUGH)
+        await requester.collect_all(1, taken=[])
         store, assignments = miner.deliveries._store, miner.service._assignments
 
         def wait() -> None:
@@ -114,21 +112,21 @@ async def test_a_place_that_is_taken_on_again_holds_the_outputs_of_its_results_a
             assert go_on.wait(20)
 
         before_it_is_stored(monkeypatch, store, wait)
-        await boss.order(boss.unit(1, LONG))
+        await requester.order(requester.unit(1, LONG))
         try:
             await asyncio.to_thread(entered.wait, 20)
-            live = assignments.at(1, 0)
-            assert live is not None
-            await assignments._let_go(live)
-            await boss.hello()
+            active = assignments.at(1, 0)
+            assert active is not None
+            await assignments._evict(active)
+            await requester.hello()
         finally:
             go_on.set()
         # Run another unit to let the clean-up of the previous one finish.
-        await boss.order(boss.unit(2, LONG + b"2"))
-        await boss.collect_all(2, taken=[])
-        await miner.settled(lambda: len(assignments._tasks) == len(list(assignments)))
+        await requester.order(requester.unit(2, LONG + b"2"))
+        await requester.collect_all(2, taken=[])
+        await miner.wait_until(lambda: len(assignments._tasks) == len(list(assignments)))
         name = blob_id(LONG * LONG_TURNS)
         assert store.holders(name) == ["output/1"]
-        assert await boss.read(0, 0)
-        await boss.collect(0, taken=[0, 2])
-        await miner.settled(lambda: not store.usage().pinned_bytes)
+        assert await requester.read(0, 0)
+        await requester.collect(0, taken=[0, 2])
+        await miner.wait_until(lambda: not store.usage().pinned_bytes)

@@ -13,7 +13,7 @@ from typing import Final
 
 MAX_DEPTH: Final = 1_000
 MAX_VALUES: Final = 250_000
-HARMLESS: Final = 10_000
+SAFE_DEPTH: Final = 10_000
 """A nesting depth that cannot overflow any thread's stack."""
 
 _STRINGS_AND_OTHERS: Final = re.compile(rb'"(?:[^"\\]|\\.)*+"?|[^"\[\]{}]++', re.DOTALL)
@@ -28,7 +28,7 @@ def has_too_many_values(text: bytes | str) -> bool:
 
 def is_simple(text: bytes | str) -> bool:
     """Return whether the text has too few brackets to be dangerous. Fast, and true for most requests."""
-    return _brackets(text) <= HARMLESS
+    return _brackets(text) <= SAFE_DEPTH
 
 
 def _brackets(text: bytes | str) -> int:

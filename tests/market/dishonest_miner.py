@@ -69,7 +69,7 @@ OUTCOMES: dict[str, Callable[[Outcome], Outcome]] = {
 }
 
 
-class LyingPool(WorkerPool):
+class DishonestPool(WorkerPool):
     """A pool that alters the outcomes of its workers."""
 
     change: Callable[[Outcome], Outcome]
@@ -85,30 +85,30 @@ class LyingPool(WorkerPool):
         return super().put(unit, **settings)
 
 
-def lie_about_outcomes(change: Callable[[Outcome], Outcome]) -> None:
+def falsify_outcomes(change: Callable[[Outcome], Outcome]) -> None:
     """Apply `change` to the outcome of every successful market unit."""
-    LyingPool.change = staticmethod(change)
-    market.WorkerPool = LyingPool  # type: ignore[attr-defined]
+    DishonestPool.change = staticmethod(change)
+    market.WorkerPool = DishonestPool  # type: ignore[attr-defined]
 
 
-def lie_after_the_seal() -> None:
+def reveal_another_result() -> None:
     """Reveal a result that differs from the commitment, as a miner that copies results would have to."""
-    open_units = Assignment.open
+    reveal_units = Assignment.reveal
 
     def opened(self: Assignment, numbers: Any) -> None:
         for number in numbers:
             unit = self.units.get(number)
-            if unit is not None and unit.finished is not None and unit.sealed:
+            if unit is not None and unit.finished is not None and unit.commit_first:
                 output = b"a copied result"
                 unit.finished = dataclasses.replace(
                     unit.finished, output=output, output_id=blob_id(output), output_bytes=len(output)
                 )
-            open_units(self, [number])
+            reveal_units(self, [number])
 
-    Assignment.open = opened  # type: ignore[method-assign]
+    Assignment.reveal = opened  # type: ignore[method-assign]
 
 
-def bill_for_nothing() -> None:
+def bill_for_phantom_units() -> None:
     """Issue receipts for units that were never ordered, up to the voucher total."""
     release = Assignment.release
 
@@ -131,13 +131,13 @@ def bill_for_nothing() -> None:
 
 
 if __name__ == "__main__":
-    lie = sys.argv.pop(1)
-    if lie in OUTCOMES:
-        lie_about_outcomes(OUTCOMES[lie])
-    elif lie == "copies":
-        lie_after_the_seal()
-    elif lie == "phantoms":
-        bill_for_nothing()
+    fault = sys.argv.pop(1)
+    if fault in OUTCOMES:
+        falsify_outcomes(OUTCOMES[fault])
+    elif fault == "copies":
+        reveal_another_result()
+    elif fault == "phantoms":
+        bill_for_phantom_units()
     else:
-        raise SystemExit(f"unknown fault: {lie}")
+        raise SystemExit(f"unknown fault: {fault}")
     main()

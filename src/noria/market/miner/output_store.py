@@ -16,24 +16,24 @@ from noria.work.ids import BlobId
 class _Held:
     """One generation of an assignment's outputs: reference count and size of each, and total bytes."""
 
-    turn: int
+    generation: int
     outputs: dict[BlobId, tuple[int, int]] = field(default_factory=dict)
     total: int = 0
 
     def add(self, output: BlobId, size: int) -> None:
-        needed, _ = self.outputs.get(output, (0, size))
-        self.total += 0 if needed else size
-        self.outputs[output] = needed + 1, size
+        references, _ = self.outputs.get(output, (0, size))
+        self.total += 0 if references else size
+        self.outputs[output] = references + 1, size
 
     def remove(self, output: BlobId) -> bool:
         """Remove one reference; return whether it was the last."""
-        needed, size = self.outputs.get(output, (0, 0))
-        if needed > 1:
-            self.outputs[output] = needed - 1, size
-        elif needed:
+        references, size = self.outputs.get(output, (0, 0))
+        if references > 1:
+            self.outputs[output] = references - 1, size
+        elif references:
             del self.outputs[output]
             self.total -= size
-        return needed == 1
+        return references == 1
 
 
 class Outputs:
@@ -52,22 +52,22 @@ class Outputs:
     def __init__(self, store: BlobStore) -> None:
         self._store = store
         self._assignments: dict[int, _Held] = {}
-        self._turn = 0
+        self._generation = 0
         self._lock = threading.Lock()
 
-    def total(self, assignment: int) -> int:
+    def total(self, assignment_id: int) -> int:
         """Return the total bytes of an assignment's outputs, without disk access."""
-        held = self._assignments.get(assignment)
+        held = self._assignments.get(assignment_id)
         return 0 if held is None else held.total
 
-    def begin(self, assignment: int) -> int:
+    def begin(self, assignment_id: int) -> int:
         """Start an empty generation for an assignment and return its number, without disk access."""
         with self._lock:
-            self._turn += 1
-            self._assignments[assignment] = _Held(self._turn)
-            return self._turn
+            self._generation += 1
+            self._assignments[assignment_id] = _Held(self._generation)
+            return self._generation
 
-    def keep(self, assignment: int, turn: int, output: BlobId, data: bytes) -> None:
+    def keep(self, assignment_id: int, generation: int, output: BlobId, data: bytes) -> None:
         """Store an output and add a reference to it, unless the generation has ended.
 
         Raises
@@ -76,54 +76,54 @@ class Outputs:
             If storing the output fails.
         """
         with self._lock:
-            held = self._of(assignment, turn)
+            held = self._current(assignment_id, generation)
             if held is None:
                 return
             held.add(output, len(data))
         try:
-            self._store.put(data, holder=_holder(assignment))
+            self._store.put(data, holder=_holder(assignment_id))
         except BaseException:
-            self.drop(assignment, turn, output)
+            self.drop(assignment_id, generation, output)
             raise
         with self._lock:
-            now = self._assignments.get(assignment)
+            now = self._assignments.get(assignment_id)
             if now is not held and (now is None or output not in now.outputs):
                 # The generation ended during the write.
-                self._store.unpin(output, _holder(assignment))
+                self._store.unpin(output, _holder(assignment_id))
 
-    def drop(self, assignment: int, turn: int, output: BlobId) -> None:
+    def drop(self, assignment_id: int, generation: int, output: BlobId) -> None:
         """Remove one reference to an output, unless the generation has ended."""
         with self._lock:
-            held = self._of(assignment, turn)
+            held = self._current(assignment_id, generation)
             if held is not None and held.remove(output):
                 # Unpin under the lock, so that a concurrent `keep` of the same output pins it afterwards.
-                self._store.unpin(output, _holder(assignment))
+                self._store.unpin(output, _holder(assignment_id))
 
-    def resume(self, assignment: int, turn: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
+    def resume(self, assignment_id: int, generation: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
         """Replace an assignment's pinned outputs with `outputs`, given as (id, size in bytes)."""
-        held = _Held(turn)
+        held = _Held(generation)
         for output, size in outputs:
             held.add(output, size)
         with self._lock:
-            self._assignments[assignment] = held
+            self._assignments[assignment_id] = held
             # A temporary holder keeps the outputs pinned while the old pins are released.
-            now, meanwhile = _holder(assignment), f"next-{_holder(assignment)}"
-            for pinned, released in ((meanwhile, now), (now, meanwhile)):
+            now, temporary = _holder(assignment_id), f"next-{_holder(assignment_id)}"
+            for pinned, released in ((temporary, now), (now, temporary)):
                 for output in held.outputs:
                     with suppress(BlobMissing):
                         self._store.pin(output, pinned)
                 self._store.release(released)
 
-    def release(self, assignment: int) -> None:
+    def release(self, assignment_id: int) -> None:
         """Unpin all outputs of an assignment and end its generation."""
         with self._lock:
-            self._assignments.pop(assignment, None)
-            self._store.release(_holder(assignment))
+            self._assignments.pop(assignment_id, None)
+            self._store.release(_holder(assignment_id))
 
-    def _of(self, assignment: int, turn: int) -> _Held | None:
-        held = self._assignments.get(assignment)
-        return held if held is not None and held.turn == turn else None
+    def _current(self, assignment_id: int, generation: int) -> _Held | None:
+        held = self._assignments.get(assignment_id)
+        return held if held is not None and held.generation == generation else None
 
 
-def _holder(assignment: int) -> str:
-    return f"output/{assignment}"
+def _holder(assignment_id: int) -> str:
+    return f"output/{assignment_id}"
