@@ -4,24 +4,24 @@
 """
 @title Consensus
 @license Apache-2.0
-@notice What block validity depends on, kept in state so that a node can start from any trusted state root:
-        the prevRandao of the last 8192 blocks, the lottery's randomness, checkpoints and the votes counted
-        towards them, who sleeps, and the root of each epoch's snapshot.
-@dev One call at the start of each block writes it all. What that call is given has been derived by every node from
-     the block and the parent's state alone, and checked there (signatures, weights); the contract checks only that it
-     fits, computes what follows from it by itself (randomness, sources and finality of checkpoints), and passes on
-     what concerns the other contracts. A block whose call fails is invalid, so nothing here may fail for a valid one.
+@notice Stores the data that block validity depends on, so that a node can start from any trusted state root:
+        the prevRandao of the last 8192 blocks, the lottery's randomness, checkpoints and their votes, inactive
+        miners, and the root of each epoch's snapshot.
+@dev One system call at the start of each block writes this state. Every node derives the arguments from the
+     block and the parent's state, and verifies signatures and weights itself. The contract checks the arguments
+     for consistency, derives randomness, sources and finality, and calls the other contracts. A failed call
+     invalidates the block, so the call must never fail for a valid block.
 
-     prevRandao: block n keeps its value in slot n mod 8192. A slot is never emptied: the block that is 8192 younger
-     overwrites it, so the checks of the number alone decide what may be answered. Blocks are numbered without gaps
-     and each makes the call once, before its transactions; so a slot inside the window holds its own block's value,
-     except before the first call: `_first_block` tells where the history begins. The current block is answered from
-     its header, so that a call simulated on a block that is still to be built never reads its slot's former value.
+     prevRandao: block n stores its value in storage slot n mod 8192. Slots are overwritten, never cleared, so
+     only the checks of the block number prevent stale answers. Block numbers are consecutive and each block
+     makes the call once, before its transactions. Each slot in the window therefore holds its own block's
+     value, from `_first_block` on. The current block's value comes from its header, so a call simulated on a
+     pending block never reads the slot's previous value.
 
-     Votes: the n-th epoch for which votes can be counted has row n mod (LEAK + 2) of the tables below. Bit i of word w
-     in a row is the miner with index 256·w + i in MinerRegistry. Words of `_members` are valid below `_member_words`,
-     words of `_voted` where `_touched` says so; what an older epoch left beyond is ignored and overwritten, which costs
-     less than clearing it.
+     Votes: the n-th tally uses row n mod (LEAK + 2) of the tables below. Bit i of word w in a row is the miner
+     with index 256·w + i in MinerRegistry. A word of `_members` is valid below `_member_words`. A word of
+     `_voted` is valid if its bit in `_touched` is set. Ignoring and overwriting stale words is cheaper than
+     clearing them.
 """
 
 interface MinerRegistry:
@@ -39,19 +39,19 @@ struct Checkpoint:
     epoch: uint256
     root: bytes32
 
-# What votes with one target epoch are for, and by whose weight they count.
+# The vote of one target epoch, and the epoch whose snapshot gives the weights.
 struct Tally:
     target: Checkpoint
     source: Checkpoint
     voting_epoch: uint256
 
-# Votes for one target that a block adds, and whether its target is justified with them.
+# A block's votes for one target, and whether the target is justified after them.
 struct Ballot:
     epoch: uint256
     voters: DynArray[uint256, 256]
     justified: bool
 
-# Miners of one word that have fallen asleep.
+# One bitfield word of newly inactive miners.
 struct Sleepers:
     word: uint256
     miners: uint256
@@ -65,22 +65,23 @@ struct Finality:
     justified: Checkpoint
     finalised: Checkpoint
 
-# The caller that the protocol uses for its own calls (as in EIP-4788 and EIP-2935). Nobody holds its key.
+# The sender of system calls, as in EIP-4788 and EIP-2935. The address has no known key.
 SYSTEM: constant(address) = 0xffffFFFfFFffffffffffffffFfFFFfffFFFfFFfE
-# EIP-4788: the parent's root by the block's time, written before this contract is called.
+# EIP-4788 maps the block's timestamp to its parent root. The engine writes it before calling this contract.
 BEACON_ROOTS: constant(address) = 0x000F3df6D732807Ef1319fB7B8bB8522d0Beac02
 BLAKE3: constant(address) = 0x4e6f726961000000000000000000000000000101
 MINER_REGISTRY: constant(address) = 0x4E6f726961000000000000000000000000000002
 WORK_LEDGER: constant(address) = 0x4E6f726961000000000000000000000000000003
 REWARD_POOL: constant(address) = 0x4E6f726961000000000000000000000000000008
 
-# Blocks whose prevRandao can be asked for, the current one included.
+# Number of blocks with a readable prevRandao, including the current one.
 HISTORY: constant(uint256) = 8192
 # 65,536 miners in words of 256 bits.
 WORDS: constant(uint256) = 256
-# Most miners that one block punishes, so that the call's gas is bounded; the others follow in later blocks.
+# Maximum miners that one block slashes, which bounds the call's gas. Later blocks slash the rest.
 GUILTY_MAX: constant(uint256) = 16
-# Most words of sleepers in one call, likewise. Sleepers stay in the voting set for two epochs more, time enough for all.
+# Maximum words of newly inactive miners per call, also to bound gas. These miners stay in the voting set for two more
+# epochs, which is enough to record all of them.
 SLEEPERS_MAX: constant(uint256) = 128
 
 GENESIS_SECONDS: immutable(uint256)
@@ -88,10 +89,10 @@ SLOT_SECONDS: immutable(uint256)
 EPOCH_SLOTS: immutable(uint256)
 LEAK_EPOCHS: immutable(uint256)
 
-# The ring stays at the first 8192 slots; later duties declare their storage below what stands here.
+# The ring must occupy the first 8192 slots. Declare new storage variables after the existing ones.
 _ring: bytes32[HISTORY]
 
-# Number of the first block that made the call; 0 while there was none (genesis makes no call).
+# Number of the first block that made the call; 0 until then (genesis makes no call).
 _first_block: uint256
 
 # Root of genesis, the parent of the first block.
@@ -105,7 +106,7 @@ _running: bytes32
 _justified: Checkpoint
 _finalised: Checkpoint
 
-# Number of epochs for which votes could be counted so far, and a row for each of the latest.
+# Number of tallies opened so far. The tables hold one row for each recent tally.
 ballots: public(uint256)
 _tallies: Tally[65538]
 _touched: uint256[65538]
@@ -113,14 +114,14 @@ _member_words: uint256[65538]
 _members: uint256[WORDS][65538]
 _voted: uint256[WORDS][65538]
 
-# Who has been silent for too long, by index; bit w of the first is set where word w may not be zero.
+# Bitfield of inactive miners by index. Bit w of `_asleep_words` is set if word w can be non-zero.
 _asleep_words: uint256
 _asleep: uint256[WORDS]
 
-# First block of the last block's epoch; that of genesis counts as the first of its own.
+# Number of the first block of the latest epoch. Genesis is the first block of epoch 0.
 _epoch_start: uint256
 
-# Root of the snapshot of an epoch, from the first block of the epoch before it on.
+# Snapshot root of each epoch e, available from the first block of epoch e - 1.
 snapshot_root: public(HashMap[uint256, bytes32])
 
 @deploy
@@ -135,7 +136,7 @@ def __init__(genesis_seconds: uint256, slot_seconds: uint256, epoch_slots: uint2
 @external
 def begin_block(prev_randao: bytes32):
     """
-    @notice The block-start call of a development chain, whose blocks are not drawn and not voted on.
+    @notice Start a block of a development chain, which has no lottery and no votes.
     @param prev_randao This block's prevRandao.
     """
     self._begin(prev_randao)
@@ -157,16 +158,16 @@ def begin_slot(
     guilty: DynArray[address, GUILTY_MAX],
 ):
     """
-    @notice The block-start call of a chain whose blocks are drawn by the lottery.
+    @notice Start a block of a consensus chain. Below, e is the block's epoch and p is the parent's.
     @param prev_randao This block's prevRandao.
-    @param vrf_proof The signature that won the slot.
-    @param snapshot_roots In the first block of an epoch e after one of epoch p: the roots of the snapshots of
-           max(p + 2, e - 1) to e + 1; in the chain's first block of max(0, e - 1) to e + 1; otherwise empty.
-    @param members In the first block of an epoch e: who may vote in max(p + 1, e - 1) to e; otherwise empty.
-    @param fallen_asleep In the first block of an epoch: who has now been silent for LEAK epochs; the lowest
-           128 words, in ascending order.
-    @param votes The votes in this block, at most once for each of the two latest epochs.
-    @param guilty Whom the evidence in this block convicts, the first 16.
+    @param vrf_proof The lottery proof that won the slot.
+    @param snapshot_roots In an epoch's first block, the roots of snapshots max(p + 2, e - 1) to e + 1. In the
+           chain's first block, those of max(0, e - 1) to e + 1. Otherwise empty.
+    @param members In an epoch's first block, the voting sets of max(p + 1, e - 1) to e. Otherwise empty.
+    @param fallen_asleep In an epoch's first block, the miners that have now missed LEAK epochs of votes: the lowest
+           128 non-zero words, in ascending order.
+    @param votes The block's votes: at most one ballot for each of the two latest epochs.
+    @param guilty The first 16 miners that the block's evidence convicts.
     """
     first: bool = self._begin(prev_randao)
     slot: uint256 = self._slot()
@@ -203,7 +204,7 @@ def begin_slot(
 
 @internal
 def _begin(prev_randao: bytes32) -> bool:
-    # Whether this is the chain's first block.
+    # Returns whether this is the chain's first block.
     assert msg.sender == SYSTEM, "Consensus: only the protocol may begin a block"
     assert prev_randao == block.prevrandao, "Consensus: not the prevRandao of this block"
     self._ring[block.number % HISTORY] = prev_randao
@@ -230,7 +231,7 @@ def _store_snapshot_roots(first: bool, before: uint256, epoch: uint256, roots: D
 
 @internal
 def _open(before: uint256, epoch: uint256, members: DynArray[DynArray[uint256, WORDS], 2]):
-    # Votes for the epoch before count too, as long as no block has begun a later one.
+    # Votes for the previous epoch also count, until a block starts a later epoch.
     start: uint256 = max(before + 1, epoch - 1)
     assert start + len(members) == epoch + 1, "Consensus: not the voters of each epoch that begins"
     target_root: bytes32 = self._parent_root()
@@ -292,7 +293,7 @@ def _count(ballot: Ballot):
 @external
 def wake(index: uint256):
     """
-    @notice MinerRegistry tells that a miner has registered or called `wake`.
+    @notice Reactivate a miner. MinerRegistry calls this when the miner registers or calls `wake`.
     """
     assert msg.sender == MINER_REGISTRY, "Consensus: only MinerRegistry wakes miners"
     w: uint256 = index // 256
@@ -302,7 +303,7 @@ def wake(index: uint256):
         if asleep == 0:
             self._asleep_words &= ~(1 << w)
 
-# ---------------------------------------------------------------- what anybody may ask
+# ---------------------------------------------------------------- views
 
 @external
 @view
@@ -318,7 +319,7 @@ def prev_randao(block_number: uint256) -> bytes32:
 @view
 def draw_randao(block_number: uint256) -> bytes32:
     """
-    @notice As `prev_randao`, but of no block before the current epoch: of its first block instead.
+    @notice Like `prev_randao`, but uses the current epoch's first block if `block_number` is earlier.
     """
     return self._prev_randao(max(block_number, self._epoch_start))
 
@@ -337,7 +338,7 @@ def _prev_randao(block_number: uint256) -> bytes32:
 @view
 def randomness() -> Randomness:
     """
-    @notice The lottery's randomness after the last block: its epoch, that epoch's eta, and what later ones come from.
+    @notice The lottery's randomness after the last block: its epoch, that epoch's eta, and the running value.
     """
     return Randomness(epoch=self._epoch, eta=self._eta, running=self._running)
 
@@ -353,7 +354,7 @@ def finality() -> Finality:
 @view
 def tally(n: uint256) -> Tally:
     """
-    @notice What the votes of the n-th epoch with votes are for; n is below `ballots`, at most LEAK + 2 below.
+    @notice Target, source and voting epoch of the n-th tally, for `ballots` - (LEAK + 2) <= n < `ballots`.
     """
     return self._tallies[self._row(n)]
 
@@ -361,7 +362,7 @@ def tally(n: uint256) -> Tally:
 @view
 def members(n: uint256, words: uint256) -> DynArray[uint256, WORDS]:
     """
-    @notice Who may vote in the n-th epoch with votes, in the first words of the row.
+    @notice The first `words` bitfield words of the n-th tally's voting set.
     """
     row: uint256 = self._row(n)
     valid: uint256 = self._member_words[row]
@@ -377,7 +378,7 @@ def members(n: uint256, words: uint256) -> DynArray[uint256, WORDS]:
 @view
 def voted(n: uint256, words: uint256) -> DynArray[uint256, WORDS]:
     """
-    @notice Who has voted in the n-th epoch with votes, in the first words of the row.
+    @notice The first `words` bitfield words of the miners that voted in the n-th tally.
     """
     row: uint256 = self._row(n)
     touched: uint256 = self._touched[row]
@@ -393,14 +394,14 @@ def voted(n: uint256, words: uint256) -> DynArray[uint256, WORDS]:
 @view
 def asleep(words: uint256) -> DynArray[uint256, WORDS]:
     """
-    @notice Who sleeps, in the first words of the set.
+    @notice The first `words` bitfield words of the inactive miners.
     """
     found: DynArray[uint256, WORDS] = []
     for w: uint256 in range(words, bound=WORDS):
         found.append(self._asleep[w])
     return found
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- internal functions
 
 @internal
 @view

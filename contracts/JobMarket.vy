@@ -4,12 +4,13 @@
 """
 @title JobMarket
 @license Apache-2.0
-@notice Jobs, their miners, and the money that waits for them.
-@dev A job's budget is here from `open` on, divided into what is free and a cap for each place. A place's miner
-     commits batches in Settlement, which asks for their price with `withdraw` once it is due. What no batch has been
-     committed against goes back with `refund`.
+@notice Stores jobs and their assignments, and holds their budgets in escrow. The ABI calls an assignment a
+        `place`.
+@dev `open` deposits a job's budget, which consists of a free part and a cap for each assignment. An
+     assignment's miner commits batches to Settlement, which collects their price with `withdraw` when it is
+     due. `refund` returns the uncommitted budget.
 
-     The balance is, over all jobs, what has been put in and neither been withdrawn nor gone back, and `owed`.
+     The contract's balance is all deposits, minus withdrawals and refunds, plus `owed`.
 """
 
 interface Consensus:
@@ -28,7 +29,7 @@ interface ProgramRegistry:
     def program(program_id: bytes32) -> (address, uint256): view
 
 struct Job:
-    # 0 for none, 1 open, 2 assigned, 3 closing, 4 ended.
+    # 0 unknown, 1 open, 2 assigned, 3 closing, 4 ended.
     state: uint256
     requester: address
     session_key: address
@@ -36,7 +37,7 @@ struct Job:
     opened_block: uint256
     # 0 before `close`.
     closing_block: uint256
-    # Places asked for, and those that there are.
+    # Requested and actual number of assignments.
     miners: uint256
     places: uint256
     replicas: uint256
@@ -44,7 +45,7 @@ struct Job:
     directed: bool
     # Wei per fuel, royalty included.
     max_price: uint256
-    # Wei that no place may charge yet, and a place's first cap.
+    # Budget outside all caps, and the initial cap of an assignment, in wei.
     free: uint256
     share: uint256
     # Unix seconds; 0 for none.
@@ -57,13 +58,13 @@ struct Place:
     miner: address
     # Wei per fuel, without royalty.
     price: uint256
-    # Wei that it may charge, and that its batches have charged.
+    # Maximum total charge, and the total price of the committed batches, in wei.
     cap: uint256
     committed: uint256
     # Index of its next receipt.
     next_index: uint256
 
-# What Settlement needs of a place.
+# The assignment data that Settlement needs.
 struct Hired:
     miner: address
     price: uint256
@@ -71,7 +72,7 @@ struct Hired:
     royalty: uint256
     requester: address
     session_key: address
-    # Whether its batches may become weight.
+    # Whether the assignment's batches can earn credit.
     creditable: bool
 
 event Opened:
@@ -127,7 +128,7 @@ LOW_160: constant(uint256) = 2**160 - 1
 LOW_40: constant(uint256) = 2**40 - 1
 LOW_32: constant(uint256) = 2**32 - 1
 
-# Where the parts of a job's first word lie; the lowest 160 bits are the requester.
+# Bit offsets in a job's first word. The lowest 160 bits hold the requester.
 OPENED_AT: constant(uint256) = 160
 CLOSING_AT: constant(uint256) = 192
 MINERS_AT: constant(uint256) = 224
@@ -138,12 +139,12 @@ STATE_BITS: constant(uint256) = 7 << 248
 OPEN_INPUTS: constant(uint256) = 1 << 251
 DIRECTED: constant(uint256) = 1 << 252
 ROYAL: constant(uint256) = 1 << 253
-# A place's account has been written; before that its cap is the job's share.
+# Set once an assignment's account word is stored. Until then its cap is the job's share.
 WRITTEN: constant(uint256) = 1 << 255
 
 CLOSE_BLOCKS: immutable(uint256)
 
-# Jobs count from 1.
+# Job numbers start at 1.
 job_count: public(uint256)
 
 # state and flags | replicas (8) | places (8) | miners (8) | closing block (32) | opened block (32) | requester (160)
@@ -153,14 +154,14 @@ _money: HashMap[uint256, uint256]
 # highest price (96) | session key (160)
 _keys: HashMap[uint256, uint256]
 _terms: HashMap[uint256, bytes32]
-# royalty (96) | developer (160); only where there is a royalty
+# royalty (96) | developer (160); stored only if there is a royalty
 _royalties: HashMap[uint256, uint256]
 
 # Both by job << 12 | k: price (96) | miner (160), and WRITTEN | next index (44) | committed (96) | cap (96).
 _hired: HashMap[uint256, uint256]
 _accounts: HashMap[uint256, uint256]
 
-# Wei that could not be paid because the recipient refused them.
+# Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
 
 @deploy
@@ -176,16 +177,16 @@ def open(
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256,
 ) -> uint256:
     """
-    @notice Open a job, with the value sent as budget. Its miners are drawn by `assign`.
-    @param program_id What runs.
-    @param details_hash Hash of whatever else requester and miners have agreed on.
-    @param session_key Who may sign for the job besides the requester; the zero address for nobody.
-    @param max_price Wei per fuel, royalty included, at most.
-    @param miners Places to draw, 1 to 16.
-    @param replicas How many of them each unit goes to.
-    @param is_public Whether inputs may be shown to anybody, as credit needs.
-    @param share First cap of each place, wei.
-    @param deadline Unix seconds after which anybody may close the job; 0 for never.
+    @notice Open a job with the value sent as its budget. `assign` then draws its miners.
+    @param program_id Id of the program that the job runs.
+    @param details_hash Hash of the other terms that requester and miners agree on.
+    @param session_key An address that may sign for the job besides the requester; zero for none.
+    @param max_price Maximum price in wei per fuel, including the royalty.
+    @param miners Number of miners to draw, 1 to 16.
+    @param replicas Number of miners that run each unit, 1 to `miners`.
+    @param is_public Whether the inputs may be published. Credit requires this.
+    @param share Initial cap of each assignment, in wei.
+    @param deadline Time in Unix seconds from which any account may close the job; 0 for no deadline.
     @return The job's number.
     """
     job: uint256 = 0
@@ -203,7 +204,7 @@ def open_directed(
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256, named: DynArray[address, MINERS_MAX],
 ) -> uint256:
     """
-    @notice Open a job with miners of one's own choice, each once. They are paid like others, without credit.
+    @notice Open a job with distinct miners that the requester chooses. They are paid but earn no credit.
     """
     assert len(named) == miners, "JobMarket: not as many names as miners"
     job: uint256 = 0
@@ -226,9 +227,9 @@ def open_directed(
 @external
 def extend(job: uint256, share: uint256) -> uint256:
     """
-    @notice Draw one more miner, by this block's prevRandao.
-    @param share Cap of its place, wei, from what is free.
-    @return Its place.
+    @notice Draw one more miner with this block's prevRandao.
+    @param share Cap of the new assignment in wei, taken from the free budget.
+    @return Index of the new assignment.
     """
     head: uint256 = self._require_running(job)
     places: uint256 = (head >> PLACES_AT) & 255
@@ -246,7 +247,7 @@ def extend(job: uint256, share: uint256) -> uint256:
 @payable
 def top_up(job: uint256):
     """
-    @notice Add the value sent to what is free.
+    @notice Add the value sent to the free budget.
     """
     head: uint256 = self._require_requester(job)
     state: uint256 = (head & STATE_BITS) >> STATE_AT
@@ -259,8 +260,8 @@ def top_up(job: uint256):
 @external
 def raise_cap(job: uint256, k: uint256, amount: uint256):
     """
-    @notice Let a place charge more.
-    @param amount Wei, from what is free.
+    @notice Raise an assignment's cap.
+    @param amount Increase in wei, taken from the free budget.
     """
     head: uint256 = self._require_running(job)
     assert k < (head >> PLACES_AT) & 255, "JobMarket: no such place"
@@ -273,8 +274,8 @@ def raise_cap(job: uint256, k: uint256, amount: uint256):
 @external
 def close(job: uint256):
     """
-    @notice End a job: its requester at any time, anybody after its deadline. Miners have T_CLOSE blocks to commit what
-            they were allowed; a job without miners ends at once.
+    @notice Close a job. The requester can do so at any time, and any account after the deadline. Miners then have
+            T_CLOSE blocks to commit the authorised amounts. A job without miners ends at once.
     """
     head: uint256 = self._require_job(job)
     if msg.sender != convert(head & LOW_160, address):
@@ -288,14 +289,15 @@ def close(job: uint256):
         self._heads[job] = (head & ~STATE_BITS) | (CLOSING << STATE_AT) | (block.number << CLOSING_AT)
         log Closing(job=job, last_block=block.number + CLOSE_BLOCKS)
 
-# ---------------------------------------------------------------- for anybody
+# ---------------------------------------------------------------- for any account
 
 @external
 def assign(job: uint256):
     """
-    @notice Draw a job's miners, 2 to 64 blocks after it was opened. Within an epoch the draws are fixed, whoever calls: by the
-            prevRandao of the first block after that in which the job was opened, or of the epoch's first block if that is
-            later, and by the terms with which miners entered the epoch. So nobody who knows them can still change them.
+    @notice Draw a job's miners, 2 to 64 blocks after its opening. The seed is the prevRandao of the block after the
+            opening, or of the epoch's first block if that is later. The draw uses the miners' terms from the start
+            of the epoch. Within an epoch, neither the caller nor a miner that knows the seed can therefore steer
+            the result.
     """
     head: uint256 = self._require_job(job)
     assert (head & STATE_BITS) >> STATE_AT == OPEN, "JobMarket: assigned already, or over"
@@ -307,15 +309,14 @@ def assign(job: uint256):
     places: uint256 = self._draw(job, head, randao, [], miners)
     if places < miners:
         money: uint256 = self._money[job]
-        # The shares of those not found are free.
+        # The shares of unfilled assignments become free budget.
         self._money[job] = money + (miners - places) * ((money >> 96) & WEI_MAX)
     self._heads[job] = (head & ~STATE_BITS) | (ASSIGNED << STATE_AT) | (places << PLACES_AT)
 
 @external
 def refund(job: uint256):
     """
-    @notice Pay back what no place has committed: after the time that `close` gives, or if nobody has assigned the job in
-            time.
+    @notice Return the uncommitted budget, T_CLOSE blocks after `close` or if the job was not assigned in time.
     """
     head: uint256 = self._require_job(job)
     state: uint256 = (head & STATE_BITS) >> STATE_AT
@@ -331,7 +332,7 @@ def refund(job: uint256):
 @external
 def claim():
     """
-    @notice Pay what the sender was owed and could not take.
+    @notice Withdraw the amount owed to the sender from failed transfers.
     """
     amount: uint256 = self.owed[msg.sender]
     assert amount > 0, "JobMarket: nothing is owed"
@@ -345,9 +346,9 @@ def reserve(
     job: uint256, k: uint256, miner: address, fuel: uint256, count: uint256, total: uint256
 ) -> (uint256, Hired):
     """
-    @notice Set the price of a batch aside: within the place's cap and what the requester has allowed.
-    @param total What the place may have charged with this batch, wei.
-    @return Index of the batch's first receipt, and the place.
+    @notice Reserve the price of a batch, within the assignment's cap and the total that the requester authorised.
+    @param total Maximum total charge of the assignment including this batch, in wei.
+    @return Index of the batch's first receipt, and the assignment.
     """
     assert msg.sender == SETTLEMENT, "JobMarket: only Settlement reserves"
     head: uint256 = self._require_job(job)
@@ -370,18 +371,18 @@ def reserve(
 @external
 def withdraw(amount: uint256):
     """
-    @notice Hand over the price of batches that are due; each was reserved.
+    @notice Transfer the reserved price of due batches to Settlement.
     """
     assert msg.sender == SETTLEMENT, "JobMarket: only Settlement withdraws"
     raw_call(SETTLEMENT, b"", value=amount)
 
-# ---------------------------------------------------------------- what anybody may ask
+# ---------------------------------------------------------------- views
 
 @external
 @view
 def hired(job: uint256, k: uint256) -> Hired:
     """
-    @notice What Settlement needs of a place; zeros where there is none.
+    @notice The assignment data that Settlement needs; zeros if the assignment does not exist.
     """
     return self._hired_at(job, k, self._heads[job])
 
@@ -389,7 +390,7 @@ def hired(job: uint256, k: uint256) -> Hired:
 @view
 def job(job: uint256) -> Job:
     """
-    @notice A job; `state` is 0 where there is none.
+    @notice A job's record; `state` is 0 if the job does not exist.
     """
     head: uint256 = self._heads[job]
     money: uint256 = self._money[job]
@@ -419,7 +420,7 @@ def job(job: uint256) -> Job:
 @view
 def place(job: uint256, k: uint256) -> Place:
     """
-    @notice A miner's place in a job; zeros where there is none.
+    @notice Assignment k of a job; zeros if it does not exist.
     """
     if k >= (self._heads[job] >> PLACES_AT) & 255:
         return empty(Place)
@@ -429,7 +430,7 @@ def place(job: uint256, k: uint256) -> Place:
 @view
 def places(job: uint256) -> DynArray[Place, PLACES_MAX]:
     """
-    @notice All places of a job.
+    @notice All assignments of a job.
     """
     found: DynArray[Place, PLACES_MAX] = []
     for k: uint256 in range((self._heads[job] >> PLACES_AT) & 255, bound=PLACES_MAX):
@@ -444,7 +445,7 @@ def close_blocks() -> uint256:
     """
     return CLOSE_BLOCKS
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- internal functions
 
 @internal
 @payable
@@ -452,7 +453,7 @@ def _open(
     program_id: bytes32, details_hash: bytes32, session_key: address, max_price: uint256, miners: uint256,
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256,
 ) -> (uint256, uint256):
-    # Everything but the first word, which is returned without state and places.
+    # Stores all words but the first. Returns the first without the state and the number of assignments.
     assert 0 < miners and miners <= MINERS_MAX, "JobMarket: a job has 1 to 16 miners"
     assert 0 < replicas and replicas <= miners, "JobMarket: replicas are 1 to the number of miners"
     assert msg.value <= WEI_MAX and max_price <= WEI_MAX and share <= WEI_MAX, "JobMarket: an amount has 96 bits"
@@ -484,7 +485,7 @@ def _open(
 def _draw(
     job: uint256, head: uint256, randao: bytes32, before: DynArray[address, PLACES_MAX], until: uint256
 ) -> uint256:
-    # Fill the places after those in `before`, up to `until`; return how many there are then.
+    # Adds assignments after those in `before` until there are `until`. Returns the resulting number.
     taken: DynArray[address, PLACES_MAX] = before
     most: uint256 = (self._keys[job] >> 160) - self._royalty(job, head)
     for attempt: uint256 in range(TRIES_MAX):
@@ -508,7 +509,7 @@ def _hire(job: uint256, k: uint256, miner: address, price: uint256):
 
 @internal
 def _end(job: uint256, head: uint256):
-    # Pay back what no place has committed.
+    # Refunds the uncommitted budget.
     money: uint256 = self._money[job]
     share: uint256 = (money >> 96) & WEI_MAX
     amount: uint256 = money & WEI_MAX
@@ -525,7 +526,7 @@ def _end(job: uint256, head: uint256):
     self._heads[job] = (head & ~STATE_BITS) | (ENDED << STATE_AT)
     log Ended(job=job, refund=amount)
     recipient: address = convert(head & LOW_160, address)
-    # With the stipend alone: whoever refuses, or wants to do more, calls `claim`.
+    # Forward only the gas stipend. A recipient that reverts or needs more gas can call `claim`.
     if amount > 0 and not raw_call(recipient, b"", value=amount, gas=0, revert_on_failure=False):
         self.owed[recipient] += amount
 
@@ -604,7 +605,7 @@ def _hired_at(job: uint256, k: uint256, head: uint256) -> Hired:
             head & OPEN_INPUTS != 0
             and head & DIRECTED == 0
             and (head >> REPLICAS_AT) & 255 >= REPLICAS_FOR_CREDIT
-            # Fewer may have been drawn than were asked for.
+            # The draw may have found fewer miners than requested.
             and (head >> PLACES_AT) & 255 >= REPLICAS_FOR_CREDIT
         ),
     )

@@ -4,14 +4,14 @@
 """
 @title MinerRegistry
 @license Apache-2.0
-@notice Who mines: keys, bonds, capacities and prices, and what becomes of a bond.
-@dev A miner has an index from 0 on while its bond is here. It names the miner's bit in Consensus and its leaf in the
-     Fenwick tree of capacities. It goes to somebody else no sooner than WINDOW + 4 epochs after the bond has stopped
-     counting, when no voting set knows the former owner any more. The record of a miner stays for ever, so that
-     neither its key nor its punishment can be shed.
+@notice Stores the miners' keys, bonds, capacities and prices, and handles unbonding and slashing.
+@dev A registered miner has a zero-based index, which selects its bit in Consensus and its leaf in the Fenwick
+     tree of capacities. The registry reuses an index no sooner than WINDOW + 4 epochs after the bond stopped
+     counting, when no voting set contains the former owner. A miner's record is permanent, so the miner cannot
+     shed its key or a punishment.
 
-     The balance is the sum of all bonds, of what is unbonding, and of `owed`. Wei that are burned go to BURNED,
-     an address of the protocol without code or key.
+     The contract's balance is the sum of all bonds, unbonding amounts and `owed`. Burned wei go to BURNED, a
+     reserved address without code or key.
 """
 
 interface Consensus:
@@ -19,20 +19,20 @@ interface Consensus:
     def wake(index: uint256): nonpayable
 
 struct Miner:
-    # Its index plus 1; 0 for one that has none.
+    # The miner's index plus 1; 0 if it is not registered.
     place: uint256
     bls_head: bytes32
     bls_tail: bytes16
-    # Wei at stake that count, and wei that are leaving, with the first epoch in which they may be withdrawn.
+    # Active bond and unbonding amount in wei, and the first epoch in which the latter can be withdrawn.
     bond: uint256
     unbonding: uint256
     free_epoch: uint256
-    # Fuel per epoch, and the least price of a fuel in wei.
+    # Capacity in fuel per epoch, and minimum price in wei per fuel.
     capacity: uint256
     ask_price: uint256
     # Epoch of registration or of the last `wake`.
     life_epoch: uint256
-    # First epoch in which it may win and vote again; 0 if it never was in jail.
+    # First epoch in which the miner may propose and vote again; 0 if it was never jailed.
     jailed_until: uint256
     # Epoch of its last full slash plus 1; 0 if there was none.
     slashed: uint256
@@ -42,7 +42,7 @@ struct Miner:
     holds: uint256
     peer_id: Bytes[64]
 
-# A miner as it is stored: `times` has `jailed_until` in its low 128 bits and `changed` above, for a draw reads both.
+# Storage layout of a miner. A draw reads `jailed_until` and `changed`, so `times` packs them (low and high 128 bits).
 struct Record:
     place: uint256
     bls_head: bytes32
@@ -58,7 +58,7 @@ struct Record:
     holds: uint256
     peer_id: Bytes[64]
 
-# What consensus reads.
+# The fields that consensus reads.
 struct Row:
     miner: address
     bls_head: bytes32
@@ -71,7 +71,7 @@ struct Row:
 struct Drawn:
     miner: address
     ask_price: uint256
-    # Whether it may be hired: not in jail, and its bond is not below BOND_MIN.
+    # Whether a job can hire the miner: it is not in jail and its bond is at least BOND_MIN.
     eligible: bool
 
 event Registered:
@@ -127,21 +127,21 @@ BOND_PER_CAPACITY: immutable(uint256)
 MINERS_MAX: immutable(uint256)
 
 _miners: HashMap[address, Record]
-# Who has shown that a BLS key is its own; the key is hashed.
+# The proven owner of each BLS key, by the key's hash.
 key_owner: public(HashMap[bytes32, address])
 
-# Indices ever given, and those that have come back.
+# Number of indices ever issued, and a stack of the freed ones.
 indices: public(uint256)
 _free_count: uint256
 _free: uint256[SIZE]
 _at: address[SIZE]
 
-# Node i sums the capacities of indices i - (i & -i) to i - 1. It holds the sum as it is now, the one with which the epoch of
-# its last change began, and that epoch plus 1; 96, 96 and 64 bits. So a draw can go by the capacities with which the current
-# epoch began: whoever knows a seed cannot change any more whom it names.
+# Node i sums the capacities of indices i - (i & -i) to i - 1. It packs the current sum (96 bits), the sum at the start
+# of the epoch of its last change (96), and that epoch plus 1 (64). Draws use the sums from the start of the current
+# epoch, so a miner that knows a seed cannot change the result.
 _tree: uint256[65537]
 
-# Wei that could not be paid because the recipient refused them.
+# Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
 
 @deploy
@@ -163,13 +163,14 @@ def __init__(
 @payable
 def register(bls_key: Bytes[48], proof: Bytes[96], peer_id: Bytes[64], capacity: uint256, ask_price: uint256):
     """
-    @notice Become a miner, with the value sent as bond.
-    @param bls_key Key for blocks and votes, 48 bytes. It never changes, also not after leaving and coming back.
-    @param proof Signature by that key of "noria/pop/1" ‖ genesis_root ‖ sender ‖ bls_key: nobody registers a
-           key that is not its own, on another chain or for another address.
+    @notice Register the sender as a miner, with the value sent as its bond.
+    @param bls_key Key for blocks and votes, 48 bytes. It never changes, even if the miner leaves and registers
+           again.
+    @param proof That key's signature of "noria/pop/1" ‖ genesis_root ‖ sender ‖ bls_key. It proves possession and
+           is valid only for this chain and sender.
     @param peer_id Network identity, 1 to 64 bytes.
-    @param capacity Fuel per epoch for which the miner stands ready; the bond must cover it.
-    @param ask_price Least price of a fuel, wei.
+    @param capacity Fuel offered per epoch. The bond must cover it.
+    @param ask_price Minimum price in wei per fuel.
     """
     miner: Record = self._miners[msg.sender]
     assert miner.place == 0, "MinerRegistry: registered already"
@@ -191,7 +192,7 @@ def register(bls_key: Bytes[48], proof: Bytes[96], peer_id: Bytes[64], capacity:
     miner.place = index + 1
     miner.bls_head = head
     miner.bls_tail = tail
-    # What an earlier stay left unclaimed has been paid by the withdrawal that ended it.
+    # The withdrawal that ended an earlier registration has already paid out the old bond.
     miner.bond = msg.value
     miner.unbonding = 0
     miner.free_epoch = 0
@@ -205,8 +206,8 @@ def register(bls_key: Bytes[48], proof: Bytes[96], peer_id: Bytes[64], capacity:
 @external
 def update(peer_id: Bytes[64], capacity: uint256, ask_price: uint256):
     """
-    @notice Change the terms, at once; one change per epoch, of which registration is one. Until the epoch ends the miner is
-            not drawn, and draws go by the capacity before.
+    @notice Change the miner's terms at once. One change per epoch is allowed, and registration counts as one. Until
+            the epoch ends, draws use the old capacity and skip this miner.
     """
     self._require_registered(msg.sender)
     epoch: uint256 = self._epoch()
@@ -227,9 +228,9 @@ def add_bond():
 @external
 def unbond(amount: uint256):
     """
-    @notice Begin to take bond out. It weighs nothing from the next snapshot on, may be withdrawn after WINDOW + 4
-            epochs, and can be slashed until it is. Asking again makes all of it wait anew.
-    @param amount Wei; what stays must be nothing, which is to leave, or at least BOND_MIN.
+    @notice Start unbonding. The amount has no weight from the next snapshot on, can be withdrawn after WINDOW + 4
+            epochs, and stays slashable until its withdrawal. Another call restarts the wait for the whole amount.
+    @param amount Amount in wei. The remaining bond must be 0 (to leave) or at least BOND_MIN.
     """
     self._require_registered(msg.sender)
     bond: uint256 = self._miners[msg.sender].bond
@@ -244,8 +245,8 @@ def unbond(amount: uint256):
 @external
 def withdraw(miner: address):
     """
-    @notice Pay out what has been unbonded for long enough; with no bond left, the miner's place becomes free.
-    @dev Anybody may call it for anybody: the money goes to the miner, and the places of the punished become free.
+    @notice Pay out the unbonded amount after its waiting time. If no bond remains, free the miner's index.
+    @dev Any account can call this, for example to free a slashed miner's index. The money always goes to the miner.
     """
     self._require_registered(miner)
     free_epoch: uint256 = self._miners[miner].free_epoch
@@ -267,7 +268,7 @@ def withdraw(miner: address):
 @external
 def wake():
     """
-    @notice A sign of life of a miner whose weight sleeps, or would soon.
+    @notice Reactivate the sender and restart its inactivity window.
     """
     self._require_registered(msg.sender)
     epoch: uint256 = self._epoch()
@@ -278,7 +279,7 @@ def wake():
 @external
 def claim():
     """
-    @notice Pay what the sender was owed and could not take.
+    @notice Withdraw the amount owed to the sender from failed transfers.
     """
     amount: uint256 = self.owed[msg.sender]
     assert amount > 0, "MinerRegistry: nothing is owed"
@@ -290,8 +291,8 @@ def claim():
 @external
 def slash(miner: address, prover: address):
     """
-    @notice Take everything from a miner and put it in jail. Never fails for Consensus.
-    @param prover Gets the half that is not burned; an odd wei is burned.
+    @notice Confiscate a miner's bond and unbonding amount, and jail it. Never fails if Consensus calls it.
+    @param prover Receives half, rounded down. The rest is burned.
     """
     assert msg.sender == CONSENSUS, "MinerRegistry: only Consensus slashes"
     if self._miners[miner].bls_head == empty(bytes32):
@@ -300,7 +301,7 @@ def slash(miner: address, prover: address):
     taken: uint256 = self._miners[miner].bond + self._miners[miner].unbonding
     self._miners[miner].bond = 0
     self._miners[miner].unbonding = 0
-    # The place stays taken for as long as an unbonding would have lasted.
+    # The index stays reserved for one unbonding period.
     self._miners[miner].free_epoch = epoch + UNBONDING_EPOCHS
     times: uint256 = self._miners[miner].times
     self._miners[miner].times = max(times & LOW_128, epoch + JAIL_EPOCHS) | (times & ~LOW_128)
@@ -311,12 +312,12 @@ def slash(miner: address, prover: address):
 @external
 def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, prover: address) -> uint256:
     """
-    @notice Take up to a penalty from a miner, first from what counts, then from what is leaving.
-    @param penalty Wei, at most.
-    @param wronged Is made whole first, from the half that is not burned.
-    @param loss What that takes, wei.
-    @param prover Gets the rest.
-    @return What was taken.
+    @notice Deduct a penalty from a miner's bond, and then from its unbonding amount.
+    @param penalty Maximum amount to deduct, in wei.
+    @param wronged Receives compensation first, from the half that is not burned.
+    @param loss The wronged account's loss, in wei.
+    @param prover Receives the rest of that half.
+    @return The amount deducted, in wei.
     """
     assert msg.sender == COURT, "MinerRegistry: only the Court penalises"
     bond: uint256 = self._miners[miner].bond
@@ -326,7 +327,7 @@ def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, 
     self._miners[miner].bond = bond - from_bond
     self._miners[miner].unbonding = unbonding - (taken - from_bond)
     if bond > 0 and from_bond == bond:
-        # Without any bond the place becomes free, but not before its weight is forgotten.
+        # No bond remains. The index becomes free once no voting set contains the miner.
         self._miners[miner].free_epoch = self._epoch() + UNBONDING_EPOCHS
     self._fit_capacity(miner)
     self._divide(miner, False, taken, wronged, loss, prover)
@@ -335,7 +336,7 @@ def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, 
 @external
 def hold(miner: address):
     """
-    @notice The Court has opened a case: nothing is withdrawn until it is closed.
+    @notice Block a miner's withdrawals while a Court case is open.
     """
     assert msg.sender == COURT, "MinerRegistry: only the Court holds bonds"
     self._miners[miner].holds += 1
@@ -343,18 +344,18 @@ def hold(miner: address):
 @external
 def unhold(miner: address):
     """
-    @notice The Court has closed a case.
+    @notice Release the hold of a closed Court case.
     """
     assert msg.sender == COURT, "MinerRegistry: only the Court holds bonds"
     self._miners[miner].holds -= 1
 
-# ---------------------------------------------------------------- what anybody may ask
+# ---------------------------------------------------------------- views
 
 @external
 @view
 def miner(who: address) -> Miner:
     """
-    @notice A miner's record; `place` is 0 for one that is not registered.
+    @notice A miner's record; `place` is 0 if the miner is not registered.
     """
     record: Record = self._miners[who]
     return Miner(
@@ -378,7 +379,7 @@ def miner(who: address) -> Miner:
 @view
 def terms(who: address) -> Drawn:
     """
-    @notice What a draw of this miner would say; who is not registered is not eligible.
+    @notice A miner's price and eligibility. An unregistered account is not eligible.
     """
     return self._offer(who)
 
@@ -386,7 +387,7 @@ def terms(who: address) -> Drawn:
 @view
 def miner_at(index: uint256) -> address:
     """
-    @notice The miner with an index; the zero address where there is none.
+    @notice The miner with this index; the zero address if the index is free.
     """
     return self._at[index]
 
@@ -394,7 +395,7 @@ def miner_at(index: uint256) -> address:
 @view
 def count() -> uint256:
     """
-    @notice Miners that are registered.
+    @notice Number of registered miners.
     """
     return self.indices - self._free_count
 
@@ -402,7 +403,7 @@ def count() -> uint256:
 @view
 def rows(first: uint256, number: uint256) -> DynArray[Row, PAGE]:
     """
-    @notice What consensus reads of the miners with an index from `first` on; of a free index a row of zeros.
+    @notice The consensus fields of `number` miners from index `first` on. A free index gives a row of zeros.
     """
     found: DynArray[Row, PAGE] = []
     for i: uint256 in range(number, bound=PAGE):
@@ -451,8 +452,8 @@ def capacity_before(index: uint256) -> uint256:
 @view
 def draw(seed: bytes32) -> Drawn:
     """
-    @notice The miner that a seed names, each as likely as its share of the capacity with which this epoch began. One that has
-            changed its terms since then is not eligible.
+    @notice The miner that a seed selects, with a probability proportional to its capacity at the start of the
+            epoch. A miner that has changed its terms since then is not eligible.
     """
     epoch: uint256 = self._epoch()
     total: uint256 = self._at_start_of(epoch, self._tree[SIZE])
@@ -462,7 +463,7 @@ def draw(seed: bytes32) -> Drawn:
     index: uint256 = 0
     step: uint256 = SIZE // 2
     for level: uint256 in range(LEVELS - 1):
-        # From the first index on that was never given there is no capacity: nothing to read.
+        # Indices that were never issued have no capacity, so skip the storage read.
         if index + step < given:
             before: uint256 = self._at_start_of(epoch, self._tree[index + step])
             if before <= target:
@@ -473,7 +474,7 @@ def draw(seed: bytes32) -> Drawn:
     drawn.eligible = drawn.eligible and self._miners[drawn.miner].times >> 128 <= epoch
     return drawn
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- internal functions
 
 @internal
 @view
@@ -544,7 +545,7 @@ def _cover(bond: uint256) -> uint256:
 
 @internal
 def _fit_capacity(miner: address):
-    # No more capacity than the bond that is left covers.
+    # Lowers the capacity to the amount that the remaining bond covers.
     covered: uint256 = self._cover(self._miners[miner].bond)
     if self._miners[miner].capacity > covered:
         self._set_capacity(miner, covered)
@@ -579,7 +580,7 @@ def _divide(miner: address, full: bool, taken: uint256, wronged: address, loss: 
 
 @internal
 def _pay(recipient: address, amount: uint256):
-    # With the stipend alone: whoever refuses, or wants to do more, calls `claim`.
+    # Forward only the gas stipend. A recipient that reverts or needs more gas can call `claim`.
     if amount == 0:
         return
     if not raw_call(recipient, b"", value=amount, gas=0, revert_on_failure=False):

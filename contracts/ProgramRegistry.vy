@@ -4,10 +4,10 @@
 """
 @title ProgramRegistry
 @license Apache-2.0
-@notice Who develops a program, and what each fuel that it burns brings its developer.
-@dev Whoever is first to publish a program is its developer, and the module itself is not looked at: only who has a
-     program can name it, so publish before giving it away. Programs that the chain's specification pins belong to
-     this contract from genesis on, so nobody earns royalties with them.
+@notice Stores each program's developer and its royalty per fuel.
+@dev The first account that publishes a program id becomes its developer. The registry never sees the module,
+     and any holder of a module can compute its id, so publish a program before sharing it. This contract owns
+     the pinned programs from genesis on, so they earn no royalties.
 """
 
 event Published:
@@ -29,10 +29,10 @@ _programs: HashMap[bytes32, uint256]
 @external
 def publish(program_id: bytes32, royalty: uint256, metadata: Bytes[1024]):
     """
-    @notice Become the developer of a program, once and for ever.
-    @param program_id Names the module.
-    @param royalty Wei for each fuel that it burns.
-    @param metadata For people; it is logged and not kept.
+    @notice Register the sender permanently as a program's developer.
+    @param program_id Hash that identifies the module.
+    @param royalty Royalty in wei per fuel, below 2^96.
+    @param metadata Human-readable description. It is logged but not stored.
     """
     assert self._programs[program_id] == 0, "ProgramRegistry: published already, or pinned"
     self._write(program_id, royalty)
@@ -41,7 +41,7 @@ def publish(program_id: bytes32, royalty: uint256, metadata: Bytes[1024]):
 @external
 def set_royalty(program_id: bytes32, royalty: uint256):
     """
-    @notice Ask for another royalty in jobs that are opened from now on.
+    @notice Set the royalty for jobs opened from now on.
     """
     developer: uint256 = self._programs[program_id] & LOW_160
     assert developer == convert(msg.sender, uint256), "ProgramRegistry: only the developer may"
@@ -52,8 +52,8 @@ def set_royalty(program_id: bytes32, royalty: uint256):
 @view
 def program(program_id: bytes32) -> (address, uint256):
     """
-    @notice A program's developer and its royalty, wei per fuel; the zero address where nobody has published it, and
-            this contract's where it is pinned.
+    @notice A program's developer and its royalty in wei per fuel. The developer is the zero address for an
+            unpublished program, and this contract for a pinned one.
     """
     word: uint256 = self._programs[program_id]
     return convert(word & LOW_160, address), word >> 160

@@ -4,9 +4,9 @@
 """
 @title RewardPool
 @license Apache-2.0
-@notice What blocks earn: half of the protocol's fees, and a subsidy from a genesis vault that never outweighs them.
-@dev The balance is vault plus pool. Whatever reaches this address otherwise, such as the tips of a proposer that
-     names it as recipient, is pool too. Wei that are burned go to BURNED, an address of the protocol without code or
+@notice Pays block rewards from half of the protocol fees and from a smaller subsidy out of a genesis vault.
+@dev The contract's balance is the vault plus the pool. Other income, such as the tips of a proposer that names
+     this address as fee recipient, joins the pool. Burned wei go to BURNED, a reserved address without code or
      key.
 """
 
@@ -26,7 +26,7 @@ FEE_SHARE: constant(uint256) = 4
 
 POOL_RATE: immutable(uint256)
 
-# Wei of the balance that are not pool yet.
+# The part of the balance not yet released to the pool, in wei.
 vault: public(uint256)
 # Fees paid since the epoch began, wei.
 fees: public(uint256)
@@ -41,7 +41,7 @@ def __init__(pool_rate: uint256):
 @payable
 def feed():
     """
-    @notice Take a protocol fee: half is burned, with it an odd wei, half feeds the pool.
+    @notice Receive a protocol fee: burn half, rounded up, and add the rest to the pool.
     """
     assert msg.sender == SETTLEMENT, "RewardPool: only Settlement pays fees"
     burned: uint256 = msg.value - msg.value // 2
@@ -53,7 +53,7 @@ def feed():
 @external
 def begin_epoch():
     """
-    @notice Consensus tells that the first block of an epoch has begun: the vault gives its part.
+    @notice Move the subsidy from the vault to the pool. Consensus calls this in each epoch's first block.
     """
     assert msg.sender == CONSENSUS, "RewardPool: only Consensus begins an epoch"
     fees: uint256 = self.fees
@@ -68,7 +68,8 @@ def begin_epoch():
 @external
 def pay_proposer(recipient: address):
     """
-    @notice Consensus tells that a block has begun. A recipient whose code refuses a plain payment gets nothing.
+    @notice Pay the block reward. Consensus calls this in each block. A recipient that rejects the transfer gets
+            nothing.
     """
     assert msg.sender == CONSENSUS, "RewardPool: only Consensus pays proposers"
     amount: uint256 = (self.balance - self.vault) // POOL_RATE
@@ -79,6 +80,6 @@ def pay_proposer(recipient: address):
 @view
 def pool() -> uint256:
     """
-    @notice Wei from which blocks are paid.
+    @notice Wei available for block rewards.
     """
     return self.balance - self.vault

@@ -4,12 +4,13 @@
 """
 @title Settlement
 @license Apache-2.0
-@notice Batches of receipts: committed by miners, approved by requesters or finalised by time, paid, and credited.
-@dev A batch is one word under its miner and root: nobody who copies a root from a waiting transaction can keep its
-     miner from committing it. Its receipts have the indices that follow those of the place's last batch, so none is
-     in two batches.
+@notice Pays and credits batches of receipts. A miner commits a batch, and the requester's approval or the end
+        of the challenge period releases the payment.
+@dev Each batch is one word, keyed by miner and root, so a front-runner cannot block a commit by copying its
+     root. Its receipt indices continue those of the assignment's previous batch, so no receipt is in two
+     batches.
 
-     No wei stay here but those that somebody could not take: `owed` is the balance.
+     The contract keeps only the wei of failed transfers: its balance is the sum of `owed`.
 """
 
 struct Hired:
@@ -47,22 +48,22 @@ struct Batch:
     job: uint256
     k: uint256
     first_index: uint256
-    # 0 where there is no such batch.
+    # 0 if the batch does not exist.
     count: uint256
     fuel: uint256
     weight: uint256
-    # In which it was committed.
+    # Number of the block that contains the commit.
     block: uint256
     paid: bool
     credited: bool
     voided: bool
 
-# EIP-2098: the parity of R's y lies above s.
+# EIP-2098: the top bit of `vs` is the y parity, and the other bits are s.
 struct CompactSignature:
     r: uint256
     vs: uint256
 
-# What batches of one place bring, before any fee, and the fees.
+# Running totals for the payment of one assignment's batches.
 struct Due:
     batches: uint256
     fuel: uint256
@@ -107,7 +108,7 @@ ALLOW_TYPE: constant(bytes32) = keccak256("Allow(uint256 job,uint32 k,uint256 to
 APPROVAL_TYPE: constant(bytes32) = keccak256(
     "Approval(uint256 job,uint32 k,bytes32 root,uint64 first_index,uint16 count,uint64 fuel,uint64 weight)"
 )
-# A signature whose s is above half of the group's order has a twin below, which alone is taken.
+# Each signature has a twin with the opposite s. Only the one with s up to half the group order is valid.
 HALF_ORDER: constant(uint256) = 57896044618658097711785492504343953926418782139537452191302581570759080747168
 
 LOW_255: constant(uint256) = 2**255 - 1
@@ -116,8 +117,7 @@ BASIS_POINTS: constant(uint256) = 10_000
 BATCH_RECEIPTS_MAX: constant(uint256) = 4096
 LIST_MAX: constant(uint256) = 64
 
-# Where the parts of a batch's word lie: job (40 bits), k (12), first index (44), count (13), fuel (56), weight (56),
-# block (32).
+# Layout of a batch's word: job (40 bits), k (12), first index (44), count (13), fuel (56), weight (56), block (32).
 PLACE_BITS: constant(uint256) = 2**52 - 1
 K_AT: constant(uint256) = 40
 INDEX_AT: constant(uint256) = 52
@@ -137,10 +137,10 @@ FEE_BASIS_POINTS: immutable(uint256)
 
 _batches: HashMap[address, HashMap[bytes32, uint256]]
 
-# The domain separator, once it has been needed: the genesis root never changes after the first block.
+# The domain separator, cached on first use. The genesis root never changes after the first block.
 _separator: bytes32
 
-# Wei that could not be paid because the recipient refused them.
+# Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
 
 @deploy
@@ -152,7 +152,7 @@ def __init__(challenge_blocks: uint256, fee_basis_points: uint256):
 @payable
 def __default__():
     """
-    @notice Takes what JobMarket hands over, and nothing else.
+    @notice Accept transfers from JobMarket only.
     """
     assert msg.sender == JOB_MARKET, "Settlement: only JobMarket pays in"
 
@@ -164,11 +164,11 @@ def commit(
     allow: Bytes[65],
 ):
     """
-    @notice Commit a batch against an allow. It is paid once it is approved, or after T_CHALLENGE blocks.
+    @notice Commit a batch against a payment voucher. It becomes payable on approval, or after T_CHALLENGE blocks.
     @param root Root of the sum tree over the receipts; `fuel` and `weight` are its sums.
-    @param count Receipts, 1 to 4096; the first has the place's next index.
-    @param total What the place may charge altogether, wei, as the allow says.
-    @param allow Signature of `Allow(job, k, total)`.
+    @param count Number of receipts, 1 to 4096. The first has the assignment's next index.
+    @param total The voucher's cumulative total for the assignment, in wei.
+    @param allow Signature of the voucher `Allow(job, k, total)`.
     """
     first_index: uint256 = 0
     hired: Hired = empty(Hired)
@@ -187,7 +187,7 @@ def commit_approved(
     job: uint256, k: uint256, root: bytes32, fuel: uint256, weight: uint256, count: uint256, approval: Bytes[65]
 ):
     """
-    @notice Commit a batch that the requester has approved, and be paid at once.
+    @notice Commit a batch that the requester has approved, and pay it at once.
     @param approval Signature of `Approval(job, k, root, first_index, count, fuel, weight)`.
     """
     first_index: uint256 = 0
@@ -203,14 +203,14 @@ def commit_approved(
     self._store(job, k, root, first_index, count, fuel, weight, PAID)
     self._pay_out(job, k, hired, self._due(job, k, root, fuel, hired.price, hired.royalty, empty(Due)))
 
-# ---------------------------------------------------------------- for anybody
+# ---------------------------------------------------------------- for any account
 
 @external
 def approve(
     job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX], approvals: DynArray[CompactSignature, LIST_MAX]
 ):
     """
-    @notice Have batches of a place paid that their requester has approved. Those paid already are passed over.
+    @notice Pay an assignment's batches that the requester has approved. Skips batches that are already paid.
     """
     assert len(roots) == len(approvals), "Settlement: not one approval for each batch"
     hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
@@ -249,8 +249,7 @@ def approve(
 @external
 def finalize(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
     """
-    @notice Have batches of a place paid, T_CHALLENGE blocks after they were committed. Those paid already are passed
-            over.
+    @notice Pay an assignment's batches T_CHALLENGE blocks after their commit. Skips batches that are already paid.
     """
     hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
     due: Due = empty(Due)
@@ -266,9 +265,9 @@ def finalize(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
 @external
 def credit(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
     """
-    @notice Make weight of paid batches of a drawn, public job with two replicas and two miners or more, T_CHALLENGE
-            blocks after they were committed. Those credited already are passed over; one whose fee backs nothing may be
-            tried again.
+    @notice Credit paid batches T_CHALLENGE blocks after their commit. The job must be public and have at least two
+            replicas and two drawn miners. Skips batches that are already credited. A batch that gets 0 credit can
+            be retried.
     """
     hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
     assert hired.creditable, "Settlement: only drawn, public jobs with two replicas and miners earn credit"
@@ -279,7 +278,7 @@ def credit(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
         if word & CREDITED != 0:
             continue
         self._require_unchallenged(word)
-        # At once, so that a root that stands twice in the list counts once.
+        # Set the flag now, so that a duplicate root in the list counts once.
         self._batches[hired.miner][root] = word | CREDITED
         fuel: uint256 = (word >> FUEL_AT) & FUEL_MAX
         items.append(
@@ -299,7 +298,7 @@ def credit(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
 @external
 def claim():
     """
-    @notice Pay what the sender was owed and could not take.
+    @notice Withdraw the amount owed to the sender from failed transfers.
     """
     amount: uint256 = self.owed[msg.sender]
     assert amount > 0, "Settlement: nothing is owed"
@@ -311,20 +310,20 @@ def claim():
 @external
 def void(miner: address, root: bytes32):
     """
-    @notice The Court has found a credited batch wrong.
+    @notice Mark a credited batch as void after the Court has found it wrong.
     """
     assert msg.sender == WORK_LEDGER, "Settlement: only WorkLedger voids"
     word: uint256 = self._batches[miner][root]
     assert word & CREDITED != 0, "Settlement: no such batch"
     self._batches[miner][root] = word | VOIDED
 
-# ---------------------------------------------------------------- what anybody may ask
+# ---------------------------------------------------------------- views
 
 @external
 @view
 def batch(miner: address, root: bytes32) -> Batch:
     """
-    @notice What a miner has committed under a root; `count` is 0 where there is nothing.
+    @notice The batch that a miner committed under a root; `count` is 0 if it does not exist.
     """
     return self._unpack(self._batches[miner][root])
 
@@ -340,11 +339,11 @@ def rules() -> (uint256, uint256):
 @view
 def domain_separator() -> bytes32:
     """
-    @notice EIP-712's, for wallets: its salt is the genesis root.
+    @notice The EIP-712 domain separator, for wallets. Its salt is the genesis root.
     """
     return self._compute_separator()
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- internal functions
 
 @internal
 def _reserve(
@@ -386,7 +385,7 @@ def _store(
 def _due(
     job: uint256, k: uint256, root: bytes32, fuel: uint256, price: uint256, royalty: uint256, before: Due
 ) -> Due:
-    # With one batch more. Each batch's fees are rounded on their own, as `credit` counts them.
+    # Adds one batch to the totals. Fees are rounded per batch, as in `credit`.
     log Paid(job=job, k=k, root=root, amount=fuel * (price + royalty))
     return Due(
         batches=before.batches + 1,
@@ -412,7 +411,7 @@ def _pay_out(job: uint256, k: uint256, hired: Hired, due: Due):
 
 @internal
 def _pay(recipient: address, amount: uint256):
-    # With the stipend alone: whoever refuses, or wants to do more, calls `claim`.
+    # Forward only the gas stipend. A recipient that reverts or needs more gas can call `claim`.
     if amount == 0:
         return
     if not raw_call(recipient, b"", value=amount, gas=0, revert_on_failure=False):
@@ -444,7 +443,7 @@ def _require_signed(
     assert len(signature) == 65, "Settlement: a signature has 65 bytes"
     s: uint256 = convert(extract32(signature, 32), uint256)
     v: uint256 = convert(slice(signature, 64, 1), uint256)
-    # Wallets count from 27.
+    # Accept v as 0 or 1, and as 27 or 28, which wallets use.
     if v < 27:
         v += 27
     self._require_signer(

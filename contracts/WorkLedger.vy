@@ -4,14 +4,14 @@
 """
 @title WorkLedger
 @license Apache-2.0
-@notice Useful work, paid for and accepted: per miner a list of credited batches that is only ever appended to.
-@dev Line i of a miner's list is a batch's root and a mark: its epoch and the miner's cumulative credit up to and with
-     it, two marks to a word. A second list holds the cumulative credit at the end of each epoch that credited
-     something, so that the credit of a window is found in few steps however long the first list is. What a batch has
-     committed to is known by Settlement; only that of genesis work is here.
+@notice Records paid and accepted work in an append-only list of credited batches for each miner.
+@dev Each entry (`line`) is a batch root and a mark. A mark holds the epoch and the miner's cumulative credit
+     including that batch, and a word holds two marks. A second list holds the cumulative credit at the end of
+     each epoch with new credit, so a window lookup stays cheap however long the first list grows. Settlement
+     stores the batch commitments. This contract stores only those of genesis work.
 """
 
-# A batch as Settlement knows it.
+# A batch as Settlement returns it.
 struct Settled:
     job: uint256
     k: uint256
@@ -28,7 +28,7 @@ interface Settlement:
     def batch(miner: address, root: bytes32) -> Settled: view
     def void(miner: address, root: bytes32): nonpayable
 
-# A batch to be credited: its weight, and in wei what was paid for it and the protocol's part of that.
+# A batch to credit: its weight in fuel, and its price and protocol fee in wei.
 struct Item:
     root: bytes32
     weight: uint256
@@ -51,7 +51,7 @@ struct Batch:
     weight: uint256
     # Credited at genesis: its receipts carry the chain's origin instead of its genesis root.
     genesis: bool
-    # Found wrong by the Court: it keeps its place, but a draw that hits it fails.
+    # The Court found the batch wrong. Its entry stays, but a draw that selects it fails.
     voided: bool
     known: bool
 
@@ -67,7 +67,7 @@ struct Window:
     lo: uint256
     hi: uint256
 
-# Where in a miner's list a position in its cumulative credit lies.
+# The entry that contains a position in a miner's cumulative credit.
 struct Located:
     line: uint256
     root: bytes32
@@ -75,7 +75,7 @@ struct Located:
     before: uint256
     cumulative: uint256
 
-# Sums over all batches credited for a fee, up to and with an epoch.
+# Totals of all batches credited for a fee, up to and including an epoch.
 struct Sums:
     epoch: uint256
     paid: uint256
@@ -115,13 +115,13 @@ WINDOW_EPOCHS: immutable(uint256)
 FEE_BASIS_POINTS: immutable(uint256)
 FLOOR_MIN: immutable(uint256)
 
-# Price of a fuel in wei for which fees count as paid.
+# Lowest price, in wei per fuel, at which the fee covers a batch's full weight.
 floor_price: public(uint256)
 
 # last epoch (32 bits) | cumulative credit (96) | length of the second list (64) | length of the first (64)
 _heads: HashMap[address, uint256]
 _roots: HashMap[address, HashMap[uint256, bytes32]]
-# Of lines 2 n + 1 | 2 n: epoch (32) | cumulative (96) each.
+# Marks of entries 2n + 1 | 2n, each epoch (32) | cumulative (96).
 _marks: HashMap[address, HashMap[uint256, uint256]]
 # epoch (128) | cumulative (128)
 _epoch_marks: HashMap[address, HashMap[uint256, uint256]]
@@ -149,8 +149,9 @@ def __init__(
 @external
 def credit(miner: address, items: DynArray[Item, LIST_MAX]) -> DynArray[uint256, LIST_MAX]:
     """
-    @notice Credit settled batches of a miner, each once: no more than the protocol fee paid for it backs.
-    @return The credit of each; with none, nothing is written.
+    @notice Credit a miner's paid batches, each up to the weight that its protocol fee backs. Settlement ensures
+            that a batch is credited once.
+    @return The credit of each batch. A credit of 0 writes nothing.
     """
     assert msg.sender == SETTLEMENT, "WorkLedger: only Settlement credits"
     backing: uint256 = FEE_BASIS_POINTS * self.floor_price
@@ -195,22 +196,22 @@ def credit(miner: address, items: DynArray[Item, LIST_MAX]) -> DynArray[uint256,
 @external
 def void(miner: address, root: bytes32):
     """
-    @notice The Court has found a credited batch wrong. The list is not edited.
+    @notice Mark a credited batch as void after the Court has found it wrong. The miner's list stays unchanged.
     """
     assert msg.sender == COURT, "WorkLedger: only the Court voids"
     stored: Stored = self._genesis[root]
     if stored.numbers != 0 and stored.miner == miner:
         self._genesis[root].numbers = stored.numbers | VOIDED
     else:
-        # It knows the batch, or refuses.
+        # Settlement reverts if it has no such credited batch.
         extcall Settlement(SETTLEMENT).void(miner, root)
     log Voided(miner=miner, root=root)
 
 @external
 def begin_epoch(epoch: uint256):
     """
-    @notice Consensus tells that the first block of an epoch has begun: the floor price takes a step of at most an
-            eighth towards half of the mean price in the window.
+    @notice Move the floor price by at most an eighth towards half the mean price in the window. Consensus calls
+            this in each epoch's first block.
     """
     assert msg.sender == CONSENSUS, "WorkLedger: only Consensus begins an epoch"
     last: uint256 = max(epoch, 2) - 2
@@ -229,7 +230,7 @@ def begin_epoch(epoch: uint256):
         self.floor_price = new
         log FloorChanged(epoch=epoch, floor_price=new)
 
-# ---------------------------------------------------------------- what anybody may ask
+# ---------------------------------------------------------------- views
 
 @external
 @view
@@ -280,7 +281,7 @@ def entry_count(miner: address) -> uint256:
 @view
 def entries(miner: address, first: uint256, number: uint256) -> DynArray[Entry, PAGE]:
     """
-    @notice Lines of a miner's list, up to its end.
+    @notice Up to `number` entries of a miner's list, starting at `first`.
     """
     count: uint256 = self._heads[miner] & LOW_64
     found: DynArray[Entry, PAGE] = []
@@ -295,7 +296,7 @@ def entries(miner: address, first: uint256, number: uint256) -> DynArray[Entry, 
 @view
 def locate(miner: address, position: uint256) -> Located:
     """
-    @notice The line that holds a position in a miner's cumulative credit.
+    @notice The entry that contains a position in a miner's cumulative credit.
     """
     low: uint256 = 0
     high: uint256 = self._heads[miner] & LOW_64
@@ -335,7 +336,7 @@ def windows(miners: DynArray[address, PAGE], first: uint256, last: uint256) -> D
 @view
 def credits_until(miners: DynArray[address, PAGE], epochs: DynArray[uint256, PAGE]) -> DynArray[uint256, PAGE]:
     """
-    @notice Cumulative credit of miners at the end of an epoch each.
+    @notice Each miner's cumulative credit at the end of the corresponding epoch.
     """
     found: DynArray[uint256, PAGE] = []
     for i: uint256 in range(len(miners), bound=PAGE):
@@ -346,11 +347,11 @@ def credits_until(miners: DynArray[address, PAGE], epochs: DynArray[uint256, PAG
 @view
 def sums(last: uint256) -> Sums:
     """
-    @notice Price and credit of all batches credited for a fee up to and with an epoch.
+    @notice Total price and credit of all batches credited for a fee, up to and including an epoch.
     """
     return self._sums_until(last)
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- internal functions
 
 @internal
 @view

@@ -1,7 +1,6 @@
 """Compile the system contracts into ``src/noria/execution/artifacts``, one JSON file each.
 
-The artefacts are committed, so that a node needs no compiler; ``--check`` proves that the compiler makes
-exactly them from the sources.
+The artefacts are committed, so a node needs no compiler. ``--check`` verifies that they match the sources.
 """
 
 import argparse
@@ -23,14 +22,14 @@ def compile_contract(source: Path) -> dict[str, Any]:
     from vyper.compiler.input_bundle import FileInput
 
     text = source.read_text(encoding="utf-8")
-    # The path is relative: nothing of this machine may reach the output.
+    # A relative path keeps the output independent of this machine.
     path = Path(source.name)
     output: dict[str, Any] = compile_from_file_input(
         FileInput(0, path, path, text), output_formats=["abi", "bytecode_runtime", "layout", "settings_dict"]
     )
     settings, layout = output["settings_dict"], output["layout"]
     immutables = sorted(layout.get("code_layout", {}).items(), key=lambda item: item[1]["offset"])
-    # They are appended to the code in this order, a word each.
+    # Genesis appends the immutables to the code in this order, one word each.
     assert [item["offset"] for _, item in immutables] == [32 * i for i in range(len(immutables))]
     return {
         "name": source.stem,
