@@ -13,7 +13,7 @@ from tests.fixtures import fixture_files, require_fixture
 
 SUITE = "ethereum-tests/TrieTests"
 NEIGHBOURS = "trietestnextprev.json"
-"""Asks for the keys beside a key; `crates/state/tests/public_tries.rs` walks the trie for it."""
+"""This file tests neighbouring keys. `crates/state/tests/public_tries.rs` runs it."""
 MOST_ORDERS = 24
 
 
@@ -29,7 +29,7 @@ def is_secure(path: Path) -> bool:
 
 
 def orders(writes: Any) -> list[list[tuple[bytes, bytes]]]:
-    """Orders in which the writes must give the same root: the one written, or many of a map's."""
+    """Write orders that must give the same root: the listed order, or many permutations of a map."""
     if isinstance(writes, list):
         return [[(as_bytes(key), as_bytes(value)) for key, value in writes]]
     pairs = [(as_bytes(key), as_bytes(value)) for key, value in writes.items()]

@@ -1,4 +1,4 @@
-"""What nodes of the simulation send: honest ones what they made, the others whatever may hurt."""
+"""Honest and Byzantine behaviours for the nodes of the simulation."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Behaviour(Protocol):
-    """What a node does with what it has made."""
+    """Decides how a node publishes its blocks and votes."""
 
     @property
     def lies(self) -> bool:
@@ -32,7 +32,7 @@ class Behaviour(Protocol):
 
     @property
     def serves(self) -> bool:
-        """Whether it gives blocks to who asks."""
+        """Whether the node answers block requests."""
         ...
 
     def begin_slot(self, node: Node, slot: int) -> None: ...
@@ -41,20 +41,20 @@ class Behaviour(Protocol):
 
 
 def keep_and_publish(node: Node, block: Block, receivers: list[int] | None = None) -> None:
-    """Take a block of one's own and send it."""
+    """Import and publish the node's own block."""
     data = sent(block)
     node.receive(b"B" + data, node.number)
     node.publish(b"B", data, receivers)
 
 
 def alarm_of(node: Node, root: Hash32) -> Alarm:
-    """A node's warning of a block, whatever it shows."""
+    """The node's alarm about a block, justified or not."""
     signature = FAKE.sign(bls_key(node.number), alarm_message(node.world.genesis_root, root))
     return Alarm(root, address(node.number), signature)
 
 
 def halves(node: Node) -> tuple[list[int], list[int]]:
-    """All nodes in two halves, others on every call."""
+    """Split all nodes into two halves, differently on every call."""
     numbers = list(range(node.simulation.plan.nodes))
     node.simulation.random.shuffle(numbers)
     return numbers[::2], numbers[1::2]
@@ -62,7 +62,7 @@ def halves(node: Node) -> tuple[list[int], list[int]]:
 
 @dataclass(frozen=True, slots=True)
 class Honest:
-    """Sends what it has made."""
+    """Publishes its blocks and votes unchanged."""
 
     lies: bool = False
     serves: bool = True
@@ -171,7 +171,7 @@ class SurroundVoter:
 
 @dataclass(frozen=True, slots=True)
 class Withholder:
-    """Builds in secret with its friends and shows several blocks at once; its votes come late or never."""
+    """Builds a private chain with its allies and releases several blocks at once; votes late or never."""
 
     friends: tuple[int, ...] = ()
     lies: bool = False
@@ -182,7 +182,7 @@ class Withholder:
 
     def propose(self, node: Node, block: Block) -> None:
         keep_and_publish(node, block, list(self.friends))
-        # All secret blocks of a stretch come out together.
+        # All private blocks of a period are released together.
         period = 7000
         elapsed = node.simulation.now % period
         node.simulation.after(period - elapsed, lambda: node.publish(b"B", sent(block)))
@@ -195,7 +195,7 @@ class Withholder:
 
 @dataclass(frozen=True, slots=True)
 class Forger:
-    """Floods: slots it has not won, others' names, another network's messages, damaged and huge bytes."""
+    """Floods peers with unwon slots, false identities, foreign messages, and damaged or huge messages."""
 
     lies: bool = False
     serves: bool = True
@@ -237,7 +237,7 @@ class Forger:
         HONEST.vote(node, tally, vote)
 
     def _foreign_vote(self, node: Node) -> SignedVote:
-        """A vote that is right on another network."""
+        """A vote that is valid on another network."""
         other = Hash32(bytes(32))
         vote = Vote(Checkpoint(0, other), Checkpoint(1, other))
         return SignedVote(
@@ -255,7 +255,7 @@ class Forger:
 
 @dataclass(frozen=True, slots=True)
 class FalseAlarmist:
-    """Warns in every slot of the latest blocks that show true work, of several at once."""
+    """Raises alarms about several recent valid certificates in every slot."""
 
     at_once: int = 3
     lies: bool = False
@@ -285,7 +285,7 @@ class FalseAlarmist:
 
 @dataclass(frozen=True, slots=True)
 class WrongInput:
-    """Shows everybody's true blocks with other inputs than their units' or none; its own right ones later."""
+    """Relays valid blocks with a wrong or missing input, and sends its own correct ones late."""
 
     lies: bool = False
     serves: bool = True
@@ -312,7 +312,7 @@ class WrongInput:
 
 @dataclass(frozen=True, slots=True)
 class ForeignReplay:
-    """Repeats what everybody has said on another network, where the same miners have the same keys."""
+    """Replays all messages of another network that has the same miners and keys."""
 
     lies: bool = False
     serves: bool = True
@@ -344,8 +344,8 @@ class ForeignReplay:
 class TwoFaced:
     """Builds and votes on every fork at once.
 
-    Without sides it tells everybody everything. With two sides of a partition it follows the chain of each,
-    and tells neither what it does on the other.
+    Without sides it sends all messages to all nodes. In a partition it follows each side's chain and hides
+    its messages from the other side.
     """
 
     sides: tuple[frozenset[int], ...] = ()
@@ -378,7 +378,7 @@ class TwoFaced:
                 node.publish(b"V", encode_signed_vote(signed), receivers)
 
     def _faces(self, node: Node) -> list[tuple[Hash32, list[int] | None]]:
-        """The chains to follow, and who may know of it."""
+        """The chains to follow, each with the nodes that may receive its messages."""
         if node.simulation.slot < self.from_slot:
             return []
         tips = _tips(node)
@@ -393,7 +393,7 @@ class TwoFaced:
         return faces
 
     def _side(self, node: Node, tip: Hash32) -> frozenset[int] | None:
-        """Who builds on a fork: the side of its last proposer that is on one side only."""
+        """The side that builds a fork: that of its last proposer that belongs to only one side."""
         for link in node.chain(tip):
             assert link.envelope is not None
             proposer = node.world.numbers[link.envelope.header.proposer]

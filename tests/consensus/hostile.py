@@ -1,4 +1,4 @@
-"""What peers send instead of messages."""
+"""Malformed messages for decoder tests."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def mutated_items(draw: st.DrawFn, samples: Sequence[bytes]) -> bytes:
 
 
 def check_decoder(data: bytes, decode: Callable[[bytes], T], encode: Callable[[T], bytes]) -> None:
-    """Bytes are a named rejection, or the one encoding of what is read."""
+    """Assert that the bytes cause a named rejection or are the canonical encoding of the result."""
     rejection = None
     try:
         value = decode(data)
@@ -83,7 +83,7 @@ def check_decoder(data: bytes, decode: Callable[[bytes], T], encode: Callable[[T
 
 
 def peak_bytes(decode: Callable[[bytes], object], data: bytes) -> int:
-    """Most memory that a decoder held while it read."""
+    """Peak memory use of a decoder."""
     tracemalloc.start()
     try:
         decode(data)

@@ -1,7 +1,8 @@
 """Write the vectors in ``tests/vectors/consensus``: ``python -m tests.consensus.make_vectors``.
 
-The vectors are committed and never change: another value is another protocol. `test_vectors` recomputes each
-from a second, plain writing of the formulas; this file only calls the code, on values that are fixed here.
+The vectors are committed and never change, because a different value means a different protocol. This file
+only calls the code with fixed inputs. `test_vectors` recomputes each vector with an independent
+implementation.
 """
 
 from __future__ import annotations

@@ -73,18 +73,18 @@ EVIDENCE_PER_BLOCK: Final = 4
 VOTES_KEPT_EPOCHS: Final = 3
 CHECK_MILLISECONDS: Final = (100, 1500)
 ALARM_MILLISECONDS: Final = 50
-"""Until a certificate is checked of which somebody warns."""
+"""Delay from an alarm to the check of its certificate."""
 
 
 class Node:
-    """One miner's node. Its behaviour decides what leaves it."""
+    """One miner's node. Its behaviour decides which messages it sends."""
 
     def __init__(self, simulation: Simulation, number: int) -> None:
         self.simulation, self.number = simulation, number
         self.world = simulation.world
         self.behaviour: Behaviour = simulation.plan.byzantine.get(number, HONEST)
         self.running = True
-        # Stored: survives a stop.
+        # This state survives a restart.
         genesis = self.world.genesis
         self.links: dict[Hash32, Link] = {genesis.block.root: genesis}
         self.tree: dict[Hash32, BlockNode] = {genesis.block.root: genesis.node}
@@ -92,7 +92,7 @@ class Node:
         self.record = SigningRecord()
         self.refuted: set[Hash32] = set()
         self.right: set[Hash32] = set()
-        # Lost by a stop.
+        # A restart loses this state.
         self._forget()
 
     def _forget(self) -> None:
@@ -128,7 +128,7 @@ class Node:
             return
         slot = self.simulation.slot
         if slot % self.world.parameters.epoch_slots == 0:
-            # What another chain knows may be old enough now.
+            # Another chain's justification may now be old enough to change the head.
             self._choose()
         self._ask_for_missing()
         self.behaviour.begin_slot(self, slot)
@@ -148,7 +148,7 @@ class Node:
         self.behaviour.propose(self, self.make_block(parent, slot))
 
     def make_block(self, parent: Link, slot: int, extra: bytes = b"") -> Block:
-        """A right block on a parent, with the votes and evidence that this node has."""
+        """A valid block on a parent, with this node's votes and evidence."""
         votes = self._votes_for(parent, slot)
         return self.world.block(
             parent, slot, self.number, votes=votes, evidence=self._evidence_for(parent, slot), extra=extra
@@ -177,7 +177,7 @@ class Node:
         chosen: list[Evidence] = []
         convicted: set[Address] = set()
         epoch = epoch_of(self.world.parameters, slot)
-        # Who breaks the rules does not report it.
+        # Byzantine nodes include no evidence.
         for evidence in self.evidence if self.honest else ():
             try:
                 guilty = check_evidence(
@@ -216,7 +216,7 @@ class Node:
             self.behaviour.vote(self, tally, self.world.vote(self.number, decision.vote))
 
     def tally(self, epoch: int) -> Tally | None:
-        """What is to be voted on in an epoch."""
+        """The tally that is due in an epoch."""
         block = self.links[self.head].block
         return due_tally(self.world.parameters, block.root, block.slot, block.finality, epoch)
 
@@ -231,13 +231,13 @@ class Node:
     # ------------------------------------------------------------ messages
 
     def publish(self, kind: bytes, data: bytes, receivers: list[int] | None = None) -> None:
-        """Send to everybody or to some."""
+        """Send a message to all nodes or to the given ones."""
         if self.running:
             self.simulation.broadcast(self.number, kind + data, receivers)
 
     def _forward(self, kind: bytes, data: bytes) -> None:
         if self.honest:
-            self.publish(kind, data, [self._somebody() for _ in range(GOSSIP_PEERS)])
+            self.publish(kind, data, [self._random_peer() for _ in range(GOSSIP_PEERS)])
 
     def receive(self, message: bytes, sender: int) -> None:
         if not self.running:
@@ -360,7 +360,7 @@ class Node:
             self.alarm_record = record_false(parameters, self.alarm_record, [miner], self._epoch)
         elif root not in self.refuted:
             self.alarm_record = record_alarm(self.alarm_record, alarm)
-            # To the front of the queue, whether it was drawn or not.
+            # Move the check to the front of the queue, even if the node did not sample it.
             self.unchecked.add(root)
             self.simulation.after(ALARM_MILLISECONDS, lambda: self._run_unit(root, miner))
 
@@ -394,7 +394,7 @@ class Node:
         self._forward(VOTE, data)
 
     def keep_vote(self, vote: SignedVote) -> None:
-        """Check and keep a vote; report a voter that may not have signed it."""
+        """Verify and store a vote, and report its signer if the vote is slashable."""
         record = self.world.genesis.state.records.get(vote.miner)
         message = vote_message(self.world.genesis_root, vote.vote)
         if record is None or not FAKE.verify(record.bls_key, message, vote.signature):
@@ -450,7 +450,7 @@ class Node:
         if spread and self.honest:
             self.publish(EVIDENCE, encode_evidence([evidence]))
 
-    # ------------------------------------------------------------ fetching what is missing
+    # ------------------------------------------------------------ fetching missing blocks
 
     def _ask_for_missing(self) -> None:
         final_slot = self.tree[self.final.root].slot
@@ -464,9 +464,9 @@ class Node:
                 for data, sender in self.orphans.pop(parent_root).items():
                     self._block(data, sender)
             else:
-                self._ask(parent_root, self._somebody())
-        # Now and then nodes tell each other their heads.
-        self.simulation.send(self.number, self._somebody(), STATUS + self.head)
+                self._ask(parent_root, self._random_peer())
+        # Nodes exchange their heads periodically.
+        self.simulation.send(self.number, self._random_peer(), STATUS + self.head)
 
     def _slot(self, data: bytes) -> int:
         return self.simulation.block(data)[0].header.slot
@@ -474,12 +474,12 @@ class Node:
     def _ask(self, root: Hash32, peer: int) -> None:
         self.simulation.send(self.number, peer, WANT + root + self.final.root)
 
-    def _somebody(self) -> int:
+    def _random_peer(self) -> int:
         others = self.simulation.plan.nodes - 1
         return (self.number + 1 + self.simulation.random.randrange(others)) % (others + 1)
 
     def _status(self, data: bytes, peer: int) -> None:
-        """Send what a peer lacks on the way to this node's head, or ask for its head."""
+        """Send a peer the blocks that it lacks up to this node's head, or request its head."""
         theirs = Hash32(data)
         if theirs not in self.links:
             self._ask(theirs, peer)

@@ -1,12 +1,11 @@
 """A deterministic simulation with virtual time: many nodes, a bad network, and the real consensus code.
 
-Everything that happens is an event in one queue, ordered by virtual milliseconds; the only randomness is a
-seeded generator. So a run is repeated exactly by its seed, and a minute of virtual time costs what its events
-cost.
+One queue orders all events by virtual milliseconds, and a seeded generator is the only source of randomness.
+A seed therefore reproduces a run exactly, and idle virtual time costs nothing.
 
-Nodes send bytes and decode what they get; blocks, votes and evidence are checked by `noria.consensus`. Two
-things are not real: signatures (`FakeScheme`), and that the outcome of checking a block, which is the same
-for every node that knows its parent, is computed once for all of them.
+Nodes exchange encoded messages, and `noria.consensus` validates blocks, votes and evidence. There are two
+shortcuts: signatures are fake (`FakeScheme`), and each block is validated once for all nodes, because every
+node that knows its parent gets the same outcome.
 """
 
 from __future__ import annotations
@@ -54,18 +53,18 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Weather:
-    """What the network does to messages."""
+    """The network's effect on messages."""
 
     least_delay: int = 20
     mean_delay: int = 80
-    """Milliseconds above the least one, exponentially distributed."""
+    """Mean of the exponentially distributed extra delay, in milliseconds."""
     loss: float = 0.0
     partitions: tuple[Partition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A run: how many nodes, who is what, and for how long."""
+    """The configuration of a run: nodes, behaviours and duration."""
 
     nodes: int
     epochs: int
@@ -78,18 +77,18 @@ class Plan:
     work: Mapping[int, Sequence[int]] | None = None
     """Fuel of units credited at genesis, by node."""
     crashes: Sequence[tuple[int, int, int]] = ()
-    """(node, from slot, to slot): stopped, and started again with what it has stored."""
+    """(node, from slot, to slot): the node stops, then restarts from its stored state."""
     parameters: ChainParameters = DEVNET
     drawn: float = 1.0
-    """Share of the certificates that a node checks of its own accord."""
+    """Share of the certificates that a node checks without an alarm."""
 
 
 class Diverged(AssertionError):
-    """Two honest nodes hold final checkpoints that exclude each other."""
+    """Two honest nodes hold conflicting final checkpoints."""
 
 
 class Simulation:
-    """The queue, the network, the checks shared by all nodes, and the watch over what must never happen."""
+    """The event queue, the network, the shared validation and the safety monitor."""
 
     def __init__(self, plan: Plan) -> None:
         from tests.consensus.simulated_node import Node
@@ -111,12 +110,12 @@ class Simulation:
         self._links: dict[tuple[Hash32, bytes], Link | Rejected] = {}
         self._decoded: dict[tuple[str, bytes], object] = {}
         self.links: dict[Hash32, Link] = {self.world.genesis_root: self.world.genesis}
-        """Every valid block that anybody has seen."""
+        """Every valid block that any node has seen."""
         self.rejections: Counter[str] = Counter()
-        """What honest nodes have rejected, by the error's name."""
+        """Rejections by honest nodes, counted by error name."""
         self.refuted: set[Hash32] = set()
         self.alarm_runs: list[tuple[int, Address, int]] = []
-        """Units that honest nodes have run because of an alarm: which node, who warned, in which epoch."""
+        """Re-executions that alarms triggered on honest nodes: (node, signer, epoch)."""
         self.evidence_seen: Counter[str] = Counter()
         self.deepest_reorganisation = 0
         self.final = Checkpoint(0, self.world.genesis_root)
@@ -142,7 +141,7 @@ class Simulation:
         """Run the plan to its end."""
         for slot in range(1, self.last_slot + 1):
             for node in self.nodes:
-                # Clocks differ a little.
+                # Add clock skew.
                 self.after(slot * SLOT_MILLISECONDS + self.random.randrange(30), node.begin_slot)
         for number, stop, start in self.plan.crashes:
             self.after(stop * SLOT_MILLISECONDS, self.nodes[number].stop)
@@ -153,7 +152,7 @@ class Simulation:
             action()
 
     def drawn(self) -> bool:
-        """Whether a node checks one more certificate of its own accord."""
+        """Whether a node samples the next certificate."""
         return self.plan.drawn >= 1 or self.random.random() < self.plan.drawn
 
     # ------------------------------------------------------------ network
@@ -203,11 +202,11 @@ class Simulation:
         return found  # type: ignore[return-value]
 
     def check(self, block: Block, input: bytes | None, parent: Link) -> Link | Rejected:
-        """Everything about a block whose slot has begun and whose parent is known."""
+        """Fully validate a block whose slot has started and whose parent is known."""
         found = self._check_block(block, parent)
         if isinstance(found, Rejected) or block.certificate is None:
             return found
-        # Of this copy alone: the root says nothing of the input.
+        # This outcome applies only to this message, because the root does not cover the input.
         if input is None:
             return Rejected("InputMissing", "the input did not come with the block", False)
         try:
@@ -246,10 +245,10 @@ class Simulation:
         self._foreign = link
         return link
 
-    # ------------------------------------------------------------ the watch
+    # ------------------------------------------------------------ safety monitor
 
     def finalised(self, node: Node) -> None:
-        """Insist that an honest node's final checkpoint lies on one line with all others'."""
+        """Assert that the final checkpoints of all honest nodes are on one chain."""
         found = node.final
         low, high = sorted((found, self.final))
         nodes = {root: link.node for root, link in self.links.items()}
@@ -265,7 +264,7 @@ class Simulation:
         return [node for node in self.nodes if node.number not in self.plan.byzantine]
 
     def slashed(self) -> set[Address]:
-        """Whoever is slashed on the head of any honest node."""
+        """The miners that are slashed at the head of any honest node."""
         found = set()
         for node in self.honest:
             records = node.links[node.head].state.records.values()

@@ -1,4 +1,4 @@
-"""Blocks and payloads as they are sent."""
+"""Encoding of blocks and payloads."""
 
 from dataclasses import replace
 
@@ -64,7 +64,7 @@ def test_the_root_covers_everything_but_the_signature() -> None:
         assert isinstance(fields, list)
         field = fields[item]
         assert isinstance(field, bytes)
-        # Change the last bit, or for the composite ones take what they are when empty.
+        # Flip the last bit, or replace a composite field with its empty value.
         fields[item] = {4: b"\xc0", 5: b"\xc0", 6: b"\xc0", 7: _other_payload()}.get(
             item, field[:-1] + bytes([field[-1] ^ 1])
         )
@@ -110,7 +110,7 @@ def test_a_block_of_the_largest_size_costs_little_more_than_itself(filler: bytes
     size = BLOCK_BYTES_MAX - 4
     hostile = b"\xfa" + size.to_bytes(3, "big") + filler * size
     assert peak_bytes(decode_block, hostile) < 100_000
-    # And with the filler where the payload's transactions are.
+    # Repeat with the filler as the payload's transactions.
     count = 4 << 20
     transactions = b"\xfa" + count.to_bytes(3, "big") + filler * count
     payload = rlp.decode(PLAIN.payload)
@@ -155,7 +155,7 @@ def test_uncles_and_withdrawals_are_refused(place: int) -> None:
     payload = rlp.decode(PLAIN.payload)
     assert isinstance(payload, list)
     payload[place] = [b""]
-    with pytest.raises(WrongShape, match="where none are allowed"):
+    with pytest.raises(WrongShape, match="which are not allowed"):
         read_payload_header(rlp.encode(payload))
 
 

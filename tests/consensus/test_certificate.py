@@ -1,4 +1,4 @@
-"""Certificates: each weight names one receipt in proportion, and only that receipt will do."""
+"""Certificates: a draw selects receipts in proportion to weight, and only the selected one is valid."""
 
 from collections import Counter
 from dataclasses import replace
@@ -26,9 +26,9 @@ from noria.consensus.certificate import (
     decode_certificate,
     encode_certificate,
     input_refutes,
-    named_batch,
-    named_position,
     named_receipt,
+    selected_batch,
+    selected_position,
 )
 from noria.consensus.parameters import DEVNET
 from noria.consensus.state import CreditEntry, MinerRecord
@@ -76,7 +76,7 @@ def check(x: int, certificate: Certificate | None, view: PlainState = ONE, of: S
     check_certificate(DEVNET, view, PINNED, of, x, certificate)
 
 
-# ---------------------------------------------------------------- which receipt
+# ---------------------------------------------------------------- selection
 
 
 def test_each_number_names_the_receipt_whose_weight_it_falls_on() -> None:
@@ -122,7 +122,7 @@ def test_the_draw_maps_each_number_to_exactly_one_receipt_proportionally(
         check(x, certificate_at(batch, name.weight_offset), view, of)
         seen.add((commitment.job, name.weight_offset))
         hits[commitment.job, proof.receipt.index] += 1
-    # No two numbers name the same place: who cannot show a place earns one less.
+    # Each draw selects a different position, so each missing position costs one draw.
     assert len(seen) == earned
     # Each receipt is hit as often as its share of the credit, up to rounding at its two ends, twice.
     for batch, credit in credited:
@@ -138,7 +138,7 @@ def test_positions_lie_in_the_window_and_rise(
     earned = max(credit - short, 1)
     of = row(earned + grant, lo, lo + credit, grant)
     x = data.draw(st.integers(0, of.weight - 1))
-    position = named_position(of, x)
+    position = selected_position(of, x)
     if x < grant:
         assert position is None
         return
@@ -146,22 +146,22 @@ def test_positions_lie_in_the_window_and_rise(
     assert lo <= position < lo + credit
     assert position == (lo + Fraction((x - grant) * credit, earned)).__floor__()
     if x + 1 < of.weight:
-        following = named_position(of, x + 1)
+        following = selected_position(of, x + 1)
         assert following is not None
         assert following > position
 
 
-def test_a_number_beyond_the_weight_is_no_draw() -> None:
+def test_a_draw_beyond_the_weight_is_rejected() -> None:
     for x in (-1, 100):
-        with pytest.raises(ValueError, match="a draw is from 0 to the weight 100"):
-            named_position(FULL, x)
+        with pytest.raises(ValueError, match="a draw must be at least 0 and below the weight 100"):
+            selected_position(FULL, x)
 
 
 def test_the_ledger_is_searched_at_its_boundaries() -> None:
     ledger = [
         CreditEntry(Hash32(bytes([number]) * 32), 0, up_to) for number, up_to in ((1, 10), (2, 11), (3, 30))
     ]
-    assert [named_batch(ledger, at) for at in (0, 9, 10, 11, 29)] == [
+    assert [selected_batch(ledger, at) for at in (0, 9, 10, 11, 29)] == [
         (ledger[0], 0, 10),
         (ledger[0], 9, 10),
         (ledger[1], 0, 1),
@@ -170,7 +170,7 @@ def test_the_ledger_is_searched_at_its_boundaries() -> None:
     ]
     for at in (-1, 30):
         with pytest.raises(CreditMissing, match="is not in the miner's credit"):
-            named_batch(ledger, at)
+            selected_batch(ledger, at)
 
 
 def test_credit_before_the_window_is_not_drawn() -> None:
@@ -181,7 +181,7 @@ def test_credit_before_the_window_is_not_drawn() -> None:
         check(x, certificate_at(BATCH, x), view, of)
 
 
-# ---------------------------------------------------------------- what is refused
+# ---------------------------------------------------------------- rejections
 
 
 def test_below_the_grant_the_certificate_is_empty() -> None:
@@ -243,7 +243,7 @@ def test_only_pinned_programs_count() -> None:
     other = program_id(b"published, not pinned")
     with pytest.raises(WrongProgram):
         check(0, replace(certificate_at(BATCH, 0), program=other))
-    # Even where it is the unit's own.
+    # This holds even if the value matches the unit.
     batch = build_batch([unit_receipt(MINER, 0, 100, program=other)])
     with pytest.raises(WrongProgram):
         check(0, certificate_at(batch, 0, other), state((batch, 100)))
@@ -282,7 +282,7 @@ def test_the_units_limits_hold(fuel: int, limit: int, status: Status, right: boo
 def test_the_input_must_be_the_units_and_short_enough() -> None:
     right = certificate_at(BATCH, 0)
     check_input(DEVNET, right, input_of(MINER, 0))
-    with pytest.raises(WrongInput, match="are not input"):
+    with pytest.raises(WrongInput, match="do not match input"):
         check_input(DEVNET, right, input_of(MINER, 1))
     long = bytes(DEVNET.input_bytes_max + 1)
     check_input(DEVNET, replace(right, input_id=blob_id(long[1:])), long[1:])

@@ -6,7 +6,7 @@ import importlib
 import pytest
 
 
-@pytest.mark.parametrize("name", ["bitfield", "wire"])
+@pytest.mark.parametrize("name", ["bitfield", "fork_choice", "wire"])
 def test_examples(name: str) -> None:
     outcome = doctest.testmod(
         importlib.import_module(f"noria.consensus.{name}"), optionflags=doctest.ELLIPSIS

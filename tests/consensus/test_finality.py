@@ -132,7 +132,7 @@ def test_a_late_justification_does_not_go_back() -> None:
 
 
 def test_a_late_vote_cannot_change_the_source_of_its_target() -> None:
-    """The source is what was justified when the epoch began, so that all votes for a target are one vote."""
+    """The source is fixed when the epoch starts, so all votes for a target are identical."""
     state = entered(2, entered(1, parent=1), parent=2, parent_epoch=1)
     state = votes(state, 1, EVERYBODY)
     assert state.tallies[1].source == Checkpoint(0, root(0))
@@ -159,7 +159,7 @@ def test_the_voting_set_is_that_of_the_final_checkpoint_until_it_is_too_old() ->
     assert voting_epoch(DEVNET, final, 11 + DEVNET.leak_epochs) == 11 + DEVNET.leak_epochs
 
 
-def test_who_was_slashed_stays_in_the_total() -> None:
+def test_a_slashed_miner_stays_in_the_total() -> None:
     # Two of three vote, the third was slashed: exactly two thirds still do not suffice.
     assert votes(entered(1, parent=1), 1, 0b011, voters(1, 1, 1)).justified.epoch == 0
 

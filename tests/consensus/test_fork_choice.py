@@ -1,4 +1,4 @@
-"""Fork choice: justified first, then blocks, then ties; never below what is final; the same in any order."""
+"""Fork choice: by justification, then height, then tie-break; respects finality; independent of order."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -52,10 +52,10 @@ def grow(tree: Tree, *names: str, on: str, slot: int | None = None, tie: int = 1
         on, slot = name, None
 
 
-def tell(
+def set_checkpoints(
     tree: Tree, name: str, *, justified: tuple[int, str] | None = None, final: tuple[int, str] | None = None
 ) -> None:
-    """Let a block say what is justified or final."""
+    """Set a block's justified or final checkpoint."""
     node = tree[root(name)]
     if justified:
         node = replace(node, justified=Checkpoint(justified[0], root(justified[1])))
@@ -117,71 +117,71 @@ def test_equal_lots_go_to_the_lower_root(tree: Tree) -> None:
 
 def test_a_justified_checkpoint_outweighs_any_number_of_blocks(tree: Tree) -> None:
     grow(tree, "a4", "a5", "a6", on="a3")
-    tell(tree, "b2", justified=(1, "b2"))
+    set_checkpoints(tree, "b2", justified=(1, "b2"))
     assert head(tree) == "b2"
     grow(tree, "b3", on="b2")
     assert head(tree) == "b3"
-    tell(tree, "a6", justified=(2, "a3"))
+    set_checkpoints(tree, "a6", justified=(2, "a3"))
     assert head(tree) == "a6"
 
 
 def test_a_justification_learned_on_one_branch_counts_at_once_for_where_it_starts(tree: Tree) -> None:
     # b2 justifies a1; the longer chain goes through a1 too.
-    tell(tree, "b2", justified=(1, "a1"))
+    set_checkpoints(tree, "b2", justified=(1, "a1"))
     grow(tree, "c1", "c2", "c3", "c4", on="g")
     assert head(tree) == "a3"
 
 
 def test_a_longer_chain_that_does_not_know_the_justification_for_two_epochs_is_given_up(tree: Tree) -> None:
-    # Those who have voted from a1 must not vote from genesis, from which a3 would have them vote.
-    tell(tree, "b2", justified=(1, "a1"))
+    # Miners that voted from a1 cannot vote on a3, whose source is genesis.
+    set_checkpoints(tree, "b2", justified=(1, "a1"))
     assert [head(tree, epoch=epoch) for epoch in range(5)] == ["a3", "a3", "a3", "b2", "b2"]
     grow(tree, "a4", "a5", on="a3")
     assert head(tree, epoch=3) == "b2"
-    tell(tree, "a5", justified=(1, "a1"))
+    set_checkpoints(tree, "a5", justified=(1, "a1"))
     assert head(tree, epoch=3) == "a5"
 
 
 def test_a_first_block_with_the_votes_takes_no_block_back(tree: Tree) -> None:
-    # In epoch 5, of chains that justify every epoch: b2 has the votes for it, and a3 is about to.
+    # Both chains justify every epoch. In epoch 5, b2 has the votes and a3 is about to include them.
     grow(tree, "a4", "a5", on="a3")
     for name in ("a1", "a2", "a3", "a4", "a5"):
-        tell(tree, name, justified=(4, "g"))
-    tell(tree, "b2", justified=(5, "a1"))
+        set_checkpoints(tree, name, justified=(4, "g"))
+    set_checkpoints(tree, "b2", justified=(5, "a1"))
     assert head(tree, epoch=5) == "a5"
     assert head(tree, epoch=6) == "a5"
     assert head(tree, epoch=7) == "b2"
 
 
 def test_a_new_justification_takes_no_block_back_however_old_the_last_one_is(tree: Tree) -> None:
-    # Too many were away for many epochs; a block beside the chain is the first that has their votes.
-    tell(tree, "b2", justified=(30, "a1"))
+    # Too many miners were offline for many epochs. A side block is the first to include their votes.
+    set_checkpoints(tree, "b2", justified=(30, "a1"))
     assert [head(tree, epoch=epoch) for epoch in (30, 31, 32)] == ["a3", "a3", "b2"]
-    # What the chain justifies until then is newer, and it stays.
-    tell(tree, "a3", justified=(31, "a1"))
+    # By then the chain has justified a newer checkpoint, so it stays the head.
+    set_checkpoints(tree, "a3", justified=(31, "a1"))
     assert [head(tree, epoch=epoch) for epoch in (31, 32, 33, 50)] == ["a3", "a3", "a3", "a3"]
 
 
 def test_of_chains_that_all_justified_long_ago_the_newest_justification_wins(tree: Tree) -> None:
-    tell(tree, "a3", justified=(1, "a1"))
-    tell(tree, "b2", justified=(2, "a1"))
+    set_checkpoints(tree, "a3", justified=(1, "a1"))
+    set_checkpoints(tree, "b2", justified=(2, "a1"))
     assert [head(tree, epoch=epoch) for epoch in (3, 4, 50)] == ["a3", "b2", "b2"]
 
 
 def test_what_is_known_beside_the_highest_justified_checkpoint_binds_its_voters_too(tree: Tree) -> None:
-    # Who has voted from what c1 knows may not vote from genesis. An attacker that shows something newer
-    # beside the chain in each epoch, here b2, does not keep the chain that knows neither.
+    # Miners that voted from c1's checkpoint cannot vote from genesis. An attacker's newer side block in each
+    # epoch, here b2, must not preserve the chain that lacks both justifications.
     grow(tree, "c1", on="g")
-    tell(tree, "c1", justified=(4, "g"))
-    tell(tree, "b2", justified=(5, "a1"))
+    set_checkpoints(tree, "c1", justified=(4, "g"))
+    set_checkpoints(tree, "b2", justified=(5, "a1"))
     assert [head(tree, epoch=epoch) for epoch in (5, 6, 7)] == ["a3", "b2", "b2"]
     assert head(tree, epoch=6, refuted=["c1"]) == "a3"
-    # What is not on top of the final checkpoint binds nobody.
+    # Blocks that do not descend from the final checkpoint have no effect.
     assert head(tree, Checkpoint(1, root("a1")), epoch=6) == "a3"
 
 
 def test_a_final_checkpoint_of_which_no_viable_block_knows_stops_nothing(tree: Tree) -> None:
-    # A refuted block has told it.
+    # A refuted block reports this checkpoint.
     final = Checkpoint(7, root("a1"))
     assert head(tree, final, epoch=50) == "a3"
     grow(tree, "b3", "b4", on="b2")
@@ -191,7 +191,7 @@ def test_a_final_checkpoint_of_which_no_viable_block_knows_stops_nothing(tree: T
 
 def test_nothing_below_the_final_checkpoint_is_chosen(tree: Tree) -> None:
     grow(tree, "a4", "a5", on="a3")
-    tell(tree, "a5", justified=(9, "a3"))
+    set_checkpoints(tree, "a5", justified=(9, "a3"))
     assert head(tree, Checkpoint(1, root("b2"))) == "b2"
 
 
@@ -208,13 +208,13 @@ def test_a_refuted_block_and_what_follows_it_cannot_be_head(tree: Tree) -> None:
 
 
 def test_what_only_refuted_blocks_say_is_not_justified(tree: Tree) -> None:
-    tell(tree, "b2", justified=(1, "b2"))
+    set_checkpoints(tree, "b2", justified=(1, "b2"))
     assert head(tree, refuted=["b2"]) == "a3"
 
 
 def test_finality_makes_a_refuted_block_valid_for_ever(tree: Tree) -> None:
     grow(tree, "a4", on="a3")
-    tell(tree, "a4", final=(1, "a3"))
+    set_checkpoints(tree, "a4", final=(1, "a3"))
     final = final_checkpoint(tree, FINAL)
     assert final == Checkpoint(1, root("a3"))
     assert head(tree, final, refuted=["a2"]) == "a4"
@@ -222,16 +222,16 @@ def test_finality_makes_a_refuted_block_valid_for_ever(tree: Tree) -> None:
 
 
 def test_the_highest_final_checkpoint_on_the_own_chain_counts(tree: Tree) -> None:
-    tell(tree, "a3", final=(1, "a2"))
-    tell(tree, "b2", final=(2, "b2"))
+    set_checkpoints(tree, "a3", final=(1, "a2"))
+    set_checkpoints(tree, "b2", final=(2, "b2"))
     assert final_checkpoint(tree, FINAL) == Checkpoint(2, root("b2"))
     # A node that holds a2 as final never leaves it.
     assert final_checkpoint(tree, Checkpoint(1, root("a2"))) == Checkpoint(1, root("a2"))
 
 
-def test_equally_high_justified_checkpoints_are_told_apart_by_root(tree: Tree) -> None:
-    tell(tree, "a3", justified=(1, "a2"))
-    tell(tree, "b2", justified=(1, "b2"))
+def test_the_root_breaks_ties_between_justified_checkpoints(tree: Tree) -> None:
+    set_checkpoints(tree, "a3", justified=(1, "a2"))
+    set_checkpoints(tree, "b2", justified=(1, "b2"))
     assert highest_justified(tree, FINAL, ()) == Checkpoint(1, root("a2"))
     assert head(tree) == "a3"
 
@@ -293,8 +293,8 @@ def trees(draw: st.DrawFn) -> Tree:
             while ancestors[-1].parent_root in {other.root for other in nodes}:
                 ancestors.append(next(other for other in nodes if other.root == ancestors[-1].parent_root))
             target = draw(st.sampled_from(ancestors))
-            told = Checkpoint(draw(st.integers(1, 5)), target.root)
-            node = replace(node, justified=max(told, node.justified, key=lambda one: one.epoch))
+            reported = Checkpoint(draw(st.integers(1, 5)), target.root)
+            node = replace(node, justified=max(reported, node.justified, key=lambda one: one.epoch))
         nodes.append(node)
     return {node.root: node for node in nodes}
 
@@ -309,7 +309,7 @@ def test_any_order_gives_the_same_viable_head(tree: Tree, epoch: int, data: st.D
     assert found not in out
     start = highest_justified(tree, FINAL, out)
     assert all(node.justified.epoch <= start.epoch for node in tree.values() if node.root not in out)
-    # A plain second writing of the rule: which viable blocks above the justified one may be head at all, ...
+    # An independent version of the rule: find the viable candidates above the justified block, ...
     rivals = [node for key, node in tree.items() if key not in out and descends(tree, key, start.root)]
     viable = [node for key, node in tree.items() if key not in out]
     old = [node.justified.epoch for node in viable if epoch - node.justified.epoch >= KNOWN_EPOCHS]

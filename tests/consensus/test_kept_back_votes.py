@@ -1,4 +1,4 @@
-"""Votes that an attacker shows in blocks of its own alone: finality goes on, and who is bound is freed."""
+"""Withheld votes: finality continues if an attacker publishes its votes only in its own blocks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ EVERYBODY = (FREE, BOUND, ATTACKER)
 
 
 class Story:
-    """A tree of blocks that all see at once, and three voters that sign nothing that can be punished."""
+    """A block tree that all voters see, and three voters that never sign slashable votes."""
 
     def __init__(self, *weights: int) -> None:
         self.voting_set = voters(*weights)
@@ -31,7 +31,7 @@ class Story:
         self.final = Checkpoint(0, genesis.root)
 
     def grow(self, parent: Hash32, slot: int, vote: Vote | None = None, by: Sequence[int] = ()) -> Hash32:
-        """Add a block with a vote of some."""
+        """Add a block with the votes of the given miners."""
         before = self.blocks[parent]
         epochs = epoch_of(DEVNET, before.slot), epoch_of(DEVNET, slot)
         state = enter_epoch(DEVNET, self.states[parent], parent, *epochs)
@@ -47,7 +47,7 @@ class Story:
         return root
 
     def vote(self, head: Hash32, epoch: int, voter: int) -> Vote | None:
-        """Let somebody vote on a head; None where its own record forbids it."""
+        """Let a miner vote on a head; return None if its signing record forbids it."""
         tally = due_tally(DEVNET, head, self.blocks[head].slot, self.states[head], epoch)
         assert tally is not None
         try:
@@ -60,8 +60,8 @@ class Story:
         return choose_head(self.blocks, self.final, epoch)
 
 
-def everybody_votes(story: Story, epoch: int) -> None:
-    """An epoch as it should be."""
+def all_miners_vote(story: Story, epoch: int) -> None:
+    """Run an epoch in which all miners vote."""
     first = first_slot(DEVNET, epoch)
     head = story.head(epoch)
     [vote] = {story.vote(head, epoch, voter) for voter in EVERYBODY}
@@ -75,11 +75,11 @@ def test_votes_shown_beside_the_chain_alone_do_not_stop_finality(
     story = Story(*weights)
     head = story.grow(story.head(0), 1)
     for epoch in range(1, 5):
-        everybody_votes(story, epoch)
+        all_miners_vote(story, epoch)
     assert story.final.epoch == 3
 
-    # One that restarts misses the vote. The attacker's is in a block of its own alone, which that one sees
-    # first: it votes from there on, and may not vote from anything older any more.
+    # A restarting miner misses the vote. Only the attacker's block has the attacker's vote, and the miner
+    # sees it first. It votes from that checkpoint and can no longer use an older source.
     first, trunk = first_slot(DEVNET, 5), story.head(5)
     [vote] = {story.vote(trunk, 5, voter) for voter in (FREE, ATTACKER)}
     head = story.grow(trunk, first + 5, vote, [FREE])
@@ -88,7 +88,7 @@ def test_votes_shown_beside_the_chain_alone_do_not_stop_finality(
     assert [story.states[root].justified.epoch for root in (head, hidden)] == [4, 5]
     assert story.vote(hidden, 6, BOUND) is not None
 
-    # Everybody sees everything from now on. The attacker shows its vote beside the chain, each epoch.
+    # All miners now see all blocks. In each epoch the attacker publishes its vote in a side block.
     for epoch in range(6, 12):
         first, head = first_slot(DEVNET, epoch), story.head(epoch)
         cast = [story.vote(head, epoch, voter) for voter in EVERYBODY]
@@ -106,8 +106,8 @@ def test_a_chain_whose_voters_are_bound_elsewhere_gives_way_after_two_epochs() -
     story = Story(30, 40, 30)
     story.grow(story.head(0), 1)
     for epoch in range(1, 5):
-        everybody_votes(story, epoch)
-    # Nobody attacks: some see the block with all votes, and vote from there; others see the longer chain.
+        all_miners_vote(story, epoch)
+    # No attacker: some miners vote from the block with all votes, and others see the longer chain.
     first, trunk = first_slot(DEVNET, 5), story.head(5)
     [vote] = {story.vote(trunk, 5, voter) for voter in EVERYBODY}
     known = story.grow(trunk, first + 5, vote, EVERYBODY)
@@ -115,7 +115,7 @@ def test_a_chain_whose_voters_are_bound_elsewhere_gives_way_after_two_epochs() -
     assert story.vote(known, 6, BOUND) is not None
     assert [story.head(epoch) for epoch in (5, 6, 7)] == [longer, longer, known]
     assert story.vote(longer, 6, FREE) is not None
-    # The vote of epoch 6 is not 2/3 on either; the next one is everybody's.
-    everybody_votes(story, 7)
-    everybody_votes(story, 8)
+    # Neither chain gets 2/3 in epoch 6. All miners agree on the next vote.
+    all_miners_vote(story, 7)
+    all_miners_vote(story, 8)
     assert story.final.epoch == 7

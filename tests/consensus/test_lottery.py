@@ -1,4 +1,4 @@
-"""The lottery: randomness, proofs, and that weight is all that counts."""
+"""The lottery: randomness, proofs, and chances that depend only on weight."""
 
 import hashlib
 from dataclasses import replace
@@ -85,7 +85,7 @@ def test_randomness_depends_on_every_counted_proof_and_their_order(blocks: list[
     for slot, seed in sorted(blocks):
         state = after_block(DEVNET, state, slot, proof(seed))
         counted += proof(seed) if slot % 16 < 10 else b""
-    # A second writing: fold the proofs that count, and only those.
+    # An independent version: fold only the proofs that count.
     running = blake3(b"noria/eta/1" + ROOT)
     for at in range(0, len(counted), 96):
         running = blake3(b"noria/eta/1" + running + counted[at : at + 96])
@@ -122,16 +122,16 @@ def test_winning_is_exactly_the_share(
 ) -> None:
     parameters = replace(DEVNET, win_numerator=numerator, win_denominator=numerator + more)
     total = weight + others
-    # Least lot that loses: ⌈2^256 · F · w / W⌉.
+    # The lowest losing lot: ⌈2^256 · F · w / W⌉.
     bound = -(-DENOMINATOR * numerator * weight // ((numerator + more) * total))
     assert wins(parameters, y, weight, total) == (lot(y) < bound)
 
 
 @given(st.integers(1, 2**60), st.integers(0, 2**60), st.integers(0, 2**60))
 def test_splitting_an_identity_gains_nothing(first: int, second: int, others: int) -> None:
-    """Linear: the lots that win for w₁ and for w₂ are together as many as those that win for w₁ + w₂.
+    """The numbers of winning lots for w₁ and w₂ add up to the number for w₁ + w₂.
 
-    Expected wins of both parts are the sum of their winning lots, each being drawn uniformly.
+    Lots are uniform, so the expected wins add up too.
     """
     total = first + second + others
 

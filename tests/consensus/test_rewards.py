@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.consensus.parameters import DEVNET
-from noria.consensus.rewards import FeeSplit, block_reward, protocol_fee, split_fee, subsidy
 from noria.consensus.sampling import CERTAIN, check_chance
+from tests.consensus.contract_rules import FeeSplit, block_reward, protocol_fee, split_fee, subsidy
 
 amounts = st.integers(0, 2**100)
 

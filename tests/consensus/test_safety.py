@@ -1,8 +1,8 @@
-"""Invariant 5 on a small model: whatever the network and less than a third of voters do, finality is a line.
+"""Invariant 5 on a small model: with less than a third faulty, final checkpoints never conflict.
 
-Here the adversary is stronger than in the simulation. It decides which chain each honest voter sees at any
-moment, which votes each block includes, and in what order all happens; its own voters sign everything. Honest
-voters do nothing but keep their record. What must hold follows from the voting rules alone.
+The adversary is stronger than in the simulation. It chooses the chain that each honest voter sees, the votes
+in each block and the order of events, and its own voters sign any vote. Honest voters only obey their signing
+record, so safety must follow from the voting rules alone.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class ModelBlock:
 
 @dataclass
 class Model:
-    """A tree of blocks and what everybody has signed."""
+    """A block tree and all signed votes."""
 
     byzantine: int
     honest: int
@@ -63,9 +63,9 @@ class Model:
         """A block with all Byzantine votes that its chain can count, and those of the honest in `seen`."""
         epoch = parent.epoch + ahead
         state = enter_epoch(DEVNET, parent.state, parent.root, parent.epoch, epoch)
-        everybody_bad = ((1 << self.byzantine) - 1) << self.honest
+        byzantine_bits = ((1 << self.byzantine) - 1) << self.honest
         for tally in state.tallies:
-            bits = everybody_bad | (self.cast.get(tally.vote, 0) & seen)
+            bits = byzantine_bits | (self.cast.get(tally.vote, 0) & seen)
             if bits:
                 aggregate = AggregatedVote(tally.vote, bits, BlsSignature(bytes(96)))
                 state = count_vote(state, aggregate, self.voting_set)
@@ -88,7 +88,7 @@ class Model:
         return True
 
     def conflict(self) -> tuple[Checkpoint, Checkpoint] | None:
-        """Two final checkpoints that exclude each other."""
+        """Two conflicting final checkpoints."""
         finals = {block.state.finalised for block in self.blocks}
         lines = {block.root: block.line() for block in self.blocks}
         for low in finals:
@@ -113,7 +113,7 @@ class Adversary(RuleBasedStateMachine):
         self.model = Model(*sizes)
 
     def _block(self, place: int) -> ModelBlock:
-        # Late blocks more often than early ones: that is where forks matter.
+        # Prefer recent blocks, because forks matter most there.
         blocks = self.model.blocks
         return blocks[-1 - min(place % len(blocks), place % 7)]
 
@@ -150,7 +150,7 @@ TestAdversary.settings = settings(max_examples=100, stateful_step_count=40)
 
 
 def story(byzantine: int, honest: int, *, forgetful: bool = False) -> Model:
-    """The shortest attack: two forks from genesis, each justified twice by those who vote on both."""
+    """The shortest attack: two forks from genesis, each justified twice with double votes."""
     model = Model(byzantine, honest)
     forks = [model.extend(model.blocks[0], 0, 0) for _ in range(2)]
     for epoch in range(1, 4):

@@ -1,4 +1,4 @@
-"""Many nodes on a bad network: the honest never finalise differently, go on, and punish (invariant 5)."""
+"""Many nodes on a bad network: honest nodes agree on finality, progress and slash (invariant 5)."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -85,12 +85,12 @@ def test_a_calm_network_finalises_every_epoch_and_shares_blocks_by_weight() -> N
     head = max((node.node for node in simulation.links.values()), key=lambda node: node.height)
     slots, total = epochs * EPOCH, sum(grants.values())
     chances = {number: 2 / 3 * grant / total for number, grant in grants.items()}
-    nobody = 1.0
+    empty_chance = 1.0
     for chance in chances.values():
-        nobody *= 1 - chance
-    sigma = sqrt(slots * nobody * (1 - nobody))
-    assert abs(head.height - slots * (1 - nobody)) <= 4 * sigma
-    # Who won slots: each winner's block exists, whether or not it became part of the chain.
+        empty_chance *= 1 - chance
+    sigma = sqrt(slots * empty_chance * (1 - empty_chance))
+    assert abs(head.height - slots * (1 - empty_chance)) <= 4 * sigma
+    # Count all winners, including those whose block did not become canonical.
     won = Counter(
         simulation.world.numbers[link.envelope.header.proposer]
         for link in simulation.links.values()
@@ -233,7 +233,7 @@ def test_who_cries_wolf_costs_others_one_run_in_leak_epochs() -> None:
     assert {alarm_signer for _, alarm_signer, _ in simulation.alarm_runs} == simulation.addresses([0])
     for node in simulation.honest:
         epochs = [epoch for number, _, epoch in simulation.alarm_runs if number == node.number]
-        # It warns of several blocks in every slot. After the time it is listened to again.
+        # It raises several alarms per slot. Nodes accept its alarms again after the inactivity window.
         assert {later - earlier for earlier, later in pairwise(epochs)} == {leak}
         assert len(epochs) >= 3
 
@@ -251,11 +251,11 @@ def test_false_alarms_silence_no_true_one() -> None:
     simulation = run(plan)
     assert_finalising(simulation, behind=4)
     late = simulation.last_slot - 5
-    told = {root for root in simulation.refuted if simulation.links[root].block.slot < late}
-    assert len(told) >= 5
+    refuted_early = {root for root in simulation.refuted if simulation.links[root].block.slot < late}
+    assert len(refuted_early) >= 5
     for node in simulation.honest:
-        # By itself it would have looked at one in five.
-        assert told & set(node.links) <= node.refuted
+        # Without alarms, the node would check only one certificate in five.
+        assert refuted_early & set(node.links) <= node.refuted
         assert simulation.addresses(alarmists) <= set(node.alarm_record.ignored)
 
 
@@ -370,7 +370,7 @@ def test_less_than_a_third_on_both_sides_of_a_partition_finalises_nothing_twice_
 
 
 def test_the_watch_sees_what_more_than_a_third_can_do() -> None:
-    """Four tenths on both sides: seven tenths of the weight finalise each. The promise ends where it says."""
+    """With four tenths voting on both sides, each side finalises with seven tenths: the bound matters."""
     with pytest.raises(Diverged, match="others"):
         run(two_faced(8, 16, 12, 12))
 

@@ -1,4 +1,4 @@
-"""Slashing: three offences convict, nothing that an honest miner signs does, and the money adds up."""
+"""Slashing: three offences convict, honest signatures never do, and penalties add up."""
 
 from dataclasses import replace
 from itertools import product
@@ -12,8 +12,8 @@ from noria.consensus.headers import (
     Header,
     SignedHeader,
     block_root,
-    decode_signed_header,
-    encode_signed_header,
+    read_signed_header,
+    signed_header_fields,
 )
 from noria.consensus.parameters import DEVNET
 from noria.consensus.signatures import BLS, SignatureScheme
@@ -26,7 +26,6 @@ from noria.consensus.slashing import (
     FutureOffence,
     NobodyGuilty,
     NoOffence,
-    Penalty,
     ProposalEvidence,
     VoteEvidence,
     WrongEvidenceSignature,
@@ -35,18 +34,18 @@ from noria.consensus.slashing import (
     double_vote,
     encode_evidence,
     evidence_hash,
-    lesser_penalty,
     punishable,
     slashable,
     slashed,
-    split_penalty,
     surrounds,
 )
 from noria.consensus.state import MinerRecord
 from noria.consensus.votes import SIGNERS_MAX, Checkpoint, Vote, vote_message
-from noria.consensus.wire import FieldOutOfRange, TooManyItems
+from noria.consensus.wire import FieldOutOfRange, Reader, TooManyItems
+from noria.primitives import rlp
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, BlsSignature, Hash32
+from tests.consensus.contract_rules import Penalty, lesser_penalty, split_penalty
 from tests.consensus.hostile import bytes_like, check_decoder, peak_bytes
 from tests.consensus.oracle import ORACLE
 from tests.consensus.world import FAKE, PlainState, address, bls_key
@@ -80,7 +79,7 @@ def vote(source: int, target: int, which: int = 0) -> Vote:
         (vote(2, 4), vote(1, 5), False, False),
         (vote(1, 5), vote(1, 4), False, False),  # the same source surrounds nothing
         (vote(1, 2), vote(3, 4), False, False),
-        (vote(1, 3), vote(2, 4), False, False),  # crossing is no surrounding
+        (vote(1, 3), vote(2, 4), False, False),  # crossing votes do not surround
     ],
 )
 def test_conditions(first: Vote, second: Vote, double: bool, outer: bool) -> None:
@@ -129,7 +128,7 @@ def test_what_two_honest_blocks_can_be_convicts_nobody(first: Header, second: He
         check(ProposalEvidence(signed(first), signed(second)))
 
 
-def test_two_signatures_of_one_block_convict_nobody() -> None:
+def test_two_signatures_of_one_block_are_not_an_offence() -> None:
     again = SignedHeader(header(), BlsSignature(b"\x01" * 96))
     with pytest.raises(NoOffence):
         check(ProposalEvidence(signed(header()), again))
@@ -172,7 +171,7 @@ def attributed(vote_: Vote, numbers: tuple[int, ...], root: Hash32 = ROOT) -> At
     return AttributedVote(vote_, tuple(sorted(MINERS[number] for number in numbers)), signature)
 
 
-def test_who_signed_both_is_convicted_and_nobody_else() -> None:
+def test_only_signers_of_both_votes_are_convicted() -> None:
     evidence = VoteEvidence(attributed(vote(1, 5), (0, 1, 2)), attributed(vote(2, 4), (1, 2, 3)))
     assert check(evidence) == tuple(sorted(MINERS[1:3]))
     assert check(VoteEvidence(evidence.second, evidence.first)) == tuple(sorted(MINERS[1:3]))
@@ -209,7 +208,7 @@ def test_forged_votes_convict_nobody() -> None:
             check(VoteEvidence(forged, right))
 
 
-def test_signers_that_are_no_miners_make_evidence_worthless() -> None:
+def test_unregistered_signers_invalidate_evidence() -> None:
     stranger = address(99)
     first, second = attributed(vote(1, 5), (0,)), attributed(vote(1, 5, 1), (0,))
     with pytest.raises(WrongEvidenceSignature):
@@ -253,7 +252,7 @@ def test_an_offence_is_punished_from_its_epoch_on_and_once(evidence: Evidence) -
         check(evidence, epoch=4)
     for epoch in (5, 6, 2**60):
         assert check(evidence, epoch=epoch) == (MINERS[0],)
-        # Whatever else the miner has signed until then is paid for as well.
+        # The slash also covers the miner's other offences up to that epoch.
         after = slashed(DEVNET, STATE.records[MINERS[0]], epoch)
         with pytest.raises(NobodyGuilty):
             check(evidence, replace(STATE, records={MINERS[0]: after}), epoch=epoch + 1)
@@ -335,6 +334,26 @@ def test_a_full_slash_leaves_nothing_but_jail() -> None:
 
 # ---------------------------------------------------------------- codecs
 
+
+def encode_signed_header(signed: SignedHeader) -> bytes:
+    """Return a signed header's RLP: the fields in the order of their declaration, then the signature."""
+    return rlp.encode(signed_header_fields(signed))
+
+
+def decode_signed_header(data: bytes) -> SignedHeader:
+    """Decode a signed header.
+
+    Raises
+    ------
+    InvalidMessage
+        If the bytes are not a valid encoding.
+    """
+    reader = Reader.open(data, "header", max_bytes=SIGNED_HEADER_BYTES_MAX)
+    signed = read_signed_header(reader)
+    reader.close()
+    return signed
+
+
 PROPOSALS = ProposalEvidence(signed(header()), signed(header(payload=1)))
 VOTES = VoteEvidence(attributed(vote(1, 5), (0, 1)), attributed(vote(2, 4), (1,)))
 
@@ -367,7 +386,7 @@ def test_the_bounds_of_evidence_are_named() -> None:
     with pytest.raises(FieldOutOfRange, match="not ascending"):
         decode_evidence(encode_evidence([VoteEvidence(backwards, VOTES.second)]))
     ragged = replace(VOTES.first, signers=(Address(b"\x01" * 21),))
-    with pytest.raises(FieldOutOfRange, match="no whole number of signers"):
+    with pytest.raises(FieldOutOfRange, match="not a whole number of signers"):
         decode_evidence(encode_evidence([VoteEvidence(ragged, VOTES.second)]))
     with pytest.raises(FieldOutOfRange, match="kind is 3, not 1 or 2"):
         decode_evidence(bytes.fromhex("c4c303c0c0"))

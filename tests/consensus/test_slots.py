@@ -1,4 +1,4 @@
-"""Slots: where time is cut, at every boundary."""
+"""Slot and epoch arithmetic at every boundary."""
 
 from dataclasses import replace
 
@@ -8,13 +8,11 @@ from hypothesis import strategies as st
 
 from noria.consensus.parameters import DEVNET
 from noria.consensus.slots import (
-    BeforeGenesis,
     epoch_of,
     feeds_randomness,
     first_slot,
     held_milliseconds,
     last_waiting_slot,
-    slot_at,
     slot_start_seconds,
     vote_slot,
 )
@@ -23,23 +21,9 @@ GENESIS = 1_700_000_000
 TWO_SECONDS = replace(DEVNET, slot_seconds=2)
 
 
-@pytest.mark.parametrize(
-    ("milliseconds", "slot"), [(0, 0), (1, 0), (1999, 0), (2000, 1), (3999, 1), (4000, 2), (2_000_000, 1000)]
-)
-def test_a_slot_lasts_from_its_start_to_the_next(milliseconds: int, slot: int) -> None:
-    assert slot_at(TWO_SECONDS, GENESIS, GENESIS * 1000 + milliseconds) == slot
-
-
-def test_there_is_no_slot_before_genesis() -> None:
-    with pytest.raises(BeforeGenesis, match="1 ms before genesis"):
-        slot_at(DEVNET, GENESIS, GENESIS * 1000 - 1)
-
-
 @given(st.integers(0, 2**40))
-def test_a_slot_begins_when_it_begins(slot: int) -> None:
-    start = slot_start_seconds(TWO_SECONDS, GENESIS, slot) * 1000
-    assert slot_at(TWO_SECONDS, GENESIS, start) == slot
-    assert slot == 0 or slot_at(TWO_SECONDS, GENESIS, start - 1) == slot - 1
+def test_slots_start_at_equal_intervals_from_genesis(slot: int) -> None:
+    assert slot_start_seconds(TWO_SECONDS, GENESIS, slot) == GENESIS + 2 * slot
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
-"""The committed vectors, against the code and against a second, plain writing of protocol 4.
+"""Check the committed vectors against the code and an independent implementation (protocol 4).
 
-The second writing shares nothing with the first but the hashes: it encodes RLP by itself, computes with
-fractions, and walks where the code halves. The vectors never change: another value is another protocol.
+The two implementations share only the hash functions. This one has its own RLP encoder, and uses fractions
+and linear search. The vectors never change, because a different value means a different protocol.
 """
 
 import json
@@ -39,7 +39,7 @@ def number(text: str | int) -> int:
     return int(text)
 
 
-# ---------------------------------------------------------------- the second writing of RLP
+# ---------------------------------------------------------------- independent RLP encoder
 
 
 def big_endian(value: int) -> bytes:
@@ -72,7 +72,7 @@ def eight(value: str | int) -> bytes:
     return number(value).to_bytes(8, "big")
 
 
-# ---------------------------------------------------------------- the code still says so
+# ---------------------------------------------------------------- the code matches the vectors
 
 
 def test_the_code_gives_the_committed_vectors() -> None:
@@ -294,7 +294,7 @@ def test_alarms() -> None:
 
 
 def test_finality() -> None:
-    """The rules over the whole history at once, where the code carries a state along."""
+    """Apply the rules to the whole history at once, whereas the code works incrementally."""
     document = FILES["finality"]
     weights = [number(weight) for weight in document["weights"]]
     chain = [(0, document["genesis_root"])]
@@ -379,7 +379,7 @@ def test_blocks() -> None:
         assert header[4] == blake3(b"noria/certificate/1" + certificate)
         assert header[5] == blake3(b"noria/votes/1" + votes)
         assert header[6] == blake3(b"noria/evidence/1" + evidence) == raw(block["evidence_hash"])
-        # The payload's header is its first item: three bytes of outer prefix, then what its own prefix says.
+        # The header is the payload's first item. It follows three prefix bytes and encodes its own length.
         start = 3
         size = int.from_bytes(payload[start + 1 : start + 3], "big")
         assert payload[start] == 0xF9

@@ -1,4 +1,4 @@
-"""Votes: what is signed, who may vote, and sums of signatures with real BLS."""
+"""Votes: messages, voting sets, and aggregation with real BLS."""
 
 from dataclasses import replace
 
@@ -15,8 +15,8 @@ from noria.consensus.votes import (
     SIGNERS_MAX,
     VOTERS_MAX,
     AggregatedVote,
+    CannotAggregate,
     Checkpoint,
-    NothingToJoin,
     SignedVote,
     UnknownVoter,
     Vote,
@@ -95,11 +95,11 @@ def test_a_real_vote_is_its_voters_and_for_this_chain_only() -> None:
         check_signed_vote(BLS, ROOT, REAL, replace(vote, miner=address(1)))
     with pytest.raises(WrongVoteSignature):
         check_signed_vote(BLS, ROOT, REAL, replace(vote, vote=replace(VOTE, target=Checkpoint(6, OTHER))))
-    with pytest.raises(UnknownVoter, match="no vote in the set of epoch 5"):
+    with pytest.raises(UnknownVoter, match="not in the voting set of epoch 5"):
         check_signed_vote(BLS, ROOT, REAL, replace(vote, miner=address(9)))
 
 
-# ---------------------------------------------------------------- sums
+# ---------------------------------------------------------------- aggregation
 
 schemes = pytest.mark.parametrize(
     "scheme",
@@ -144,11 +144,11 @@ def test_any_votes_join_in_any_order(miners: set[Address], data: st.DataObject) 
     assert MANY.weight_of(joined.bits) == len(miners)
 
 
-def test_what_cannot_be_joined_is_named() -> None:
-    with pytest.raises(NothingToJoin):
+def test_invalid_aggregation_raises_a_named_error() -> None:
+    with pytest.raises(CannotAggregate):
         aggregate_votes(FAKE, MANY, [])
     other = replace(VOTE, target=Checkpoint(6, OTHER))
-    with pytest.raises(NothingToJoin):
+    with pytest.raises(CannotAggregate):
         aggregate_votes(FAKE, MANY, [fake_vote(address(0)), fake_vote(address(1), other)])
     with pytest.raises(UnknownVoter):
         aggregate_votes(FAKE, REAL, [fake_vote(address(9))])

@@ -1,4 +1,4 @@
-"""What a miner signs: once an epoch, and never what could be punished, wherever it stopped and started."""
+"""A miner votes once per epoch and never signs a slashable message, even across restarts."""
 
 from dataclasses import replace
 
@@ -12,7 +12,6 @@ from noria.consensus.parameters import DEVNET
 from noria.consensus.slashing import slashable
 from noria.consensus.votes import Checkpoint, Vote
 from noria.consensus.voting import (
-    RECORD_BYTES_MAX,
     Abstain,
     AbstainReason,
     Cast,
@@ -20,17 +19,13 @@ from noria.consensus.voting import (
     Wait,
     WouldBeSlashable,
     decide_vote,
-    decode_record,
     due_tally,
-    encode_record,
     record_proposal,
     record_vote,
-    unsettled_ancestors,
+    unfinalised_ancestors,
     without_record,
 )
-from noria.consensus.wire import FieldOutOfRange
 from noria.primitives.types import Hash32
-from tests.consensus.hostile import bytes_like, check_decoder
 
 
 def root(number: int) -> Hash32:
@@ -101,7 +96,7 @@ def test_the_due_tally_is_that_of_the_heads_chain() -> None:
     assert due_tally(DEVNET, root(3), 3, state, 7) == Tally(Checkpoint(7, root(3)), Checkpoint(0, root(0)), 0)
 
 
-def test_who_has_no_vote_abstains() -> None:
+def test_a_non_voter_abstains() -> None:
     assert decide(voter=False) == Abstain(AbstainReason.NOT_A_VOTER)
 
 
@@ -117,8 +112,8 @@ def test_pending_checks_are_waited_for_an_eighth_of_an_epoch() -> None:
     assert isinstance(decide(22, unchecked=(1, 2)), Cast)
     assert isinstance(decide(20, unchecked=(3,)), Cast)
     assert decide(22, unchecked=(1,), refuted=(1,)) == Abstain(AbstainReason.TARGET_REFUTED)
-    assert unsettled_ancestors(BLOCKS, FINAL, root(2)) == {root(1), root(2)}
-    assert unsettled_ancestors(BLOCKS, Checkpoint(1, root(2)), root(2)) == frozenset()
+    assert unfinalised_ancestors(BLOCKS, FINAL, root(2)) == {root(1), root(2)}
+    assert unfinalised_ancestors(BLOCKS, Checkpoint(1, root(2)), root(2)) == frozenset()
 
 
 def test_a_slashable_vote_is_not_cast() -> None:
@@ -129,13 +124,13 @@ def test_a_slashable_vote_is_not_cast() -> None:
 
 def knows(epoch: int) -> dict[Hash32, BlockNode]:
     """The blocks, of which a side branch knows that genesis' child is justified."""
-    told = replace(BLOCKS[root(2)], root=root(9), justified=Checkpoint(epoch, root(1)))
-    return {**BLOCKS, told.root: told}
+    reported = replace(BLOCKS[root(2)], root=root(9), justified=Checkpoint(epoch, root(1)))
+    return {**BLOCKS, reported.root: reported}
 
 
 def test_where_the_record_is_lost_no_source_is_below_one_that_may_have_been_voted_from() -> None:
     assert without_record(BLOCKS, FINAL, 0) == SigningRecord()
-    # Nobody has voted from anything but genesis: a network that begins late can vote.
+    # Genesis is the only source so far, so a network that starts late can vote.
     assert without_record(BLOCKS, FINAL, 7) == SigningRecord()
     assert without_record(knows(3), FINAL, 7) == SigningRecord(source_epoch=3)
     # No vote for a target before epoch 7 can have had a later source.
@@ -196,7 +191,7 @@ def test_one_block_a_slot() -> None:
     st.lists(st.tuples(st.integers(0, 8), st.integers(1, 5), st.integers(0, 2), st.booleans()), max_size=25)
 )
 def test_what_is_signed_can_never_be_punished(wishes: list[tuple[int, int, int, bool]]) -> None:
-    """Invariant 6: whatever is asked, and whether or not a signature was sent before a stop."""
+    """Invariant 6 holds for any requests, whether or not the node sent a signature before it stopped."""
     record, signed = SigningRecord(), list[Vote]()
     for source, ahead, which, sent in wishes:
         wish = vote(source, source + ahead, which)
@@ -216,36 +211,3 @@ def test_honest_progress_is_never_refused() -> None:
     for source, target in ((0, 1), (0, 2), (2, 3), (3, 4), (3, 6), (3, 7), (7, 8)):
         record = record_vote(record, vote(source, target))
     assert record == SigningRecord(vote(7, 8), 7)
-
-
-# ---------------------------------------------------------------- the record as it is kept
-
-RECORDS = [
-    SigningRecord(),
-    SigningRecord(None, 0, 7),
-    SigningRecord(vote(3, 9), 3, 2**64 - 1),
-    SigningRecord(vote(0, 1), 0, 0),
-]
-
-
-@pytest.mark.parametrize("record", RECORDS)
-def test_a_record_is_read_as_written(record: SigningRecord) -> None:
-    assert decode_record(encode_record(record)) == record
-
-
-def test_the_largest_record_fits() -> None:
-    last = Vote(Checkpoint(2**64 - 2, root(1)), Checkpoint(2**64 - 1, root(2)))
-    record = SigningRecord(last, 2**64 - 2, 2**64 - 1)
-    assert len(encode_record(record)) <= RECORD_BYTES_MAX
-    assert decode_record(encode_record(record)) == record
-
-
-@given(bytes_like([encode_record(record) for record in RECORDS]))
-def test_a_damaged_record_is_named_and_never_guessed(data: bytes) -> None:
-    check_decoder(data, decode_record, encode_record)
-
-
-def test_a_record_that_contradicts_itself_is_refused() -> None:
-    for record in (SigningRecord(vote(3, 9), 2), SigningRecord(None, 1)):
-        with pytest.raises(FieldOutOfRange, match="is not that of the last vote"):
-            decode_record(encode_record(record))

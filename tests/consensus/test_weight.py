@@ -1,4 +1,4 @@
-"""Weight is paid, accepted, recent, covered by a bond, and awake; and invariant 4 on a small model."""
+"""Weight requires paid, recent work, a bond and an active miner. Also invariant 4 on a small model."""
 
 from dataclasses import replace
 from fractions import Fraction
@@ -15,17 +15,14 @@ from noria.consensus.weight import (
     SnapshotRow,
     TooManyMiners,
     bond_cover,
-    capacity_cover,
-    credit_of_batch,
     credit_up_to,
     grant_at,
-    next_floor,
     snapshot_root,
     take_snapshot,
-    voting_epochs_since,
     window,
 )
 from noria.primitives.types import Address, BlsPublicKey, Hash32
+from tests.consensus.contract_rules import capacity_cover, credit_of_batch, next_floor, voting_epochs_since
 from tests.consensus.world import PlainState, address, bls_key
 
 SMALL = replace(
@@ -92,7 +89,7 @@ def test_the_floor_moves_by_at_most_an_eighth(floor: int, paid: int, credit: int
     moved = next_floor(parameters, floor, paid, credit)
     assert 8 * abs(moved - floor) <= floor
     assert moved >= 8
-    # And it does move wherever the market is elsewhere.
+    # The floor must move if the market price differs.
     if credit and paid // (2 * credit) > floor:
         assert moved > floor
 
@@ -172,7 +169,7 @@ def test_who_is_silent_for_leak_epochs_sleeps() -> None:
     assert only_row(replace(state, silent={address(0): 2}), 2, grant=9) is None
 
 
-def test_who_is_in_jail_has_no_row_until_it_is_out() -> None:
+def test_a_jailed_miner_has_no_row_until_its_release() -> None:
     state = one_miner(entry(1, 0, 50), jailed_until_epoch=3)
     assert only_row(state, 2, grant=7) is None
     assert only_row(state, 3, grant=7) is not None
@@ -182,7 +179,7 @@ def test_a_slash_takes_the_grant_and_all_credit_up_to_it() -> None:
     state = one_miner(entry(1, 1, 10), entry(2, 2, 30), entry(3, 3, 70), slashed_epoch=2)
     row = only_row(state, 5, grant=1000)
     assert row == SnapshotRow(address(0), bls_key(0), 30, 70, 40, 0)
-    # A slash after everything that counts leaves nothing.
+    # A slash after all credit in the window leaves no weight.
     assert only_row(one_miner(entry(1, 1, 10), slashed_epoch=9), 3, grant=1000) is None
 
 
@@ -237,7 +234,7 @@ def test_rows_out_of_order_are_refused() -> None:
     rows = [SnapshotRow(miner, bls_key(0), 0, 1, 1, 0) for miner in (low, high)]
     Snapshot(1, tuple(rows))
     for wrong in (rows[::-1], [rows[0], rows[0]]):
-        with pytest.raises(InvalidSnapshot, match="stands after"):
+        with pytest.raises(InvalidSnapshot, match="must come before"):
             Snapshot(1, tuple(wrong))
 
 

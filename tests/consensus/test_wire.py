@@ -1,4 +1,4 @@
-"""The strict reader takes exactly what RLP's encoder writes, and never costs more than its input."""
+"""The strict reader accepts exactly the RLP encoder's output, in memory bounded by its input."""
 
 import tracemalloc
 

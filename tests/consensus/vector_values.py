@@ -16,7 +16,7 @@ from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, Hash32
 
 VECTORS = Path(__file__).resolve().parents[1] / "vectors" / "consensus"
-# Networks choose other numbers in time; the formulas, and with these the vectors, stay.
+# Fixed values, so that the vectors stay the same if the presets change.
 MAINNET = replace(
     mainnet_parameters(
         bond_min_wei=10**22, bond_per_weight_wei=10**9, bond_per_capacity_wei=10**8, floor_min_wei=10**6

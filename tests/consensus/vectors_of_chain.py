@@ -1,4 +1,4 @@
-"""Vectors of blocks and of what makes them final (protocol 4.1, 4.2, 4.4, 4.7, 4.8)."""
+"""Vectors for blocks and finality (protocol 4.1, 4.2, 4.4, 4.7, 4.8)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ from noria.consensus.slashing import (
     VoteEvidence,
     encode_evidence,
     evidence_hash,
-    lesser_penalty,
     slashable,
 )
 from noria.consensus.slots import (
@@ -60,6 +59,7 @@ from noria.consensus.weight import (
 from noria.execution.genesis import origin_root, possession_message
 from noria.primitives.types import Address, BlsPublicKey, BlsSignature, Hash32
 from noria.work.ids import program_id
+from tests.consensus.contract_rules import lesser_penalty
 from tests.consensus.oracle import ORACLE
 from tests.consensus.vector_values import MINERS, NETWORKS, ROOT, SECRETS, number, word
 from tests.consensus.world import certificate_at, payload_bytes, unit_batch
@@ -276,7 +276,7 @@ def finality_state(state: FinalityState) -> dict[str, Any]:
 def fork_choice() -> dict[str, Any]:
     trees = []
     for n in range(40):
-        # Of the later ones many blocks know something, of all ages.
+        # In the later cases, many blocks report justifications of various ages.
         epoch = 1 if n < 8 else 2 + n % 6
         nodes = [genesis_node(ROOT)]
         for i in range(14):
@@ -292,13 +292,13 @@ def fork_choice() -> dict[str, Any]:
                 parent.finalised,
             )
             if n % 2 and i in (4, 9):
-                told = Checkpoint(1 + i // 5, parent.root)
+                reported = Checkpoint(1 + i // 5, parent.root)
             elif n >= 8 and number(f"tells {n} {i}", 3) == 0:
-                told = Checkpoint(1 + number(f"told {n} {i}", 5), parent.root if i % 2 else ROOT)
+                reported = Checkpoint(1 + number(f"told {n} {i}", 5), parent.root if i % 2 else ROOT)
             else:
-                told = parent.justified
-            if told.epoch > parent.justified.epoch:
-                node = replace(node, justified=told)
+                reported = parent.justified
+            if reported.epoch > parent.justified.epoch:
+                node = replace(node, justified=reported)
             nodes.append(node)
         refuted = [nodes[6].root] if n % 4 in (2, 3) else []
         blocks = {node.root: node for node in nodes}

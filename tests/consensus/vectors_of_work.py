@@ -1,4 +1,4 @@
-"""Vectors of what work is worth: weight, certificates, rewards (protocol 4.3, 4.5, 7)."""
+"""Vectors for weight, certificates and rewards (protocol 4.3, 4.5, 7)."""
 
 from __future__ import annotations
 
@@ -11,17 +11,16 @@ from noria.consensus.certificate import (
     named_receipt,
 )
 from noria.consensus.parameters import ChainParameters
-from noria.consensus.rewards import block_reward, protocol_fee, split_fee, subsidy
 from noria.consensus.sampling import check_chance
 from noria.consensus.state import MinerRecord
-from noria.consensus.weight import (
-    SnapshotRow,
+from noria.consensus.weight import SnapshotRow, grant_at, snapshot_root, take_snapshot, window
+from tests.consensus.contract_rules import (
+    block_reward,
     credit_of_batch,
-    grant_at,
     next_floor,
-    snapshot_root,
-    take_snapshot,
-    window,
+    protocol_fee,
+    split_fee,
+    subsidy,
 )
 from tests.consensus.vector_values import MINERS, NETWORKS, ROOT, SECRETS, number
 from tests.consensus.world import certificate_at, state_with, unit_batch
@@ -75,7 +74,7 @@ def weight() -> dict[str, Any]:
 
 
 def snapshot_vector(name: str, network: ChainParameters, epoch: int) -> dict[str, Any]:
-    # So low that bonds cap some of the work, and so high that one is below it.
+    # With these values, bonds cap some of the work and one bond is below the minimum.
     parameters = replace(network, bond_min_wei=1000 * network.bond_per_weight_wei)
     miners, records, batches, grants = [], [], {}, {}
     for n, (miner, secret) in enumerate(zip(MINERS, SECRETS, strict=True)):

@@ -1,4 +1,4 @@
-"""A small chain in memory for tests: miners, credited work, state, and right blocks."""
+"""A small in-memory chain for tests: miners, credited work, state and valid blocks."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ _NO_REQUESTS: Final = hashlib.sha256(b"").digest()
 
 
 class FakeScheme:
-    """Signatures that anybody can make, unique per key and message, and added up as numbers.
+    """Fast, forgeable signatures that are unique per key and message and aggregate by addition.
 
-    For tests that need thousands: nobody in them forges.
+    They serve tests that need thousands of signatures and never forge one.
     """
 
     def sign(self, public_key: BlsPublicKey, message: bytes) -> BlsSignature:
@@ -94,7 +94,7 @@ class PlainState:
     ledgers: Mapping[Address, Sequence[CreditEntry]] = field(default_factory=dict)
     commitments: Mapping[Hash32, BatchCommitment] = field(default_factory=dict)
     silent: Mapping[Address, int] = field(default_factory=dict)
-    """Voting epochs since the sign of life, where not 0."""
+    """Voting epochs since each miner's last activity; 0 if absent."""
 
     def miners(self) -> Iterable[MinerRecord]:
         return self.records.values()
@@ -150,7 +150,7 @@ def unit_receipt(
     status: Status = Status.OK,
     lie: bool = False,
 ) -> Receipt:
-    """A receipt of a unit whose parts are known; a lie claims another output than the unit has."""
+    """The receipt of a known unit. A false receipt claims a wrong output."""
     limit = fuel if fuel_limit is None else fuel_limit
     return Receipt(
         genesis_root=genesis,
@@ -179,26 +179,26 @@ def unit_batch(
 
 
 def check_by_running(certificate: Certificate) -> None:
-    """What running a unit of `unit_receipt` again gives: raise `CertificateRefuted` for a lie."""
+    """Simulate re-execution of a `unit_receipt`: raise `CertificateRefuted` if it is false."""
     receipt = certificate.proof.receipt
     check_result(certificate, status=0, output_id=blob_id(b"output %d" % receipt.index), fuel=receipt.fuel)
 
 
 def certificate_at(batch: Batch, weight_offset: int, program: ProgramId = PROGRAM) -> Certificate:
-    """The right certificate for a weight offset of a batch of `unit_batch`."""
+    """The valid certificate for a weight offset in a `unit_batch`."""
     proof = batch.proof_at_weight(weight_offset)
     receipt = proof.receipt
     return Certificate(proof, program, blob_id(input_of(receipt.miner, receipt.index)), receipt.fuel)
 
 
 def sent(block: Block) -> bytes:
-    """A block as it travels, with the input of its certificate's unit."""
+    """A block's network message, with the input of its certificate's unit."""
     receipt = block.certificate.proof.receipt if block.certificate else None
     return sent_with(block, input_of(receipt.miner, receipt.index) if receipt else None)
 
 
 def sent_with(block: Block, input: bytes | None) -> bytes:
-    """A block as it travels, with any input."""
+    """A block's network message, with any input."""
     return encode_sent_block(SentBlock(encode_block(block), input))
 
 
@@ -247,7 +247,7 @@ def payload_bytes(
 
 @dataclass(frozen=True)
 class Link:
-    """A block with what follows from it; also the `ParentView` of its children."""
+    """A block and its resulting state; also the `ParentView` of its children."""
 
     world: World
     block: BlockState
@@ -274,7 +274,7 @@ class Link:
 
     @property
     def node(self) -> BlockNode:
-        """What fork choice knows of it."""
+        """The block's fork-choice node."""
         block = self.block
         return BlockNode(
             block.root,
@@ -364,7 +364,7 @@ class World:
         )
 
     def winner(self, parent: Link, slot: int) -> tuple[int, int]:
-        """The first slot from one on that somebody wins, and who."""
+        """The first slot with a winner from the given slot on, and that winner."""
         while True:
             for miner in sorted(self.numbers.values()):
                 if self.wins(parent, miner, slot):
@@ -372,7 +372,7 @@ class World:
             slot += 1
 
     def certificate(self, parent: Link, miner: int, slot: int) -> Certificate | None:
-        """The right certificate."""
+        """The valid certificate for a draw."""
         row = parent.taken(epoch_of(self.parameters, slot)).row(address(miner))
         assert row is not None
         named = named_receipt(parent.state, row, draw(self.proof(parent, miner, slot), row.weight))
@@ -388,7 +388,7 @@ class World:
         evidence: tuple[Evidence, ...] = (),
         extra: bytes = b"",
     ) -> Block:
-        """A block that is right where its miner wins the slot."""
+        """A block that is valid if its miner wins the slot."""
         proof = self.proof(parent, miner, slot)
         payload = payload_bytes(
             parent_hash=parent.block.payload.block_hash,
@@ -416,7 +416,7 @@ class World:
         return signed(block, FAKE.sign(bls_key(miner), block.root(self.genesis_root)))
 
     def link(self, parent: Link, block: Block) -> Link:
-        """The block as a parent of further ones, its contents checked."""
+        """Validate a block's contents and return it as a parent for further blocks."""
         after = check_contents(self.rules, block, parent)
         return Link(self, after, state_after(self, parent, after, block), parent, block)
 
@@ -427,7 +427,7 @@ class World:
         votes: tuple[AggregatedVote, ...] = (),
         evidence: tuple[Evidence, ...] = (),
     ) -> Link:
-        """The parent with a right block by whoever wins first from a slot on."""
+        """Extend the parent with a valid block by the first winner from a slot on."""
         slot, miner = self.winner(parent, slot)
         return self.link(parent, self.block(parent, slot, miner, votes=votes, evidence=evidence))
 
@@ -438,7 +438,7 @@ class World:
 
 
 def state_after(world: World, parent: Link, after: BlockState, block: Block) -> PlainState:
-    """The state with what a block's votes and evidence change: signs of life, and who is slashed."""
+    """The state after a block's votes and evidence: updated activity and slashes."""
     parameters, epoch = world.parameters, epoch_of(world.parameters, after.slot)
     records, silent = dict(parent.state.records), dict(parent.state.silent)
     known = {tally.target for tally in parent.block.finality.tallies}

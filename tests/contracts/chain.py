@@ -1,4 +1,4 @@
-"""A chain of blocks that hold nothing but the protocol's own calls, and view calls on it."""
+"""A chain whose blocks contain only system calls, with helpers for view calls."""
 
 import json
 from dataclasses import dataclass, field
@@ -19,7 +19,7 @@ def randao(number: int) -> bytes:
 
 
 @dataclass
-class ConsensusChain:
+class SystemCallChain:
     """Blocks on an engine, each begun by the call to Consensus."""
 
     engine: Engine
@@ -30,9 +30,9 @@ class ConsensusChain:
         transactions: list[Transaction] | None = None,
         *,
         prev_randao: bytes | None = None,
-        told: bytes | None = None,
+        call_randao: bytes | None = None,
     ) -> ExecutedBlock:
-        """Build the next block; ``told`` is what the call says where that is not the header's prevRandao."""
+        """Build the next block. ``call_randao`` overrides the prevRandao in the system call."""
         head = self.engine.head
         value = randao(head.number + 1) if prev_randao is None else prev_randao
         attributes = BlockAttributes(
@@ -41,7 +41,7 @@ class ConsensusChain:
             prev_randao=value,
             parent_beacon_block_root=head.hash,
             gas_limit=head.gas_limit,
-            system_calls=block_start_calls(value if told is None else told),
+            system_calls=block_start_calls(value if call_randao is None else call_randao),
         )
         return self.engine.build(head.hash, attributes, transactions or [])
 
@@ -67,7 +67,7 @@ class ConsensusChain:
         return self.engine.call(self.engine.head.hash, json.dumps(request).encode(), gas_cap=10_000_000)
 
     def prev_randao(self, number: int) -> bytes | str:
-        """What Consensus answers for a block: 32 bytes, or the reason for which it reverts."""
+        """The result of Consensus for a block: 32 bytes, or the revert reason."""
         result = self.call("prev_randao(uint256)", number)
         return result.output if result.status == "success" else revert_reason(result)
 

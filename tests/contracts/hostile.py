@@ -1,4 +1,4 @@
-"""A contract that is a requester, miner or developer, and does what others would not."""
+"""A misbehaving contract that acts as a requester, miner or developer."""
 
 import dataclasses
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from tests.contracts.real_work import origin
 
 HOSTILE = Address(b"\x99" * 20)
 BLS_NUMBER = 50
-"""Of the BLS key with which it mines."""
+"""Number of the contract's BLS key."""
 
 SOURCE = """
 # pragma version 0.4.3
@@ -65,7 +65,7 @@ def with_hostile(spec: ChainSpec, *, mines: bool = False) -> ChainSpec:
 
 
 def reply(market: Market, *, refuse: bool = False, to: Address | None = None, data: bytes = b"") -> None:
-    """Say what the contract does when it is paid."""
+    """Set the contract's reaction to a payment."""
     market.network.send(
         9, HOSTILE, "reply(bool,address,bytes)", refuse, bytes(20) if to is None else to, data
     )
@@ -77,5 +77,5 @@ def forward(market: Market, to: Address, data: bytes, value: int = 0) -> Sequenc
 
 
 def entered(market: Market) -> int:
-    """How often a payment has let it run code."""
+    """Number of payments that ran the contract's code."""
     return int(market.network.ask(HOSTILE, "entered()", "uint256"))

@@ -1,4 +1,4 @@
-"""Jobs on a test network with the real market contracts: what requesters, miners and others would send."""
+"""Helpers that run jobs against the real market contracts on a test network."""
 
 import dataclasses
 import json
@@ -18,13 +18,13 @@ from noria.primitives.types import Address, Hash32
 from tests.contracts.network import SMALL, Network, accounts, address, network_spec, root
 
 PROGRAM = Hash32(b"\x21" * 32)
-"""Published by `DEVELOPER`, where a test wants a royalty."""
+"""`DEVELOPER` publishes this program if a test needs a royalty."""
 PINNED = Hash32(b"\x22" * 32)
 DETAILS = details_hash(b"details")
 REQUESTER, DEVELOPER, STRANGER = 8, 7, 6
 SESSION = PrivateKey(b"\x31" * 32)
 PRICE = 7
-"""What genesis miners ask for, wei per fuel."""
+"""Ask price of the genesis miners, in wei per fuel."""
 CHALLENGE, CLOSE = SMALL.challenge_blocks, SMALL.close_blocks
 FEE = SMALL.fee_basis_points
 ASSIGN_WITHIN = calls.ASSIGN_WITHIN_BLOCKS
@@ -42,7 +42,7 @@ class Made:
 
 
 def made(number: int, **fields: Any) -> Made:
-    """A batch with a root of its own for every number."""
+    """A batch with a distinct root for each number."""
     if "fuel" in fields:
         fields.setdefault("weight", fields["fuel"])
     return Made(root(number), **fields)
@@ -60,11 +60,11 @@ def market_spec(miners: int = 4, *, parameters: ChainParameters = SMALL, **field
 
 @dataclass
 class Market:
-    """The market of a network; the number of a person is that of its account."""
+    """The market of a network. Participants are identified by account number."""
 
     network: Network
     gas: dict[str, int] = field(default_factory=dict)
-    """Of the last call of each name."""
+    """Gas used by the last call of each name."""
 
     @classmethod
     def start(cls, path: Path, spec: ChainSpec | None = None) -> "Market":
@@ -75,7 +75,7 @@ class Market:
 
     @property
     def domain(self) -> Domain:
-        """What signatures are for."""
+        """The EIP-712 domain."""
         return Domain(self.network.spec.chain_id, Hash32(self.network.genesis_root()))
 
     @property
@@ -89,7 +89,7 @@ class Market:
             self.network.extend()
 
     def send(self, sender: int, to: Address, data: bytes, value: int = 0) -> list[calls.MarketEvent]:
-        """Send a call in a block of its own; return what the market's contracts logged."""
+        """Send a call in its own block and return the market's events."""
         receipt = self.network.send_data(sender, to, data, value=value, gas=10_000_000)
         self.gas["last"] = int(receipt["gasUsed"], 16)
         return [event for log in receipt["logs"] if (event := calls.decode_event(event_log(log)))]
@@ -152,7 +152,7 @@ class Market:
         key: PrivateKey = SESSION,
         allow: bytes | None = None,
     ) -> list[calls.MarketEvent]:
-        """Commit with an allow of `total`."""
+        """Commit with a payment voucher for `total`."""
         signature = sign_allow(key, self.domain, job, k, total) if allow is None else allow
         return self.send(miner, SETTLEMENT, calls.commit_call(job, k, batch, total, signature))
 
@@ -166,7 +166,7 @@ class Market:
     def approve(
         self, job: int, k: int, batches: Sequence[Made], *, key: PrivateKey = SESSION, sender: int = STRANGER
     ) -> list[calls.MarketEvent]:
-        """Have batches paid by approval."""
+        """Pay batches by approval."""
         signatures = [sign_approval(key, self.domain, job, k, batch) for batch in batches]
         data = calls.approve_call(job, k, [batch.root for batch in batches], signatures)
         return self.send(sender, SETTLEMENT, data)
@@ -174,13 +174,13 @@ class Market:
     def finalize(
         self, job: int, k: int, batches: Sequence[Made], sender: int = STRANGER
     ) -> list[calls.MarketEvent]:
-        """Have batches paid by time."""
+        """Pay batches after the challenge period."""
         return self.send(sender, SETTLEMENT, calls.finalize_call(job, k, [batch.root for batch in batches]))
 
     def credit(
         self, job: int, k: int, batches: Sequence[Made], sender: int = STRANGER
     ) -> list[calls.MarketEvent]:
-        """Have batches credited."""
+        """Credit batches."""
         return self.send(sender, SETTLEMENT, calls.credit_call(job, k, [batch.root for batch in batches]))
 
     def publish(self, royalty: int, program: bytes = PROGRAM, sender: int = DEVELOPER) -> None:

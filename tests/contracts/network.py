@@ -1,7 +1,7 @@
-"""A chain whose blocks begin as drawn ones do, with miners, and stand-ins for contracts.
+"""A test chain with miners and `begin_slot` calls, and with stand-ins for some contracts.
 
-At the address of the Court, which is yet to come, stands code that passes on any call, so that a test can say
-what it would. So it does at that of Settlement, unless a chain is started with the market.
+A forwarding contract at the address of the planned Court lets tests make calls as the Court. Another replaces
+Settlement, unless the chain starts with the market.
 """
 
 import dataclasses
@@ -41,7 +41,7 @@ from tests.contracts.chain import revert_reason
 GENESIS_SECONDS = 1_700_000_000
 PROPOSER = Address(b"\x77" * 20)
 PASS_ON = bytes.fromhex("602036038060205f375f5f915f345f355a f13d5f5f3e601c573d5ffd5b3d5ff3".replace(" ", ""))
-"""Calls the address in the first word of its input with the rest of it and the value, and answers alike."""
+"""Forwards the value and remaining input to the address in the first word, and returns its result."""
 
 SMALL = dataclasses.replace(
     DEVNET,
@@ -55,7 +55,7 @@ SMALL = dataclasses.replace(
     bond_per_capacity_wei=10,
     floor_min_wei=1_000,
 )
-"""Parameters with which epochs pass quickly and sums fit the eye."""
+"""Parameters with short epochs and small amounts."""
 
 
 @cache
@@ -66,7 +66,7 @@ def accounts() -> tuple[DevAccount, ...]:
 
 @cache
 def bls_key(number: int) -> BlsSecretKey:
-    """A BLS key of its own for every number."""
+    """A distinct BLS key for each number."""
     return BlsSecretKey.from_seed(blake3(b"test bls" + number.to_bytes(8, "big")))
 
 
@@ -128,16 +128,16 @@ def engine_json(spec: ChainSpec, stand_ins: Sequence[Address] = (SETTLEMENT, COU
 CREDIT = "credit(address,(bytes32,uint256,uint256,uint256)[])"
 BEACON_HISTORY = 8191
 SYSTEM_CALL_GAS = 30_000_000
-"""What the engine gives each of the protocol's own calls."""
+"""Gas budget of a system call in these tests, slightly below the engine's limit."""
 
 
 class Reverted(Exception):
-    """A transaction that did not go through; the reason as the contract gives it."""
+    """A transaction reverted. The message is the contract's reason."""
 
 
 @dataclass
 class Network:
-    """Blocks on an engine, each begun as a drawn block is."""
+    """Blocks on an engine, each starting with `begin_slot`."""
 
     engine: Engine
     spec: ChainSpec
@@ -155,16 +155,16 @@ class Network:
 
     @property
     def slot(self) -> int:
-        """The head's; genesis has slot 0."""
+        """The head's slot; 0 at genesis."""
         return (self.engine.head.timestamp - GENESIS_SECONDS) // self.spec.parameters.slot_seconds
 
     @property
     def epoch(self) -> int:
-        """The head's."""
+        """The head's epoch."""
         return self.slot // self.spec.parameters.epoch_slots
 
     def first_block_of_epoch(self) -> int:
-        """Number of the first block of the head's epoch; genesis is of none."""
+        """Number of the first block of the head's epoch, not counting genesis."""
         head = self.engine.head
         epoch_seconds = self.spec.parameters.epoch_slots * self.spec.parameters.slot_seconds
         begins, first = GENESIS_SECONDS + self.epoch * epoch_seconds, head.number
@@ -178,11 +178,11 @@ class Network:
     # ------------------------------------------------------------ blocks
 
     def genesis_root(self) -> bytes:
-        """What the first block's parent is called."""
+        """The parent root of the first block."""
         return blake3(b"test genesis" + self.engine.genesis_hash)
 
     def parent_root(self) -> bytes:
-        """What the next block's parent is called."""
+        """The parent root of the next block."""
         head = self.engine.head
         return self.genesis_root() if head.number == 0 else blake3(b"test root" + head.hash)
 
@@ -194,7 +194,7 @@ class Network:
         guilty: Sequence[Address] = (),
         members: int | None = None,
     ) -> SlotStart:
-        """What a node would tell Consensus; all miners may vote unless told otherwise."""
+        """The arguments that a node would pass to Consensus. By default all miners may vote."""
         state, head = self.state(), self.engine.head
         epoch_slots = self.spec.parameters.epoch_slots
         before, epoch = self.epoch, slot // epoch_slots
@@ -206,8 +206,8 @@ class Network:
             start = max(epoch - 1, 0) if first else max(before + 2, epoch - 1)
             roots = [self.snapshot_root(number) for number in range(start, epoch + 2)]
         if epoch > before:
-            everybody = state.index_bits(state.miners) if members is None else members
-            sets = [everybody] * (epoch + 1 - max(before + 1, epoch - 1))
+            all_miners = state.index_bits(state.miners) if members is None else members
+            sets = [all_miners] * (epoch + 1 - max(before + 1, epoch - 1))
         return SlotStart(
             prev_randao=Hash32(blake3(head.prev_randao + proof)),
             vrf_proof=BlsSignature(proof),
@@ -220,7 +220,7 @@ class Network:
 
     @staticmethod
     def snapshot_root(epoch: int) -> Hash32:
-        """A root of its own for every epoch."""
+        """A distinct root for each epoch."""
         return Hash32(blake3(b"test snapshot" + epoch.to_bytes(8, "big")))
 
     def extend(
@@ -229,11 +229,11 @@ class Network:
         *,
         slot: int | None = None,
         start: SlotStart | None = None,
-        **told: Any,
+        **overrides: Any,
     ) -> Header:
         """Build the next slot's block, or that of a later slot, and make it the head."""
         slot = self.slot + 1 if slot is None else slot
-        start = self.start_of(slot, **told) if start is None else start
+        start = self.start_of(slot, **overrides) if start is None else start
         head = self.engine.head
         attributes = BlockAttributes(
             timestamp=GENESIS_SECONDS + slot * self.spec.parameters.slot_seconds,
@@ -250,7 +250,7 @@ class Network:
         return block.header
 
     def simulate(self, slot: int, start: SlotStart) -> CallResult:
-        """Make the block-start call of a block that is not built: its gas, or why it would fail."""
+        """Simulate a block-start call without building the block."""
         time = GENESIS_SECONDS + slot * self.spec.parameters.slot_seconds
         row, history = time % BEACON_HISTORY, BEACON_HISTORY
         roots = {_slot(row): _slot(time), _slot(row + history): "0x" + self.parent_root().hex()}
@@ -279,13 +279,13 @@ class Network:
     def send(
         self, sender: int, to: bytes, signature: str, *arguments: object, value: int = 0, gas: int = 3_000_000
     ) -> dict[str, Any]:
-        """Send a transaction in a block of its own; return its receipt, or raise why it failed."""
+        """Send a transaction in its own block; return its receipt or raise `Reverted`."""
         return self.send_data(sender, to, calldata(signature, *arguments), value=value, gas=gas)
 
     def send_data(
         self, sender: int, to: bytes, data: bytes, *, value: int = 0, gas: int = 3_000_000
     ) -> dict[str, Any]:
-        """The same with the input as it is."""
+        """Like `send`, with raw calldata."""
         account = accounts()[sender]
         nonce = self.nonces.get(account.address, 0)
         signed = Account.sign_transaction(
@@ -417,7 +417,7 @@ class Network:
 
 
 def intrinsic_gas(data: bytes) -> int:
-    """What a transaction with this input pays before it runs; the protocol's own calls pay nothing."""
+    """Intrinsic gas of a transaction with this input. System calls do not pay it."""
     return 21_000 + 16 * len(data) - 12 * data.count(0)
 
 
@@ -426,7 +426,7 @@ def _slot(number: int) -> str:
 
 
 def address(number: int) -> Address:
-    """Address of an account; beyond those with money, one that nobody holds."""
+    """Address of an account. Numbers beyond the funded accounts give addresses without a key."""
     if number < len(accounts()):
         return Address(accounts()[number].address)
     return Address(blake3(b"test miner" + number.to_bytes(8, "big"))[:20])
@@ -446,7 +446,7 @@ def call_request(to: bytes, data: bytes, sender: bytes, value: int = 0) -> bytes
 
 
 def root(number: int) -> Hash32:
-    """A batch's root of its own for every number."""
+    """A distinct batch root for each number."""
     return Hash32(blake3(b"test batch" + number.to_bytes(8, "big")))
 
 

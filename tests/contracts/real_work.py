@@ -16,7 +16,7 @@ FUEL_LIMIT = 10**6
 
 
 def origin() -> Hash32:
-    """The test network's."""
+    """The origin of the test network."""
     spec = base_spec()
     return origin_root(spec.name, spec.chain_id, spec.timestamp)
 

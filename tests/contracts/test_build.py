@@ -1,4 +1,4 @@
-"""The committed artefacts are what the pinned compiler makes of the sources."""
+"""The committed artefacts match the pinned compiler's output for the sources."""
 
 import json
 import shutil

@@ -17,7 +17,7 @@ from noria.execution.system_contracts import (
     SYSTEM_CALLER,
     begin_block_calldata,
 )
-from tests.contracts.chain import STRANGER, ConsensusChain, randao, revert_reason
+from tests.contracts.chain import STRANGER, SystemCallChain, randao, revert_reason
 
 FUTURE = "Consensus: block is in the future"
 TOO_OLD = "Consensus: block is older than 8192 blocks"
@@ -27,47 +27,47 @@ OTHER_RANDAO = "Consensus: not the prevRandao of this block"
 
 
 @pytest.fixture
-def chain(engine: Engine) -> ConsensusChain:
-    return ConsensusChain(engine)
+def chain(engine: Engine) -> SystemCallChain:
+    return SystemCallChain(engine)
 
 
 @pytest.fixture(scope="module")
-def long_chain(tmp_path_factory: pytest.TempPathFactory, spec: ChainSpec) -> Iterator[ConsensusChain]:
+def long_chain(tmp_path_factory: pytest.TempPathFactory, spec: ChainSpec) -> Iterator[SystemCallChain]:
     """A chain whose ring has wrapped around and been overwritten in part."""
     engine = Engine(str(tmp_path_factory.mktemp("long") / "engine"), spec.engine_json(), sync=False)
-    chain = ConsensusChain(engine)
+    chain = SystemCallChain(engine)
     chain.grow_to(PREV_RANDAO_HISTORY + 100)
     yield chain
     engine.close()
 
 
-def test_genesis_has_no_history(chain: ConsensusChain) -> None:
+def test_genesis_has_no_history(chain: SystemCallChain) -> None:
     assert chain.prev_randao(1) == FUTURE
     # The genesis block itself is the current one: its header answers.
     assert chain.prev_randao(0) == chain.engine.head.prev_randao
 
 
-def test_every_block_since_the_first_is_remembered(chain: ConsensusChain) -> None:
+def test_every_block_since_the_first_is_remembered(chain: SystemCallChain) -> None:
     chain.grow_to(20)
     assert [chain.prev_randao(number) for number in range(1, 21)] == [
         randao(number) for number in range(1, 21)
     ]
 
 
-def test_blocks_before_the_first_call_and_after_the_head_are_refused(chain: ConsensusChain) -> None:
+def test_blocks_before_the_first_call_and_after_the_head_are_refused(chain: SystemCallChain) -> None:
     chain.grow_to(3)
     assert chain.prev_randao(0) == NO_HISTORY
     for number in (4, 5, 3 + PREV_RANDAO_HISTORY, 2**64, 2**256 - 1):
         assert chain.prev_randao(number) == FUTURE
 
 
-def test_a_prev_randao_of_zero_is_an_answer(chain: ConsensusChain) -> None:
+def test_a_prev_randao_of_zero_is_an_answer(chain: SystemCallChain) -> None:
     chain.extend(prev_randao=bytes(32))
     chain.extend()
     assert chain.prev_randao(1) == bytes(32)
 
 
-def test_the_ring_wraps_around_at_8192(chain: ConsensusChain) -> None:
+def test_the_ring_wraps_around_at_8192(chain: SystemCallChain) -> None:
     chain.grow_to(PREV_RANDAO_HISTORY - 1)
     assert chain.prev_randao(0) == NO_HISTORY
     assert chain.prev_randao(1) == randao(1)
@@ -83,7 +83,7 @@ def test_the_ring_wraps_around_at_8192(chain: ConsensusChain) -> None:
 
 @given(number=st.integers(0, PREV_RANDAO_HISTORY + 200) | st.integers(0, 2**256 - 1))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=300)
-def test_exactly_the_last_8192_blocks_are_answered(long_chain: ConsensusChain, number: int) -> None:
+def test_exactly_the_last_8192_blocks_are_answered(long_chain: SystemCallChain, number: int) -> None:
     head = long_chain.engine.head.number
     answer = long_chain.prev_randao(number)
     if number > head:
@@ -94,7 +94,7 @@ def test_exactly_the_last_8192_blocks_are_answered(long_chain: ConsensusChain, n
         assert answer == long_chain.randaos[number]
 
 
-def test_a_block_that_is_still_to_be_built_is_answered_from_its_header(long_chain: ConsensusChain) -> None:
+def test_a_block_that_is_still_to_be_built_is_answered_from_its_header(long_chain: SystemCallChain) -> None:
     head = long_chain.engine.head
     following = head.number + 1
     request = {
@@ -114,13 +114,13 @@ def test_a_block_that_is_still_to_be_built_is_answered_from_its_header(long_chai
 
 @given(caller=st.binary(min_size=20, max_size=20).filter(lambda caller: caller != SYSTEM_CALLER))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_nobody_but_the_protocol_begins_a_block(engine: Engine, caller: bytes) -> None:
-    chain = ConsensusChain(engine)
+def test_only_the_protocol_begins_a_block(engine: Engine, caller: bytes) -> None:
+    chain = SystemCallChain(engine)
     result = chain.call("begin_block(bytes32)", engine.head.prev_randao, sender=caller)
     assert revert_reason(result) == NOT_SYSTEM
 
 
-def test_a_transaction_cannot_write_the_history(chain: ConsensusChain, dev_keys: list[DevAccount]) -> None:
+def test_a_transaction_cannot_write_the_history(chain: SystemCallChain, dev_keys: list[DevAccount]) -> None:
     chain.grow_to(2)
     signed = Account.sign_transaction(
         {
@@ -143,14 +143,14 @@ def test_a_transaction_cannot_write_the_history(chain: ConsensusChain, dev_keys:
     assert [chain.prev_randao(number) for number in (1, 2, 3)] == [randao(1), randao(2), randao(3)]
 
 
-def test_a_block_whose_call_tells_another_prev_randao_is_invalid(chain: ConsensusChain) -> None:
+def test_a_block_whose_call_tells_another_prev_randao_is_invalid(chain: SystemCallChain) -> None:
     with pytest.raises(InvalidBlock) as raised:
-        chain.build(told=randao(99))
+        chain.build(call_randao=randao(99))
     assert raised.value.args[0] == "system-call"
     assert chain.engine.head.number == 0
 
 
-def test_each_block_writes_one_slot_of_the_ring(chain: ConsensusChain) -> None:
+def test_each_block_writes_one_slot_of_the_ring(chain: SystemCallChain) -> None:
     chain.grow_to(5)
     slots = [chain.engine.storage(chain.engine.head.hash, CONSENSUS, n.to_bytes(32, "big")) for n in range(8)]
     assert slots == [bytes(32), *(randao(number) for number in range(1, 6)), bytes(32), bytes(32)]
@@ -160,7 +160,7 @@ def test_each_block_writes_one_slot_of_the_ring(chain: ConsensusChain) -> None:
     assert int.from_bytes(first_block, "big") == 1
 
 
-def test_unknown_calls_and_plain_payments_are_refused(chain: ConsensusChain) -> None:
+def test_unknown_calls_and_plain_payments_are_refused(chain: SystemCallChain) -> None:
     for data in ("0x", "0x12345678"):
         request = {
             "from": "0x" + STRANGER.hex(),
@@ -171,7 +171,7 @@ def test_unknown_calls_and_plain_payments_are_refused(chain: ConsensusChain) -> 
         assert result.status == "revert"
 
 
-def test_the_history_is_part_of_each_branch(chain: ConsensusChain) -> None:
+def test_the_history_is_part_of_each_branch(chain: SystemCallChain) -> None:
     chain.grow_to(1)
     left = chain.build(prev_randao=b"\x01" * 32)
     right = chain.build(prev_randao=b"\x02" * 32)

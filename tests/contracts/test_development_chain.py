@@ -1,4 +1,4 @@
-"""On a development chain nothing is drawn, but the contracts are there and the clock turns their epochs."""
+"""A development chain has no lottery, but it has the contracts, and the clock advances their epochs."""
 
 import dataclasses
 import json
@@ -73,7 +73,7 @@ def test_epochs_turn_by_the_clock(engine: Engine) -> None:
     assert state(engine).randomness.epoch == 0
     extend(engine, EPOCH_SECONDS)
     assert state(engine).randomness.epoch == 1
-    # A long silence is one step.
+    # A long gap counts as one step.
     extend(engine, 100 * EPOCH_SECONDS)
     assert state(engine).randomness.epoch == 101
     assert state(engine).open_tallies == ()

@@ -1,4 +1,4 @@
-"""What remains of steering a draw: a job that waits while an epoch begins."""
+"""The remaining way to steer a draw: a job that is unassigned when an epoch starts."""
 
 import dataclasses
 from pathlib import Path
@@ -11,11 +11,11 @@ from tests.contracts.network import SMALL, calldata
 
 UPDATE = "update(bytes,uint256,uint256)"
 CAPACITY = 100
-"""Of each of the four miners, and the most that a bond covers."""
+"""Capacity of each of the four miners; the maximum that a bond covers."""
 
 
 def drawn_by(randao: bytes, job: int, own: int) -> list[int]:
-    """Whom a seed names for two places, if miner 0 has this capacity and three others have theirs."""
+    """The miners that a seed selects for two assignments, if miner 0 has this capacity."""
     taken: list[int] = []
     for attempt in range(64):
         words = (job, len(taken), attempt)
@@ -40,7 +40,7 @@ def test_the_maker_of_the_last_and_the_first_block_chooses_the_miners_of_jobs_th
             last = (epoch + 1) * SMALL.epoch_slots - 1
             network.extend(slot=last - 2)
             job = market.open(miners=2)
-            # The last block's maker makes the next one, too: it knows both proofs.
+            # The proposer of the last block also proposes the next, so it knows both proofs.
             proof = BlsSignature(bytes(64) + blake3(b"own proof" + bytes([epoch])))
             seed = Hash32(blake3(network.start_of(last).prev_randao + proof))
             own = next(own for own in range(1, CAPACITY + 1) if sorted(drawn_by(seed, job, own)) == [0, 1])

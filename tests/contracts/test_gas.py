@@ -1,4 +1,4 @@
-"""What the system contracts cost: measured on the engine, and the same as in ``docs/system-contracts.md``."""
+"""Measured gas costs of the system contracts, compared with ``docs/system-contracts.md``."""
 
 import dataclasses
 import json
@@ -28,15 +28,15 @@ from tests.contracts.network import (
 )
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "system-contracts.md"
-EVERYBODY = (1 << 65_536) - 1
+ALL_MINERS = (1 << 65_536) - 1
 AFTER_GAP = 3 * SMALL.epoch_slots
 """First slot of an epoch after one without blocks."""
-THIRD = EVERYBODY // 3
-"""Every other miner: with it, no word of sleepers is cleared by votes."""
+THIRD = ALL_MINERS // 3
+"""Every second miner, so that votes clear no word of the inactive set."""
 
 
 class CountingReader:
-    """An engine whose answers are counted."""
+    """An engine wrapper that counts calls."""
 
     def __init__(self, engine: StateReader) -> None:
         self.engine = engine
@@ -67,11 +67,11 @@ def used(receipt: dict[str, Any]) -> int:
 
 
 def everything(network: Network) -> SlotStart:
-    """The most that a block can begin with."""
+    """The most expensive block-start call."""
     return dataclasses.replace(
-        network.start_of(AFTER_GAP, members=EVERYBODY),
+        network.start_of(AFTER_GAP, members=ALL_MINERS),
         votes=(Ballot(2, THIRD, True), Ballot(3, THIRD, True)),
-        newly_inactive=EVERYBODY,
+        newly_inactive=ALL_MINERS,
         guilty=tuple(address(10 + number) for number in range(GUILTY_MAX)),
     )
 
@@ -94,13 +94,13 @@ def measure(start: Start) -> dict[str, int]:
     first = SMALL.epoch_slots
     found["first block of an epoch, 4 miners"] = start_gas(network, first, network.start_of(first))
     found["first block of an epoch, 65,536 miners"] = start_gas(
-        network, first, network.start_of(first, members=EVERYBODY)
+        network, first, network.start_of(first, members=ALL_MINERS)
     )
     found["everything at once, 65,536 miners"] = start_gas(network, AFTER_GAP, everything(network))
     network.grow_to_epoch(1)
     slot = network.slot + 1
     alone = start_gas(network, slot, network.start_of(slot))
-    votes = network.start_of(slot, votes=[Ballot(1, EVERYBODY, True)])
+    votes = network.start_of(slot, votes=[Ballot(1, ALL_MINERS, True)])
     found["votes of 65,536 miners"] = start_gas(network, slot, votes) - alone
     guilty = network.start_of(slot, guilty=[address(0)])
     found["a miner slashed"] = start_gas(network, slot, guilty) - alone
@@ -119,7 +119,7 @@ def measure(start: Start) -> dict[str, int]:
 
 
 def draw_gas(network: Network, indices: int | None = None) -> int:
-    """Gas of a draw, as if so many indices had been given: each step down the tree reads a word."""
+    """Gas of a draw for a given number of issued indices. Each step down the tree reads a word."""
     data = calldata("draw(bytes32)", b"\x5a" * 32)
     slot = artifact("MinerRegistry").storage["indices"].to_bytes(32, "big")
     state = {} if indices is None else {"0x" + slot.hex(): "0x" + indices.to_bytes(32, "big").hex()}
@@ -149,7 +149,7 @@ def test_a_block_can_begin_with_everything_at_once(start: Start) -> None:
     network.extend()
     network.extend(slot=AFTER_GAP, start=everything(network))
     state = network.state()
-    # Only the words of indices that have been given are read.
+    # The reader loads only the words of issued indices.
     assert [tally.voted for tally in state.open_tallies] == [THIRD & (1 << 256) - 1] * 2
     assert all(state.miners[address(10 + number)].bond_wei == 0 for number in range(GUILTY_MAX))
     assert state.justified.epoch == 3
@@ -170,5 +170,5 @@ def test_a_thousand_miners_are_read_in_few_calls(start: Start) -> None:
     windows = state.credit_windows(list(state.miners), 0, 5)
     assert bonds == [1_000] * 1_000
     assert windows == [(0, 100), (0, 101), (0, 102)] + [(0, 0)] * 997
-    # How many there are, and a page at a time of each.
+    # One call for the count, then one per page of miners and of windows.
     assert reader.calls == 1 + 2 * -(-1_000 // PAGE)

@@ -1,4 +1,4 @@
-"""Genesis storage is what the contracts would have written, and their code what deploying leaves."""
+"""Genesis storage and code equal the result of real transactions and deployments."""
 
 import dataclasses
 import json
@@ -63,7 +63,7 @@ def test_genesis_miners_are_stored_as_if_they_had_registered(start: Start) -> No
     for number, term in enumerate(terms):
         registered.register(number, **term)
     assert registered.epoch == 0
-    # Who is listed can be drawn at once; those who register can from the next epoch on.
+    # Draws include genesis miners at once, and newly registered miners from the next epoch on.
     assert storage_root(listed, MINER_REGISTRY) != storage_root(registered, MINER_REGISTRY)
     listed.extend(slot=1)
     for chain in (listed, registered):
@@ -75,7 +75,7 @@ def test_genesis_miners_are_stored_as_if_they_had_registered(start: Start) -> No
             )  # fmt: skip
     assert storage_root(listed, MINER_REGISTRY) == storage_root(registered, MINER_REGISTRY)
     assert listed.balance(MINER_REGISTRY) == registered.balance(MINER_REGISTRY)
-    # What is compared says something: one wei more is another root.
+    # The comparison is sensitive: one more wei changes the root.
     more = (*miners[:-1], dataclasses.replace(miners[-1], bond=Wei(5_001)))
     other = start(dataclasses.replace(base_spec(), miners=more))
     assert storage_root(other, MINER_REGISTRY) != storage_root(listed, MINER_REGISTRY)
@@ -100,7 +100,7 @@ def test_genesis_work_is_stored_as_if_it_had_been_credited(start: Start) -> None
             fee=batch.weight * FEE_PER_FUEL,
         )
     assert credited.epoch == 0
-    # Two things differ: what genesis work commits to is here, and it leaves no price behind.
+    # Two differences: the ledger stores the commitments of genesis work, and records no price for it.
     expected = dict(stored(listed, WORK_LEDGER))
     slots = artifact("WorkLedger").storage
     found = dict(stored(credited, WORK_LEDGER))
@@ -273,29 +273,29 @@ def edit(*path: Any, to: Any) -> Any:
     ("change", "message"),
     [
         (edit("parameters", "epoch_slots", to=7), "parameters.epoch_slots: 7 is not within 8 and"),
-        (edit("parameters", "epoch_slots", to="8"), "parameters.epoch_slots: '8' is no integer"),
+        (edit("parameters", "epoch_slots", to="8"), "parameters.epoch_slots: '8' is not an integer"),
         (edit("parameters", "leak_epochs", to=5), "parameters.leak_epochs: 5 is above window_epochs 4"),
         (edit("parameters", "bond_min_wei", to="5"), "parameters.bond_min_wei: '5' needs one of the units"),
         (lambda c: c["parameters"].pop("pool_rate"), "parameters: missing field 'pool_rate'"),
         (edit("parameters", to=lambda p: p | {"speed": 1}), "parameters: unknown field 'speed'"),
         (edit("programs", to=["0x00"]), "programs: "),
-        (edit("programs", to=["0x" + "01" * 32] * 2), "programs: an id stands twice"),
+        (edit("programs", to=["0x" + "01" * 32] * 2), "programs: an id appears twice"),
         (edit("reward_vault", to="5"), "reward_vault: '5' needs one of the units"),
         (edit("reward_vault", to=hex(2**256 - 1)), "all balances, bonds and the vault together exceed"),
         (edit("miners", 0, "bond", to="999 wei"), r"bond: 999 wei is below the least bond, 1000 wei"),
         (
             edit("miners", 0, "capacity", to=101),
-            "capacity: 101 is not within 0 and 100: the bond covers no more",
+            "capacity: 101 is not within 0 and 100: raise the bond to cover more",
         ),
         (edit("miners", 0, "capacity", to=-1), "capacity: -1 is not within"),
         (edit("miners", 0, "peer_id", to="0x"), "peer_id: has 0 bytes"),
         (edit("miners", 0, "grant", to=2**64), "grant: 18446744073709551616 is not within"),
         (lambda c: c["miners"][0].update(colour="red"), r"miners\[0\]: .*unknown field `colour`"),
         (lambda c: c["miners"][1].pop("bls_key"), r"miners\[1\]: .*missing required field `bls_key`"),
-        (lambda c: c["miners"][1].update(c["miners"][0]), "miners: 0x.* stands twice"),
+        (lambda c: c["miners"][1].update(c["miners"][0]), "miners: 0x.* appears twice"),
         (
             lambda c: c["miners"][1].update(bls_key=c["miners"][0]["bls_key"]),
-            "miners: bls_key: 0x.* stands twice",
+            "miners: bls_key: 0x.* appears twice",
         ),
         (
             lambda c: c["miners"][1].update(proof_of_possession=c["miners"][0]["proof_of_possession"]),
@@ -310,7 +310,7 @@ def edit(*path: Any, to: Any) -> Any:
         (edit("parameters", "miners_max", to=3), "miners: 4, at most 3 are allowed"),
         (edit("genesis_work", 0, "miner", to="0x" + "99" * 20), "miner: 0x9+ is not among the miners"),
         (edit("genesis_work", 0, "weight", to=0), "weight: 0 is not within 1 and"),
-        (edit("genesis_work", 0, "weight", to=lambda w: w + 1), "a batch weighs no more than its fuel"),
+        (edit("genesis_work", 0, "weight", to=lambda w: w + 1), "weight cannot exceed fuel"),
         (edit("genesis_work", 0, "count", to=0), "count: 0 is not within 1 and 4096"),
         (edit("genesis_work", 0, "count", to=4097), "count: 4097 is not within 1 and 4096"),
         (edit("genesis_work", 0, "count", to=2), r"first_index: is 3, but the next receipt .* is 2"),
@@ -318,7 +318,10 @@ def edit(*path: Any, to: Any) -> Any:
         (edit("genesis_work", 0, "k", to=2**32), "k: 4294967296 is not within"),
         (edit("genesis_work", 0, "job", to=-1), "job: -1 is not within"),
         (edit("genesis_work", 0, "fuel", to=2**64), "fuel: 18446744073709551616 is not within"),
-        (lambda c: c["genesis_work"][1].update(root=c["genesis_work"][0]["root"]), "root: 0x.* stands twice"),
+        (
+            lambda c: c["genesis_work"][1].update(root=c["genesis_work"][0]["root"]),
+            "root: 0x.* appears twice",
+        ),
         (edit("genesis_work", 0, "root", to="0x00"), r"genesis_work\[0\].root: "),
     ],
 )

@@ -1,4 +1,4 @@
-"""JobMarket: who may do what with a job, when, and with which money."""
+"""JobMarket: permissions, timing and budgets of jobs."""
 
 import dataclasses
 import json
@@ -58,7 +58,7 @@ def job_of(market: Market, job: int) -> dict[str, Any]:
 
 
 def assignments_of(market: Market, job: int) -> list[tuple[int, int, int, int, int]]:
-    """Miner's number, price, cap, committed and next index of each place."""
+    """Miner number, price, cap, committed amount and next index of each assignment."""
     types = "(address,uint256,uint256,uint256,uint256)[]"
     rows = market.network.ask(JOB_MARKET, "places(uint256)", types, job)
     return [(number_of(bytes.fromhex(row[0][2:])), *row[1:]) for row in rows]
@@ -94,7 +94,7 @@ def test_a_job_is_kept_as_it_was_opened(market: Market) -> None:
         "opened_block": market.block,
         "closing_block": 0,
         "miners": 4,
-        "places": 0,
+        "assignments": 0,
         "replicas": 3,
         "public": False,
         "directed": False,
@@ -152,7 +152,7 @@ UPDATE = "update(bytes,uint256,uint256)"
 
 
 def expected_draws(market: Market, job: int, assignments: int) -> list[int]:
-    """Whom the rule of the draw names, one try after the other."""
+    """The miners that the draw rule selects, in the order of the tries."""
     opened = job_of(market, job)["opened_block"]
     first = market.network.first_block_of_epoch()
     randao = market.network.call(CONSENSUS, "prev_randao(uint256)", max(opened + 1, first)).output
@@ -177,7 +177,7 @@ def test_the_miners_are_those_that_the_draw_names(market: Market) -> None:
         assert drawn == expected_draws(market, job, 3)
         assert assignments_of(market, job) == [(miner, PRICE, 100_000, 0, 0) for miner in drawn]
         record = job_of(market, job)
-        assert (record["state"], record["places"], record["free"]) == (ASSIGNED, 3, 700_000)
+        assert (record["state"], record["assignments"], record["free"]) == (ASSIGNED, 3, 700_000)
 
 
 def test_terms_that_change_after_the_seed_is_known_win_nothing(market: Market) -> None:
@@ -186,7 +186,7 @@ def test_terms_that_change_after_the_seed_is_known_win_nothing(market: Market) -
     market.pass_blocks(1)
     expected = expected_draws(market, job, 3)
     [missing] = set(range(4)) - set(expected)
-    # Whatever it does to the sums, the same are drawn; and who asks for more than it did is passed over.
+    # Changing the sums does not change the draw, and the draw skips a miner that raised its price.
     market.send(missing, MINER_REGISTRY, calldata(UPDATE, b"p", 7, PRICE))
     market.send(expected[1], MINER_REGISTRY, calldata(UPDATE, b"p", 100, PRICE + 1))
     assert market.network.epoch == 2
@@ -229,7 +229,7 @@ def test_an_assignment_has_its_time(market: Market) -> None:
         market.assign(later)
 
 
-def test_the_draw_skips_who_is_dear_jailed_or_there_already(tmp_path: Path) -> None:
+def test_the_draw_skips_expensive_jailed_and_duplicate_miners(tmp_path: Path) -> None:
     spec = market_spec()
     asks = {0: 7, 1: 101, 2: 2**256 - 1, 3: 100}
     miners = tuple(genesis_miner(number, ask_price=ask) for number, ask in asks.items())
@@ -237,7 +237,7 @@ def test_the_draw_skips_who_is_dear_jailed_or_there_already(tmp_path: Path) -> N
     try:
         job = market.open(miners=4, replicas=2, share=100_000)
         market.pass_blocks(1)
-        # Two of the four cannot be hired: fewer miners are no failure, and their shares are free.
+        # Two of the four are not eligible. The draw still succeeds, and their shares become free.
         assert sorted(market.assign(job)) == [0, 3]
         assert job_of(market, job)["free"] == 1_000_000 - 2 * 100_000
         market.network.extend(guilty=[address(0)])
@@ -264,7 +264,7 @@ def test_the_royalty_is_part_of_the_highest_price(market: Market) -> None:
     assert len(market.assign(job)) == 3
 
 
-def test_without_capacity_nobody_is_drawn(tmp_path: Path) -> None:
+def test_without_capacity_no_miner_is_drawn(tmp_path: Path) -> None:
     market = start(tmp_path, market_spec(0))
     try:
         job = market.open()
@@ -281,7 +281,7 @@ def test_without_capacity_nobody_is_drawn(tmp_path: Path) -> None:
 def test_named_miners_are_there_at_once(market: Market) -> None:
     job = market.open(named=[2, 0], replicas=1)
     record = job_of(market, job)
-    assert (record["state"], record["directed"], record["places"]) == (ASSIGNED, True, 2)
+    assert (record["state"], record["directed"], record["assignments"]) == (ASSIGNED, True, 2)
     assert assignments_of(market, job) == [(2, PRICE, 100_000, 0, 0), (0, PRICE, 100_000, 0, 0)]
     with pytest.raises(Reverted, match="assigned already"):
         market.assign(job)
@@ -298,7 +298,7 @@ def test_named_miners_are_there_at_once(market: Market) -> None:
         ([0], {"replicas": 2}, "replicas are 1 to the number of miners"),
     ],
 )
-def test_who_cannot_be_named_is_refused(
+def test_a_directed_job_refuses_unsuitable_miners(
     market: Market, named: list[int], fields: dict[str, int], reason: str
 ) -> None:
     with pytest.raises(Reverted, match=reason):
@@ -314,13 +314,13 @@ def test_names_are_as_many_as_miners(market: Market) -> None:
         market.request(data)
 
 
-def test_who_is_in_jail_cannot_be_named(market: Market) -> None:
+def test_a_jailed_miner_cannot_be_named(market: Market) -> None:
     market.network.extend(guilty=[address(1)])
     with pytest.raises(Reverted, match="a named miner cannot be hired"):
         market.open(named=[1], replicas=1)
 
 
-# ---------------------------------------------------------------- more places, more money
+# ---------------------------------------------------------------- extending and topping up
 
 
 def test_a_job_grows_by_a_draw(market: Market) -> None:
@@ -329,13 +329,13 @@ def test_a_job_grows_by_a_draw(market: Market) -> None:
     [missing] = set(range(4)) - set(drawn)
     assert assignments_of(market, job)[3] == (missing, PRICE, 250_000, 0, 0)
     record = job_of(market, job)
-    assert (record["places"], record["free"]) == (4, 450_000)
-    # Everybody is there by now.
+    assert (record["assignments"], record["free"]) == (4, 450_000)
+    # All miners are assigned by now.
     with pytest.raises(Reverted, match="nobody can be drawn at this price"):
         market.request(calls.extend_call(job, 1))
 
 
-def test_a_place_cannot_have_more_than_is_free(market: Market) -> None:
+def test_an_assignment_cannot_exceed_the_free_budget(market: Market) -> None:
     job, _ = market.running()
     with pytest.raises(Reverted, match="so much is not free"):
         market.request(calls.extend_call(job, 700_001))
@@ -350,7 +350,7 @@ def test_a_place_cannot_have_more_than_is_free(market: Market) -> None:
     assert market.network.balance(JOB_MARKET) == 1_000_077
 
 
-def test_a_job_has_64_places_at_most(tmp_path: Path) -> None:
+def test_a_job_has_at_most_64_assignments(tmp_path: Path) -> None:
     spec = market_spec()
     miners = tuple(genesis_miner(number, capacity=1) for number in range(80))
     market = start(tmp_path, dataclasses.replace(spec, miners=miners))
@@ -368,7 +368,7 @@ def test_a_job_has_64_places_at_most(tmp_path: Path) -> None:
         market.request(calls.close_call(job))
         market.pass_blocks(CLOSE)
         market.request(calls.refund_call(job))
-        # Even that many places end in one call.
+        # One call refunds even the maximum number of assignments.
         assert market.network.balance(JOB_MARKET) == 0
         assert market.gas["last"] < 400_000
     finally:
@@ -428,7 +428,7 @@ def test_a_job_that_waits_can_be_topped_up(market: Market) -> None:
     assert market.network.balance(JOB_MARKET) == 0
 
 
-# ---------------------------------------------------------------- the end
+# ---------------------------------------------------------------- closing
 
 
 def test_a_job_without_miners_ends_at_once(market: Market) -> None:
@@ -445,7 +445,7 @@ def test_a_job_without_miners_ends_at_once(market: Market) -> None:
             market.request(data)
 
 
-def test_a_job_that_nobody_assigns_goes_back(market: Market) -> None:
+def test_an_unassigned_job_is_refunded(market: Market) -> None:
     job = market.open(value=900_001)
     with pytest.raises(Reverted, match="it can still be assigned"):
         market.request(calls.refund_call(job), sender=STRANGER)
@@ -471,7 +471,7 @@ def test_closing_leaves_time_and_then_pays_what_is_not_committed(market: Market)
     with pytest.raises(Reverted, match="the job is over"):
         market.request(calls.close_call(job))
     market.pass_blocks(CLOSE - 2)
-    # The last block in which a commit is taken.
+    # This is the last block that accepts a commit.
     assert market.block == record["closing_block"] + CLOSE - 1
     market.commit(job, 2, drawn[2], made(2, fuel=200), 10**6)
     with pytest.raises(Reverted, match="the job takes no batches"):
@@ -480,7 +480,7 @@ def test_closing_leaves_time_and_then_pays_what_is_not_committed(market: Market)
     assert ended == calls.Ended(job, 1_000_000 - 300 * PRICE)
     with pytest.raises(Reverted, match="not closed, or refunded already"):
         market.request(calls.refund_call(job))
-    # What was committed is there and will be paid.
+    # The committed amount stays in escrow for payment.
     assert market.network.balance(JOB_MARKET) == 300 * PRICE
     market.approve(job, 1, [made(1, fuel=100)])
     market.approve(job, 2, [made(2, fuel=200)])
@@ -496,7 +496,7 @@ def test_a_refund_waits_for_the_last_commit(market: Market) -> None:
     market.request(calls.refund_call(job))
 
 
-def test_anybody_closes_after_the_deadline(market: Market) -> None:
+def test_any_account_can_close_after_the_deadline(market: Market) -> None:
     deadline = market.network.engine.head.timestamp + 5
     job, _ = market.running(deadline=deadline)
     with pytest.raises(Reverted, match="only the requester may, before the deadline"):
@@ -506,19 +506,24 @@ def test_anybody_closes_after_the_deadline(market: Market) -> None:
     assert job_of(market, job)["state"] == CLOSING
 
 
+def hostile_open_call() -> bytes:
+    """The call with which the hostile contract opens its job."""
+    return calls.open_call(
+        program_id=PINNED,
+        details_hash=DETAILS,
+        session_key=SESSION.address,
+        max_price=100,
+        miners=3,
+        replicas=2,
+        public=True,
+        share=1,
+    )
+
+
 def test_a_requester_that_refuses_its_money_can_claim_it(tmp_path: Path) -> None:
     market = start(tmp_path, with_hostile(market_spec()))
     try:
-        data = calls.open_call(
-            program_id=PINNED,
-            details_hash=DETAILS,
-            session_key=SESSION.address,
-            max_price=100,
-            miners=3,
-            replicas=2,
-            public=True,
-            share=1,
-        )
+        data = hostile_open_call()
         forward(market, JOB_MARKET, data, 5_000)
         reply(market, refuse=True)
         events = forward(market, JOB_MARKET, calls.close_call(1))
@@ -527,7 +532,7 @@ def test_a_requester_that_refuses_its_money_can_claim_it(tmp_path: Path) -> None
         assert market.network.balance(JOB_MARKET) == 5_000
         with pytest.raises(Reverted):
             forward(market, JOB_MARKET, calls.claim_call())
-        # It tries to be paid again while it is being paid.
+        # The contract tries to re-enter during the payment.
         reply(market, to=JOB_MARKET, data=calls.claim_call())
         other = market.open()
         forward(market, JOB_MARKET, calls.claim_call())
@@ -544,16 +549,7 @@ def test_a_requester_that_refuses_its_money_can_claim_it(tmp_path: Path) -> None
 def test_a_refund_lets_no_code_run(tmp_path: Path) -> None:
     market = start(tmp_path, with_hostile(market_spec()))
     try:
-        data = calls.open_call(
-            program_id=PINNED,
-            details_hash=DETAILS,
-            session_key=SESSION.address,
-            max_price=100,
-            miners=3,
-            replicas=2,
-            public=True,
-            share=1,
-        )
+        data = hostile_open_call()
         forward(market, JOB_MARKET, data, 5_000)
         reply(market, to=JOB_MARKET, data=calls.close_call(1))
         forward(market, JOB_MARKET, calls.close_call(1))
@@ -563,7 +559,7 @@ def test_a_refund_lets_no_code_run(tmp_path: Path) -> None:
         market.network.engine.close()
 
 
-# ---------------------------------------------------------------- who else may call
+# ---------------------------------------------------------------- access control
 
 
 def test_only_settlement_reserves_and_withdraws(market: Market) -> None:
@@ -580,12 +576,12 @@ def test_only_settlement_reserves_and_withdraws(market: Market) -> None:
         assert revert_reason(result) == "JobMarket: only Settlement withdraws"
 
 
-def test_nobody_pays_in_without_a_job(market: Market) -> None:
+def test_a_deposit_needs_a_job(market: Market) -> None:
     with pytest.raises(Reverted):
         market.network.send_data(0, JOB_MARKET, b"", value=1)
 
 
-def test_places_of_no_job_are_none(market: Market) -> None:
+def test_an_unknown_job_has_no_assignments(market: Market) -> None:
     job = market.open()
     assert assignments_of(market, job) == assignments_of(market, 99) == []
     types = "(address,uint256,uint256,uint256,uint256)"
@@ -593,5 +589,5 @@ def test_places_of_no_job_are_none(market: Market) -> None:
     assert market.network.ask(JOB_MARKET, "place(uint256,uint256)", types, job, 0) == empty
     market.pass_blocks(1)
     market.assign(job)
-    # A place number beyond its 12 bits names no place of another job.
+    # An assignment index beyond 12 bits must not reach another job's assignment.
     assert market.network.ask(JOB_MARKET, "place(uint256,uint256)", types, 0, (job << 12) | 1) == empty

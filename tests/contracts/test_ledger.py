@@ -1,4 +1,4 @@
-"""WorkLedger: what is credited, for how long it counts, and the floor price."""
+"""WorkLedger: credit, its window, and the floor price."""
 
 from typing import Any
 
@@ -55,12 +55,12 @@ def test_batches_are_credited_together(network: Network) -> None:
     receipt = network.credit_all(0, items)
     assert [line.cumulative for line in lines(network, 0)] == [7, 107, 127]
     assert [line.batch_root for line in lines(network, 0)] == [root(0), root(1), root(3)]
-    # What was paid without credit says nothing about prices.
+    # A payment without credit does not affect the floor price.
     assert network.ask(WORK_LEDGER, "sums(uint256)", "(uint256,uint256,uint256)", 9) == (0, 4_000, 127)
     assert len(receipt["logs"]) == 2
 
 
-def test_credit_ends_before_its_place_in_a_word(network: Network) -> None:
+def test_credit_cannot_overflow_its_field(network: Network) -> None:
     network.credit(0, root(1), weight=2**96 - 2, fee=10**40)
     with pytest.raises(Reverted, match="too much credit"):
         network.credit(0, root(2), weight=2, fee=10**40)
@@ -107,7 +107,7 @@ def test_only_settlement_credits_and_only_the_court_voids(network: Network) -> N
         network.send_data(9, COURT, WORK_LEDGER.rjust(32, b"\0") + data)
 
 
-def test_genesis_work_that_is_voided_keeps_its_place(start: Start) -> None:
+def test_voided_genesis_work_keeps_its_entry(start: Start) -> None:
     work = real_batch(0)
     network = start(network_spec(work=[work]))
     network.extend()
@@ -119,7 +119,7 @@ def test_genesis_work_that_is_voided_keeps_its_place(start: Start) -> None:
     assert (batch.void, batch.weight, batch.genesis) == (True, work.weight, True)
 
 
-# ---------------------------------------------------------------- what is asked of it
+# ---------------------------------------------------------------- views
 
 
 @given(
@@ -193,7 +193,7 @@ def test_the_floor_rises_by_an_eighth_towards_half_the_mean_price(network: Netwo
     network.grow_to_epoch(1)
     network.credit(0, root(1), weight=1_000, price=1_000 * 2_300)
     network.grow_to_epoch(2)
-    # Only what was credited two epochs ago and before is in the window.
+    # The window contains only credit that is at least two epochs old.
     assert floor_price(network) == FLOOR
     network.grow_to_epoch(3)
     assert floor_price(network) == FLOOR + FLOOR // 8

@@ -1,4 +1,4 @@
-"""What the market costs, and with it a unit of work: as ``docs/system-contracts.md`` says."""
+"""Gas costs of the market and per unit, compared with ``docs/system-contracts.md``."""
 
 import dataclasses
 import re
@@ -65,7 +65,7 @@ def measure(market: Market) -> dict[str, int]:
     batches = [made(number, count=4096, first_index=4096 * number) for number in range(2 * LIST_MAX + 3)]
     alone, many = batches[:3], batches[3:]
     market.commit(job, 0, miner, alone[0], SHARE)
-    note("commit, first batch of a place")
+    note("commit, first batch of an assignment")
     market.commit(job, 0, miner, alone[1], SHARE)
     note("commit")
     market.commit_approved(job, 0, miner, alone[2])
@@ -90,12 +90,12 @@ def measure(market: Market) -> dict[str, int]:
     note("close")
     market.pass_blocks(CLOSE)
     market.request(calls.refund_call(job), sender=STRANGER)
-    note("refund, 4 places")
+    note("refund, 4 assignments")
     return found
 
 
 def warm_up(market: Market) -> None:
-    """Let every contract have been used, and its counters be there."""
+    """Use every contract once, so that its counters are initialised."""
     job, miners = market.running(value=10 * SHARE, share=SHARE)
     batch = Made(b"\x01" * 32)
     market.commit_approved(job, 0, miners[0], batch)
@@ -121,7 +121,7 @@ def test_gas_is_as_the_table_says(market: Market) -> None:
 def test_what_was_promised_is_kept() -> None:
     rows = committed("market gas")
     assert rows["open a job"] + rows["assign 3 miners"] <= 300_000
-    assert rows["commit, first batch of a place"] <= 120_000
+    assert rows["commit, first batch of an assignment"] <= 120_000
     assert rows["finalize, per batch of 64"] + rows["credit, per batch of 64"] <= 60_000
     assert rows["approve, per batch of 64"] + rows["credit, per batch of 64"] <= 60_000
 

@@ -1,4 +1,4 @@
-"""Jobs, batches and their money against a plain model, with callers who try what they may not."""
+"""Jobs, batches and their money against a plain model, including unauthorised calls."""
 
 import itertools
 from collections.abc import Callable
@@ -40,15 +40,15 @@ ROYALTY = 50
 MAX_PRICE = ASK + ROYALTY
 requesters = st.sampled_from([7, 8])
 persons = st.sampled_from([0, 1, 2, 3, 6, 7, 8])
-somebody = st.none() | st.none() | st.none() | persons
-"""Mostly who may; then again anybody."""
+callers = st.none() | st.none() | st.none() | persons
+"""Usually the authorised caller, sometimes any account."""
 mostly = st.sampled_from([True, True, True, True, False])
 picks = st.integers(0, 10**6)
 
 
 @dataclass
 class Batch:
-    """What was committed."""
+    """A committed batch."""
 
     made: Made
     miner: int
@@ -70,7 +70,7 @@ class ChainAssignment:
     allowed: int = 0
     """Highest total that was ever signed."""
     approved: int = 0
-    """Price of what was approved."""
+    """Total price of the approved batches."""
 
 
 @dataclass
@@ -98,7 +98,7 @@ class Job:
 
 
 class Trade(RuleBasedStateMachine):
-    """Two requesters, four miners, and anybody."""
+    """Two requesters, four miners, and unrelated accounts."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -126,7 +126,7 @@ class Trade(RuleBasedStateMachine):
     # ------------------------------------------------------------ helpers
 
     def attempt(self, make: Callable[[], Any], allowed: bool) -> Any:
-        """It must go through exactly where it is allowed; what it logs, or nothing."""
+        """Assert that a call succeeds exactly if it is allowed, and return its events, if any."""
         try:
             events = make()
         except Reverted:
@@ -145,7 +145,7 @@ class Trade(RuleBasedStateMachine):
 
     def pick_assignment(self, pick: int) -> tuple[int, Job, int]:
         number, job = self.pick_job(pick)
-        # Sometimes one that is not there.
+        # The index is sometimes out of range.
         return number, job, pick // 7 % max(len(job.assignments), 1) + (pick % 13 == 12)
 
     def request(self, sender: int, data: bytes, allowed: bool, value: int = 0) -> Any:
@@ -196,7 +196,7 @@ class Trade(RuleBasedStateMachine):
             self.jobs[opened] = job
 
     @precondition(has_jobs)
-    @rule(pick=picks, sender=somebody)
+    @rule(pick=picks, sender=callers)
     def assign(self, pick: int, sender: int | None) -> None:
         number, job = self.pick_job(pick)
         sender = 6 if sender is None else sender
@@ -212,7 +212,7 @@ class Trade(RuleBasedStateMachine):
             job.state = JobState.ASSIGNED
 
     @precondition(has_jobs)
-    @rule(pick=picks, sender=somebody, share=st.integers(0, 500_000))
+    @rule(pick=picks, sender=callers, share=st.integers(0, 500_000))
     def extend(self, pick: int, sender: int | None, share: int) -> None:
         number, job = self.pick_job(pick)
         sender = job.requester if sender is None else sender
@@ -229,7 +229,7 @@ class Trade(RuleBasedStateMachine):
             assert len({assignment.miner for assignment in job.assignments}) == len(job.assignments)
 
     @precondition(has_jobs)
-    @rule(pick=picks, sender=somebody, amount=st.integers(0, 500_000))
+    @rule(pick=picks, sender=callers, amount=st.integers(0, 500_000))
     def top_up(self, pick: int, sender: int | None, amount: int) -> None:
         number, job = self.pick_job(pick)
         sender = job.requester if sender is None else sender
@@ -239,7 +239,7 @@ class Trade(RuleBasedStateMachine):
             job.put_in += amount
 
     @precondition(has_jobs)
-    @rule(pick=picks, sender=somebody, amount=st.integers(0, 500_000))
+    @rule(pick=picks, sender=callers, amount=st.integers(0, 500_000))
     def raise_cap(self, pick: int, sender: int | None, amount: int) -> None:
         number, job, k = self.pick_assignment(pick)
         sender = job.requester if sender is None else sender
@@ -254,7 +254,7 @@ class Trade(RuleBasedStateMachine):
             job.assignments[k].cap += amount
 
     @precondition(has_jobs)
-    @rule(pick=picks, sender=somebody)
+    @rule(pick=picks, sender=callers)
     def close(self, pick: int, sender: int | None) -> None:
         number, job = self.pick_job(pick)
         sender = job.requester if sender is None else sender
@@ -279,7 +279,7 @@ class Trade(RuleBasedStateMachine):
                 assert self.network.balance(address(job.requester)) == before + amount
 
     def end(self, job: Job) -> int:
-        """What goes back: everything that nobody has committed."""
+        """Refund the uncommitted budget."""
         reserved = sum(assignment.committed for assignment in job.assignments)
         job.refunded = job.put_in - reserved
         job.free, job.state = 0, JobState.ENDED
@@ -290,7 +290,7 @@ class Trade(RuleBasedStateMachine):
     @precondition(has_jobs)
     @rule(
         pick=picks,
-        sender=somebody,
+        sender=callers,
         fuel=st.integers(0, 400),
         weighs=st.booleans(),
         count=st.integers(1, 5),
@@ -361,7 +361,7 @@ class Trade(RuleBasedStateMachine):
             self.note(number, k, assignment, batch, paid=True)
 
     def make(self, fuel: int, weighs: bool, count: int, copied: bool) -> Made:
-        """A new batch, or one with the root of somebody's."""
+        """A new batch, or one that copies an existing root."""
         if copied and self.batches:
             return Made(self.batches[fuel % len(self.batches)].made.root, fuel, fuel * weighs, count)
         self.roots += 1
@@ -388,7 +388,7 @@ class Trade(RuleBasedStateMachine):
         self.fees += split_price(batch.made.fuel, ASK, job.royalty, FEE).fee
 
     def chosen(self, picks: list[int]) -> list[Batch]:
-        """Some batches, mostly of one place; they may stand twice."""
+        """Some batches, mostly of one assignment, possibly with duplicates."""
         first = self.batches[picks[0] % len(self.batches)]
         own = [batch for batch in self.batches if (batch.job, batch.k) == (first.job, first.k)]
         return [
@@ -408,7 +408,7 @@ class Trade(RuleBasedStateMachine):
         batches = self.chosen(picks)
         number, k = batches[0].job, batches[0].k
         unpaid = {id(batch): batch for batch in batches if not batch.paid}
-        # The requester approves what it likes; a miner's own signature says nothing.
+        # The requester can approve any batch. A miner's own signature is not an approval.
         allowed = self.of_one_assignment(batches) and bool(unpaid) and honest
         key = SESSION if honest else key_of(batches[0].miner)
         listed = [batch.made for batch in batches]
@@ -463,7 +463,7 @@ class Trade(RuleBasedStateMachine):
         wait=st.integers(CHALLENGE - 2, CHALLENGE),
     )
     def work(self, work: list[tuple[int, int]], wait: int) -> None:
-        """What honest people do most of the time."""
+        """The usual steps of honest participants."""
         for pick, fuel in work:
             self.commit(pick, None, fuel, True, 2, 0, "session", False)
             self.commit_approved(pick + 1, fuel, True, 1, True, 0)
@@ -477,7 +477,7 @@ class Trade(RuleBasedStateMachine):
     def pass_time(self, blocks: int) -> None:
         self.market.pass_blocks(blocks)
 
-    # ------------------------------------------------------------ what always holds
+    # ------------------------------------------------------------ invariants
 
     @invariant()
     def jobs_are_as_in_the_model(self) -> None:
@@ -509,7 +509,7 @@ class Trade(RuleBasedStateMachine):
         assert held + network.burned() + self.base_fees == network.spec.supply
 
     @invariant()
-    def nobody_pays_more_than_was_agreed(self) -> None:
+    def payments_stay_within_the_agreed_amounts(self) -> None:
         for number, job in self.jobs.items():
             assert job.withdrawn + job.refunded <= job.put_in
             committed = sum(assignment.committed for assignment in job.assignments)

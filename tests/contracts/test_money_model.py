@@ -1,4 +1,4 @@
-"""Bonds, fees and credit against a plain model: no wei is made or lost, and nobody honest pays."""
+"""Bonds, fees and credit against a plain model: wei are conserved, and honest miners lose none."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -24,7 +24,7 @@ miners = st.integers(0, MINERS - 1)
 
 @dataclass
 class Miner:
-    """What a miner has."""
+    """The model's state of one miner."""
 
     registered: bool = False
     bond: int = 0
@@ -70,10 +70,10 @@ class Money(RuleBasedStateMachine):
         self.network.engine.close()
         self.folder.cleanup()
 
-    # ------------------------------------------------------------ how time and blocks act
+    # ------------------------------------------------------------ time and blocks
 
     def block(self, make: Callable[[], Any], allowed: bool) -> bool:
-        """Make a block, with the reward that comes first; it must go through exactly where it is allowed."""
+        """Pay the reward and build a block. Its call must succeed exactly if it is allowed."""
         self.reward()
         try:
             make()
@@ -84,7 +84,7 @@ class Money(RuleBasedStateMachine):
         return True
 
     def reward(self) -> None:
-        """What the next block begins with."""
+        """Apply the reward at the start of the next block."""
         if self.next_epoch > self.network.epoch:
             self.turn()
         self.pay()
@@ -223,7 +223,7 @@ class Money(RuleBasedStateMachine):
         self.reward()
         self.network.extend()
 
-    # ------------------------------------------------------------ what always holds
+    # ------------------------------------------------------------ invariants
 
     @invariant()
     def records_are_as_in_the_model(self) -> None:
@@ -278,7 +278,7 @@ class Money(RuleBasedStateMachine):
         assert credited == sum(state.credits_until(listed, [epoch] * MINERS))
 
     @invariant()
-    def nobody_honest_has_paid(self) -> None:
+    def honest_miners_are_not_penalised(self) -> None:
         for number, miner in enumerate(self.miners):
             if not miner.offended:
                 record = self.network.miner(number)
@@ -286,7 +286,7 @@ class Money(RuleBasedStateMachine):
 
 
 def base_fee_burned(network: Network, number: int) -> int:
-    """Wei that the base fee of a block has taken out of the world."""
+    """Wei that a block's base fee burned."""
     block = network.engine.canonical_hash(number)
     assert block is not None
     header = network.engine.header(block)

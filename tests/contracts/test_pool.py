@@ -1,4 +1,4 @@
-"""RewardPool: what blocks earn, and what is burned."""
+"""RewardPool: block rewards and burning."""
 
 import dataclasses
 
@@ -63,7 +63,7 @@ def test_the_vault_gives_a_16384th_at_most(start: Start) -> None:
     assert network.ask(REWARD_POOL, "fees()", "uint256") == 0
 
 
-def test_the_vault_pays_nobody_by_itself(start: Start) -> None:
+def test_the_vault_alone_pays_no_reward(start: Start) -> None:
     network = start(vault=VAULT)
     for _ in range(3):
         network.extend()

@@ -1,4 +1,4 @@
-"""ProgramRegistry: whose a program is, and what it brings."""
+"""ProgramRegistry: developers and royalties."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""MinerRegistry: who may mine, with what bond, and what becomes of it."""
+"""MinerRegistry: registration, bonds, slashing and draws."""
 
 import dataclasses
 from collections import Counter
@@ -80,7 +80,7 @@ def test_a_newcomer_is_registered_with_what_it_sends(network: Network) -> None:
         (5, {"root": bytes(32)}, "proof of possession is wrong"),
     ],
 )
-def test_who_cannot_be_a_miner_is_told_why(
+def test_an_invalid_registration_reverts_with_a_reason(
     network: Network, sender: int, change: dict[str, Any], reason: str
 ) -> None:
     with pytest.raises(Reverted, match=reason):
@@ -96,7 +96,7 @@ def test_a_proof_is_good_for_one_address_and_one_key(network: Network) -> None:
             network.register(5, proof=proof)
 
 
-def test_a_key_that_is_no_point_is_refused(network: Network) -> None:
+def test_a_key_off_the_curve_is_refused(network: Network) -> None:
     for key in (bytes(48), b"\xc0" + bytes(47), b"\xff" * 48):
         proof = possession(network.genesis_root(), address(5), 5)
         with pytest.raises(Reverted, match="proof of possession is wrong"):
@@ -105,13 +105,13 @@ def test_a_key_that_is_no_point_is_refused(network: Network) -> None:
         network.send(5, MINER_REGISTRY, REGISTER, bytes(47), bytes(96), b"p", 0, 0, value=1_000)
 
 
-def test_there_are_no_more_miners_than_there_may_be(start: Start) -> None:
+def test_the_number_of_miners_is_limited(start: Start) -> None:
     network = start(network_spec(3, parameters=dataclasses.replace(SMALL, miners_max=4)))
     network.extend()
     network.register(5)
     with pytest.raises(Reverted, match="as many miners as there may be"):
         network.register(6)
-    # A place that becomes free is given again.
+    # The registry reuses a freed index.
     network.send(5, MINER_REGISTRY, "unbond(uint256)", 1_000)
     network.grow_to_epoch(UNBONDING)
     network.send(6, MINER_REGISTRY, "withdraw(address)", address(5))
@@ -197,7 +197,7 @@ def test_asking_again_makes_all_of_it_wait_anew(network: Network) -> None:
 
 
 @pytest.mark.parametrize("amount", [0, 1_001, 1, 999])
-def test_what_stays_is_nothing_or_a_whole_bond(network: Network, amount: int) -> None:
+def test_unbonding_leaves_zero_or_at_least_the_minimum_bond(network: Network, amount: int) -> None:
     with pytest.raises(Reverted, match=r"not an amount that|what stays is below"):
         network.send(0, MINER_REGISTRY, "unbond(uint256)", amount)
 
@@ -214,7 +214,7 @@ def test_capacity_shrinks_with_the_bond(network: Network) -> None:
     assert capacity_of_all(network) == 300
 
 
-def test_who_has_left_may_come_back_with_the_same_key_only(network: Network) -> None:
+def test_a_returning_miner_must_use_the_same_key(network: Network) -> None:
     network.send(0, MINER_REGISTRY, "unbond(uint256)", 1_000)
     network.grow_to_epoch(UNBONDING)
     network.send(0, MINER_REGISTRY, "withdraw(address)", address(0))
@@ -252,7 +252,7 @@ def test_a_full_slash_takes_everything_and_jails(network: Network) -> None:
     assert capacity_of_all(network) == 300
 
 
-def test_a_slashed_miner_keeps_its_place_until_nobody_counts_by_it(network: Network) -> None:
+def test_a_slashed_miner_keeps_its_index_for_the_unbonding_period(network: Network) -> None:
     network.extend(guilty=[address(0)])
     network.grow_to_epoch(UNBONDING - 1)
     with pytest.raises(Reverted, match="still bound"):
@@ -304,7 +304,7 @@ def test_a_penalty_is_split(
     network.as_court(MINER_REGISTRY, PENALISE, address(0), penalty, WRONGED, loss, PROPOSER)
     record = network.miner(0)
     assert record["bond"] + record["unbonding"] == 1_500 - taken
-    # What counts goes first.
+    # The penalty comes from the active bond first.
     assert record["bond"] == max(1_000 - taken, 0)
     assert record["slashed"] == record["jailed_until"] == 0
     assert (network.burned(), network.balance(WRONGED), network.balance(PROPOSER)) == (burned, whole, rest)
@@ -312,7 +312,7 @@ def test_a_penalty_is_split(
     assert record["capacity"] == (100 if record["bond"] >= 1_000 else 0)
 
 
-def test_a_penalty_that_takes_all_frees_the_place_one_day(network: Network) -> None:
+def test_a_total_penalty_eventually_frees_the_index(network: Network) -> None:
     network.as_court(MINER_REGISTRY, PENALISE, address(0), 5_000, WRONGED, 0, PROPOSER)
     assert network.miner(0)["free_epoch"] == UNBONDING
     network.grow_to_epoch(UNBONDING)
@@ -320,7 +320,7 @@ def test_a_penalty_that_takes_all_frees_the_place_one_day(network: Network) -> N
     assert network.ask(MINER_REGISTRY, "count()", "uint256") == 3
 
 
-def test_a_place_is_not_free_before_its_weight_is_forgotten(network: Network) -> None:
+def test_an_index_stays_reserved_until_its_weight_expires(network: Network) -> None:
     network.send(0, MINER_REGISTRY, "add_bond()", value=500)
     network.send(0, MINER_REGISTRY, "unbond(uint256)", 500)
     network.grow_to_epoch(UNBONDING - 1)
@@ -328,7 +328,7 @@ def test_a_place_is_not_free_before_its_weight_is_forgotten(network: Network) ->
     network.grow_to_epoch(UNBONDING)
     with pytest.raises(Reverted, match="still bound"):
         network.send(5, MINER_REGISTRY, "withdraw(address)", address(0))
-    # What is leaving already does not wait longer for a penalty.
+    # A penalty does not extend the wait of an unbonding amount.
     free = network.miner(0)["free_epoch"]
     network.as_court(MINER_REGISTRY, PENALISE, address(0), 100, WRONGED, 0, PROPOSER)
     assert network.miner(0)["free_epoch"] == free == 2 * UNBONDING - 1
@@ -347,7 +347,7 @@ def test_nothing_is_withdrawn_while_a_case_is_open(network: Network) -> None:
 
 
 @pytest.mark.parametrize("refuses", [b"\x5f\x5f\xfd", b"\x5b\x5f\x56"])
-def test_who_cannot_be_paid_is_owed(start: Start, refuses: bytes) -> None:
+def test_a_failed_transfer_is_owed(start: Start, refuses: bytes) -> None:
     spec = network_spec()
     prover = Address(b"\x66" * 20)
     account = GenesisAccount(nonce=1, code=refuses)
@@ -442,7 +442,7 @@ def draws(network: Network, seeds: Sequence[int]) -> list[tuple[str, int, bool]]
 
 
 def test_nobody_who_knows_a_seed_can_change_whom_it_names(network: Network) -> None:
-    """Within an epoch: neither with capacity, nor by coming or leaving, and a higher price takes no part."""
+    """Within an epoch, capacity, joining and leaving cannot steer a draw; it skips a raised price."""
     network.grow_to_epoch(1)
     seeds = [*range(0, 400, 7), 2**256 - 1]
     before = draws(network, seeds)

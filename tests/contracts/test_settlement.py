@@ -1,4 +1,4 @@
-"""Settlement: which batches are taken, when they are paid and to whom, and what becomes weight."""
+"""Settlement: committing, paying and crediting batches."""
 
 import dataclasses
 from collections.abc import Iterator
@@ -102,7 +102,7 @@ def test_a_batch_is_kept_as_it_was_committed(market: Market) -> None:
         ({"fuel": 10, "weight": 11}, "a batch weighs no more than its fuel"),
     ],
 )
-def test_what_is_no_batch_is_refused(market: Market, fields: dict[str, int], reason: str) -> None:
+def test_an_invalid_batch_is_refused(market: Market, fields: dict[str, int], reason: str) -> None:
     job, drawn = market.running()
     with pytest.raises(Reverted, match=reason):
         market.commit(job, 0, drawn[0], made(1, **fields), PLENTY)
@@ -115,13 +115,13 @@ def test_a_root_is_committed_once_by_a_miner(market: Market) -> None:
     market.commit(job, 0, drawn[0], made(1), PLENTY)
     with pytest.raises(Reverted, match="committed already"):
         market.commit(job, 0, drawn[0], made(1), PLENTY)
-    # A miner that copies it stands in nobody's way, and lies.
+    # A miner that copies the root makes a false claim but does not block the owner.
     market.commit(job, 1, drawn[1], made(1), PLENTY)
     assert batch_of(market, drawn[0], made(1))[1] == 0
     assert batch_of(market, drawn[1], made(1))[1] == 1
 
 
-def test_only_the_places_miner_commits(market: Market) -> None:
+def test_only_the_assigned_miner_commits(market: Market) -> None:
     job, drawn = market.running()
     for sender in (drawn[1], STRANGER, REQUESTER):
         with pytest.raises(Reverted, match="not the miner of this place"):
@@ -131,7 +131,7 @@ def test_only_the_places_miner_commits(market: Market) -> None:
             market.commit(job, k, drawn[0], made(1), PLENTY)
     with pytest.raises(Reverted, match="no such job"):
         market.commit(job + 1, 0, drawn[0], made(1), PLENTY)
-    # A place of another job by a number that runs over.
+    # An overflowing index must not reach another job's assignment.
     request = calls.commit_call(0, (job << 12) | 0, made(1), PLENTY, bytes(65))
     with pytest.raises(Reverted, match="no such job"):
         market.send(drawn[0], SETTLEMENT, request)
@@ -149,7 +149,7 @@ def test_a_place_charges_no_more_than_its_cap_and_its_allow(market: Market) -> N
     with pytest.raises(Reverted, match="more than the requester has allowed"):
         market.commit(job, 0, miner, made(1, fuel=1_000), 6_999)
     market.commit(job, 0, miner, made(1, fuel=1_000), 7_000)
-    # The total counts what was committed before.
+    # The total includes earlier commits.
     with pytest.raises(Reverted, match="more than the requester has allowed"):
         market.commit(job, 0, miner, made(2, fuel=1_000), 13_999)
     market.commit(job, 0, miner, made(2, fuel=1_000), 14_000)
@@ -158,7 +158,7 @@ def test_a_place_charges_no_more_than_its_cap_and_its_allow(market: Market) -> N
         market.commit(job, 0, miner, made(3, fuel=fits + 1), PLENTY)
     with pytest.raises(Reverted, match="more than the place's cap"):
         market.commit_approved(job, 0, miner, made(3, fuel=fits + 1, first_index=2))
-    # To the wei.
+    # The limit is exact to the wei.
     short = PRICE * (fits + 1) - (100_000 - 14_000)
     market.request(calls.raise_cap_call(job, 0, short - 1))
     with pytest.raises(Reverted, match="more than the place's cap"):
@@ -225,7 +225,7 @@ def test_an_approval_is_of_one_batch(market: Market, change: dict[str, Any]) -> 
 
 
 def test_malleable_and_empty_signatures_are_refused(market: Market) -> None:
-    # Without a session key, a signature of nobody must not pass for one of nobody's key.
+    # Without a session key, a signature that recovers to the zero address must still fail.
     job, drawn = market.running(session_key=bytes(20))
     good = sign_allow(key_of(REQUESTER), market.domain, job, 0, PLENTY)
     r, s, parity = good[:32], int.from_bytes(good[32:64], "big"), good[64]
@@ -241,7 +241,7 @@ def test_malleable_and_empty_signatures_are_refused(market: Market) -> None:
     ):
         with pytest.raises(Reverted, match=reason):
             market.commit(job, 0, drawn[0], made(1), PLENTY, allow=signature)
-    # As wallets write it.
+    # The wallets' encoding of v.
     market.commit(job, 0, drawn[0], made(1), PLENTY, allow=good[:64] + bytes([27 + parity]))
 
 
@@ -267,7 +267,7 @@ def test_approvals_in_a_list_are_compact(market: Market) -> None:
     ):
         with pytest.raises(Reverted, match=reason):
             market.send(STRANGER, SETTLEMENT, calls.approve_call(job, 0, [made(0).root], [signature]))
-    # As wallets write it, and as this program does.
+    # Both encodings of v: the wallets' and Noria's.
     as_wallets = good[:64] + bytes([27 + parity])
     market.send(STRANGER, SETTLEMENT, calls.approve_call(job, 0, [made(0).root], [as_wallets]))
     keys = {1: SESSION, 2: key_of(REQUESTER)}
@@ -322,7 +322,7 @@ def test_a_batch_is_paid_once(market: Market) -> None:
     market.commit_approved(job, 0, drawn[0], first)
     market.commit(job, 0, drawn[0], second, PLENTY)
     before = market.network.balance(JOB_MARKET)
-    # What is paid already is passed over, also where it stands twice in a list.
+    # The call skips paid batches, including duplicates in the list.
     events = market.approve(job, 0, [first, second, second])
     assert [event for event in events if isinstance(event, calls.Paid)] == [
         calls.Paid(job, 0, Hash32(second.root), 7_000)
@@ -350,7 +350,7 @@ def test_without_approval_time_pays(market: Market) -> None:
     assert market.network.balance(address(drawn[0])) == before + split_price(1_000, PRICE, 0, FEE).miner
 
 
-def test_lists_are_of_one_place(market: Market) -> None:
+def test_listed_batches_must_share_an_assignment(market: Market) -> None:
     job, drawn = market.running()
     market.commit(job, 0, drawn[0], made(1), PLENTY)
     market.commit(job, 1, drawn[1], made(2), PLENTY)
@@ -375,7 +375,7 @@ def test_a_batch_has_the_price_of_its_own_job(market: Market) -> None:
     dear = market.open(named=[0], replicas=1)
     market.commit(cheap, 0, 0, made(1), PLENTY)
     market.pass_blocks(CHALLENGE)
-    # The same miner's, but of another place.
+    # The batch belongs to the same miner but to another assignment.
     with pytest.raises(Reverted, match="the place has no such batch"):
         market.finalize(dear, 0, [made(1)])
     with pytest.raises(Reverted, match="the place has no such batch"):
@@ -400,7 +400,7 @@ def test_a_free_batch_is_paid_with_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("role", ["miner", "developer"])
-def test_who_refuses_its_money_can_claim_it(tmp_path: Path, role: str) -> None:
+def test_a_recipient_can_claim_a_failed_transfer(tmp_path: Path, role: str) -> None:
     market = Market.start(tmp_path / "engine", with_hostile(market_spec(0), mines=True))
     try:
         if role == "developer":
@@ -419,7 +419,7 @@ def test_who_refuses_its_money_can_claim_it(tmp_path: Path, role: str) -> None:
         assert market.network.ask(SETTLEMENT, "owed(address)", "uint256", HOSTILE) == owed
         with pytest.raises(Reverted):
             forward(market, SETTLEMENT, calls.claim_call())
-        # While it is paid it tries everything again.
+        # The contract tries to re-enter during the payment.
         reply(market, to=SETTLEMENT, data=calls.claim_call())
         forward(market, SETTLEMENT, calls.claim_call())
         assert entered(market) == 1
@@ -434,7 +434,7 @@ def test_who_refuses_its_money_can_claim_it(tmp_path: Path, role: str) -> None:
         market.network.engine.close()
 
 
-def test_nobody_else_pays_in(market: Market) -> None:
+def test_only_the_job_market_can_deposit(market: Market) -> None:
     with pytest.raises(Reverted, match="only JobMarket pays in"):
         market.network.send_data(0, SETTLEMENT, b"", value=1)
     with pytest.raises(Reverted, match="nothing is owed"):
@@ -547,7 +547,7 @@ def test_credit_counts_the_fees_that_were_paid(tmp_path: Path) -> None:
     try:
         market.publish(9)
         job, drawn = market.running(program_id=PROGRAM)
-        # 5 % of 910 and of 90, rounded down by themselves: a wei too little for one fuel.
+        # 5 % of 910 and of 90, each rounded down: one wei short of backing one fuel.
         batch = made(1, fuel=10)
         assert split_price(10, 91, 9, FEE).fee == FEE_PER_FUEL - 1
         market.commit_approved(job, 0, drawn[0], batch)
@@ -588,7 +588,7 @@ def test_a_miner_alone_earns_no_credit(tmp_path: Path) -> None:
     miners = (genesis_miner(0, ask_price=DEAR), genesis_miner(1, ask_price=DEAR + 1))
     market = Market.start(tmp_path / "engine", dataclasses.replace(spec, miners=miners))
     try:
-        # A price at which only one can be drawn makes no job of two replicas.
+        # If the price admits only one miner, the job does not count as replicated.
         job, drawn = market.running(miners=2, max_price=DEAR, value=10**9, share=10**8)
         assert drawn == [0]
         market.commit_approved(job, 0, 0, made(1))

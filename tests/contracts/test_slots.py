@@ -1,4 +1,4 @@
-"""Consensus at the start of drawn blocks: randomness, checkpoints and votes, sleep, punishment."""
+"""`Consensus.begin_slot`: randomness, checkpoints and votes, inactivity, slashing."""
 
 import dataclasses
 from typing import Any
@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from noria._core import InvalidBlock
-from noria.execution.block_start import GUILTY_MAX, SLEEPER_WORDS_MAX, Ballot, SlotStart, bit_words
+from noria.execution.block_start import GUILTY_MAX, INACTIVE_WORDS_MAX, Ballot, SlotStart, bit_words
 from noria.execution.consensus_state import CheckpointState
 from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY, SYSTEM_CALLER
 from noria.primitives.hashes import blake3
@@ -35,7 +35,7 @@ def eta_after(genesis_root: bytes, proofs: list[tuple[int, bytes]]) -> tuple[int
 
 
 def refused(network: Network, **changes: Any) -> str:
-    """Build a block whose call says something else than it should; return the reason of its refusal."""
+    """Build a block with wrong system call arguments and return the reason for its rejection."""
     slot = changes.pop("slot", network.slot + 1)
     start = dataclasses.replace(network.start_of(slot), **changes)
     with pytest.raises(InvalidBlock) as raised:
@@ -188,7 +188,7 @@ def test_snapshot_roots_come_one_epoch_ahead(network: Network, slot: int) -> Non
     assert state.snapshot_root(epoch + 2) == bytes(32)
 
 
-def test_snapshot_roots_voters_and_sleepers_are_for_an_epochs_first_block(network: Network) -> None:
+def test_only_an_epochs_first_block_sets_roots_voters_and_inactive_miners(network: Network) -> None:
     root = network.snapshot_root(9)
     assert "snapshots are for" in refused(network, snapshot_roots=(root,))
     assert "voters are for" in refused(network, members=(1,))
@@ -206,7 +206,7 @@ def test_votes_are_forgotten_after_their_row_is_used_again(network: Network) -> 
     assert network.call(CONSENSUS, "tally(uint256)", LEAK + 4).status == "revert"
 
 
-# ---------------------------------------------------------------- sleep
+# ---------------------------------------------------------------- inactivity
 
 
 def silent(network: Network, number: int) -> int:
@@ -222,14 +222,14 @@ def vote_in_each_epoch(network: Network, last: int, voters: int, members: int = 
         network.extend(votes=[Ballot(network.epoch, voters, False)])
 
 
-def test_who_is_silent_for_leak_epochs_falls_asleep(network: Network) -> None:
+def test_missing_leak_epochs_of_votes_makes_a_miner_inactive(network: Network) -> None:
     vote_in_each_epoch(network, LEAK - 1, 0b0111)
     assert [silent(network, number) for number in range(4)] == [0, 0, 0, LEAK - 1]
     assert network.state().newly_inactive == 0
     vote_in_each_epoch(network, LEAK, 0b0111)
     assert silent(network, 3) == LEAK
     assert network.state().newly_inactive == 0b1000
-    # The next epoch writes it down, and it stays so when the miner is in no voting set any more.
+    # The next epoch records the inactivity, which persists after the miner leaves all voting sets.
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
     assert network.state().inactive == 0b1000
     vote_in_each_epoch(network, 3 * LEAK + 5, 0b0111, members=0b0111)
@@ -237,7 +237,7 @@ def test_who_is_silent_for_leak_epochs_falls_asleep(network: Network) -> None:
     assert silent(network, 3) == LEAK
 
 
-def test_who_is_not_asked_does_not_fall_asleep(network: Network) -> None:
+def test_a_miner_outside_the_voting_set_stays_active(network: Network) -> None:
     vote_in_each_epoch(network, LEAK - 1, 0b0111)
     vote_in_each_epoch(network, LEAK, 0b0111, members=0b0111)
     assert silent(network, 3) == LEAK - 1
@@ -246,14 +246,14 @@ def test_who_is_not_asked_does_not_fall_asleep(network: Network) -> None:
     assert network.state().inactive == 0
 
 
-def test_a_sleeper_wakes_when_it_says_so(network: Network) -> None:
+def test_wake_reactivates_a_miner(network: Network) -> None:
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
     assert network.state().inactive == 0b1000
     network.send(3, MINER_REGISTRY, "wake()")
     assert network.state().inactive == 0
     assert silent(network, 3) == 0
     assert network.miner(3)["life_epoch"] == LEAK + 1
-    # Its silence before does not count again.
+    # The votes that it missed earlier do not count again.
     vote_in_each_epoch(network, 2 * LEAK, 0b0111)
     assert silent(network, 3) == LEAK - 1
     assert network.state().newly_inactive == 0
@@ -261,7 +261,7 @@ def test_a_sleeper_wakes_when_it_says_so(network: Network) -> None:
     assert network.state().newly_inactive == 0b1000
 
 
-def test_a_late_vote_wakes_a_sleeper(network: Network) -> None:
+def test_a_late_vote_reactivates_a_miner(network: Network) -> None:
     vote_in_each_epoch(network, LEAK + 1, 0b0011)
     assert network.state().inactive == 0b1100
     network.extend(votes=[Ballot(LEAK + 1, 0b0100, False)])
@@ -284,7 +284,7 @@ def test_a_newcomer_does_not_inherit_silence(network: Network) -> None:
     assert network.state().newly_inactive == 0b1000
 
 
-def test_a_place_is_given_on_without_its_owners_sleep(network: Network) -> None:
+def test_a_reused_index_starts_active(network: Network) -> None:
     network.send(3, MINER_REGISTRY, "unbond(uint256)", 1_000)
     vote_in_each_epoch(network, LEAK + 1, 0b0111)
     assert network.state().inactive == 0b1000
@@ -301,15 +301,15 @@ def test_only_the_registry_wakes_miners(network: Network) -> None:
     assert revert_reason(result) == "Consensus: only MinerRegistry wakes miners"
 
 
-def test_sleepers_beyond_the_limit_follow_in_the_next_epoch() -> None:
-    everybody = (1 << 65_536) - 1
+def test_inactive_miners_beyond_the_limit_follow_in_the_next_epoch() -> None:
+    all_miners = (1 << 65_536) - 1
     start = SlotStart(
-        prev_randao=Hash32(bytes(32)), vrf_proof=BlsSignature(bytes(96)), newly_inactive=everybody
+        prev_randao=Hash32(bytes(32)), vrf_proof=BlsSignature(bytes(96)), newly_inactive=all_miners
     )
     words = start.calldata().count(b"\xff" * 32)
-    assert words == SLEEPER_WORDS_MAX
+    assert words == INACTIVE_WORDS_MAX
     assert bit_words(1 << 256 | 5) == [5, 1]
-    with pytest.raises(ValueError, match="more than 65536"):
+    with pytest.raises(ValueError, match="exceeds the limit of 65536"):
         bit_words(1 << 65_536)
 
 
@@ -372,7 +372,7 @@ def test_votes_and_silence_are_as_a_plain_model_says(history: Any, tmp_path_fact
         network.engine.close()
 
 
-# ---------------------------------------------------------------- punishment, and who may call
+# ---------------------------------------------------------------- slashing and access control
 
 
 def test_the_guilty_lose_their_bond(network: Network) -> None:
@@ -383,7 +383,7 @@ def test_the_guilty_lose_their_bond(network: Network) -> None:
     assert network.balance(PROPOSER) >= 1_000
 
 
-def test_who_is_no_miner_cannot_spoil_a_block(network: Network) -> None:
+def test_slashing_an_unregistered_account_keeps_the_block_valid(network: Network) -> None:
     network.extend(guilty=[Address(b"\x99" * 20), address(1)])
     assert network.miner(1)["bond"] == 0
 
@@ -403,7 +403,7 @@ def test_a_call_takes_no_more_than_the_first_sixteen() -> None:
     assert [data.count(bytes(miner)) for miner in guilty] == [1] * GUILTY_MAX + [0] * 13
 
 
-def test_nobody_but_the_protocol_begins_a_slot(network: Network) -> None:
+def test_only_the_protocol_begins_a_slot(network: Network) -> None:
     data = network.start_of(network.slot + 1).calldata()
     result = network.engine.call(
         network.engine.head.hash, call_request(CONSENSUS, data, PROPOSER), gas_cap=10**7

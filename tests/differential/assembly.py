@@ -1,4 +1,4 @@
-"""A few lines of assembler, so that tests can say which instructions a contract runs."""
+"""A minimal EVM assembler for test contracts."""
 
 OPCODES = {
     name: code
@@ -49,7 +49,7 @@ def word(value: int | bytes) -> bytes:
 
 
 CALL_AND_LOG = assemble(
-    # Calls the address in the first word of the input with the rest of it; logs success and what came back.
+    # Calls the address in the first input word with the remaining input; logs the status and the output.
     "32 CALLDATASIZE SUB 32 PUSH0 CALLDATACOPY "
     "PUSH0 PUSH0 32 CALLDATASIZE SUB PUSH0 PUSH0 PUSH0 CALLDATALOAD GAS CALL "
     "RETURNDATASIZE PUSH0 PUSH0 RETURNDATACOPY RETURNDATASIZE PUSH0 LOG1 STOP"

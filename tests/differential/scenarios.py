@@ -1,4 +1,4 @@
-"""What is compared: stories that touch each rule at which two implementations could differ."""
+"""Scenarios that exercise each rule on which two implementations could differ."""
 
 import hashlib
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from noria.primitives.types import Hash32
 from tests.differential.assembly import CALL_AND_LOG, STORE_INPUT, assemble, deployment, word
 from tests.differential.story import GWEI, Story
 
-NOBODY: Final = b"\xaa" * 20
+UNUSED_ADDRESS: Final = b"\xaa" * 20
 SUPPLY: Final = 10**24
 
 
@@ -20,26 +20,26 @@ def selector(signature: str) -> bytes:
 
 
 def transfers(story: Story) -> None:
-    """Each type of transaction, to new, old and own accounts, with and without value and data.
+    """Each transaction type, to new and existing accounts and the sender, with and without value and data.
 
-    Different tips stand in different blocks: in which order to take them is a node's own choice.
+    Different tips go into different blocks, because each node chooses its own order.
     """
-    story.send(0, NOBODY, value=10**18)
+    story.send(0, UNUSED_ADDRESS, value=10**18)
     story.send(0, story.address(0), value=1, gasPrice=5 * GWEI)
     story.mine()
     story.send(1, story.address(2), value=0, gasPrice=5 * GWEI, accessList=[])
     story.mine()
-    story.send(0, NOBODY, value=1, data=b"\x00\x01" * 50)
+    story.send(0, UNUSED_ADDRESS, value=1, data=b"\x00\x01" * 50)
     story.send(2, b"\x01".rjust(20, b"\0"), value=5)
     story.mine()
     # The exact gas of a transfer, and a tip that the fee cap cuts.
-    story.send(3, NOBODY, value=1, gas=21_000, maxFeePerGas=2 * GWEI, maxPriorityFeePerGas=2 * GWEI)
+    story.send(3, UNUSED_ADDRESS, value=1, gas=21_000, maxFeePerGas=2 * GWEI, maxPriorityFeePerGas=2 * GWEI)
 
 
 def calldata_floor(story: Story) -> None:
     """EIP-7623: much data and little work pay for the data."""
-    story.send(0, NOBODY, data=b"\x01" * 5_000)
-    story.send(0, NOBODY, data=bytes(5_000))
+    story.send(0, UNUSED_ADDRESS, data=b"\x01" * 5_000)
+    story.send(0, UNUSED_ADDRESS, data=bytes(5_000))
     spender = story.deploy(1, deployment(assemble("200 PUSH0 KECCAK256 0 SSTORE STOP")))
     story.mine()
     story.send(1, spender, data=b"\x01" * 2_000)
@@ -85,7 +85,7 @@ def failures(story: Story) -> None:
 
 
 def creations(story: Story) -> None:
-    """Creations that succeed, fail, collide, or return what is not allowed."""
+    """Creations that succeed, fail, collide, or return forbidden code."""
     story.deploy(0, b"")
     story.deploy(0, assemble("PUSH0 PUSH0 REVERT"))
     story.deploy(0, assemble("INVALID"))
@@ -118,8 +118,8 @@ def creations(story: Story) -> None:
 
 
 def self_destruction(story: Story) -> None:
-    """EIP-6780: an old contract gives its money away, a new one goes as well."""
-    heir = f"0x{NOBODY.hex()} SELFDESTRUCT"
+    """EIP-6780: an old contract only transfers its balance; a new one is also deleted."""
+    heir = f"0x{UNUSED_ADDRESS.hex()} SELFDESTRUCT"
     old = story.deploy(0, deployment(assemble(heir)), value=1000)
     own = story.deploy(0, deployment(assemble("ADDRESS SELFDESTRUCT")), value=1000)
     story.deploy(0, assemble(heir), value=1000)
@@ -149,11 +149,11 @@ def storage(story: Story) -> None:
     story.send(2, toggler)
     story.send(2, fleeting)
     story.mine()
-    story.send(2, fleeting, accessList=[{"address": "0x" + NOBODY.hex(), "storageKeys": []}])
+    story.send(2, fleeting, accessList=[{"address": "0x" + UNUSED_ADDRESS.hex(), "storageKeys": []}])
 
 
 def instructions(story: Story) -> None:
-    """What blocks and transactions tell code, and arithmetic at its edges; results are stored."""
+    """Environment instructions and arithmetic edge cases, with the results in storage."""
     asked = ["ORIGIN", "CALLER", "CALLVALUE", "GASPRICE", "CHAINID", "SELFBALANCE", "GASLIMIT", "BASEFEE"]
     asked += ["BLOBBASEFEE", "0 BLOBHASH", "CODESIZE", "MSIZE", "PC", "1 BALANCE", "ADDRESS EXTCODEHASH"]
     edges = ["0 1 DIV", "0 1 MOD", "0 NOT 1 255 SHL SDIV", "0 NOT 255 SIGNEXTEND", "3 0 NOT 0 NOT MULMOD"]
@@ -167,7 +167,7 @@ def instructions(story: Story) -> None:
 
 
 def precompiles(story: Story) -> None:
-    """Each precompiled contract of Ethereum through a contract that logs what it answers."""
+    """Each Ethereum precompile, called through a contract that logs its output."""
     proxy = story.deploy(0, deployment(CALL_AND_LOG))
     story.mine()
     digest = keccak256(b"message")
@@ -233,17 +233,17 @@ def delegations(story: Story) -> None:
     story.send(2, story.address(1), data=word(2) + word(78))
     story.send(2, caller, data=word(story.address(1)) + word(3) + word(79))
     # An account with code still pays for itself.
-    story.send(1, NOBODY, value=1)
+    story.send(1, UNUSED_ADDRESS, value=1)
     story.mine()
-    # Authorisations that are passed over: wrong chain, wrong nonce; and one for every chain, which counts.
+    # Authorisations with a wrong chain or nonce are skipped. One for all chains is valid.
     ignored = [
         story.authorization(3, writer, nonce=0, chain_id=1),
         story.authorization(3, writer, nonce=5),
         story.authorization(4, writer, nonce=2**64 - 1),
     ]
-    story.send(0, NOBODY, authorizationList=[*ignored, story.authorization(5, caller, chain_id=0)])
+    story.send(0, UNUSED_ADDRESS, authorizationList=[*ignored, story.authorization(5, caller, chain_id=0)])
     story.mine()
-    # Oneself: the transaction's own nonce is used up before the authorisation's.
+    # Self-sponsored: the transaction uses its nonce before the authorisation does.
     own_nonce = story.nonces.get(6, 0) + 1
     story.send(
         6,
@@ -259,7 +259,7 @@ def delegations(story: Story) -> None:
     story.send(0, story.address(1), authorizationList=[story.authorization(1, bytes(20))])
     story.mine()
     story.send(2, story.address(1), data=word(2) + word(80))
-    story.send(0, NOBODY, gas=30_000, value=1)
+    story.send(0, UNUSED_ADDRESS, gas=30_000, value=1)
 
 
 def full_blocks(story: Story) -> None:
@@ -270,7 +270,7 @@ def full_blocks(story: Story) -> None:
         for sender in range(10):
             story.send(sender, burner, gas=3_000_000)
         for sender in range(10):
-            story.send(sender, NOBODY, value=sender)
+            story.send(sender, UNUSED_ADDRESS, value=sender)
 
 
 SCENARIOS: Final[dict[str, Callable[[Story], None]]] = {
@@ -291,7 +291,7 @@ SCENARIOS: Final[dict[str, Callable[[Story], None]]] = {
 }
 
 
-def tell(name: str) -> Story:
+def build_story(name: str) -> Story:
     """Make the story of this name."""
     story = Story()
     SCENARIOS[name](story)

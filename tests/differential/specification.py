@@ -19,7 +19,7 @@ BLOCK_HASHES = bytes.fromhex("0000f90827f1c53a10cb7a02335b175320002935")
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """What the specification says about a block."""
+    """The specification's result for a block."""
 
     gas_used: int
     receipts_root: bytes
@@ -36,9 +36,9 @@ class Reference:
     fork
         ``"cancun"``, ``"prague"`` or ``"osaka"``.
     genesis
-        What the engine was opened with.
+        The genesis that the engine was opened with.
     genesis_hash
-        Of the genesis block, whose hash contracts can ask for.
+        Hash of the genesis block, which contracts can read.
     """
 
     def __init__(self, fork: str, genesis: bytes, genesis_hash: bytes) -> None:
@@ -81,7 +81,7 @@ class Reference:
         Parameters
         ----------
         header
-            Of the engine's block; only what the proposer decides is taken from it.
+            Header of the engine's block. Only the fields that the proposer chooses are used.
         raws
             Network encodings of the transactions.
         system_calls

@@ -1,4 +1,4 @@
-"""A story: signed transactions in blocks, made so that any node or specification can tell it again."""
+"""A story: blocks of signed transactions that any node or specification can replay."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -76,7 +76,7 @@ class Story:
         )
 
     def mine(self) -> None:
-        """End the block; what follows goes into the next one."""
+        """End the block. Later transactions go into the next one."""
         self.blocks.append([])
 
     def finished(self) -> list[list[bytes]]:

@@ -9,11 +9,11 @@ from benchmarks.client import hexed, post, request, result
 from benchmarks.peers import Node, PeerMissing, anvil_program, run_anvil, run_noria
 from benchmarks.traffic import erc20
 from tests.differential.assembly import assemble, deployment, word
-from tests.differential.scenarios import SCENARIOS, SUPPLY, selector, tell
+from tests.differential.scenarios import SCENARIOS, SUPPLY, build_story, selector
 from tests.differential.story import Story
 
 FIRST_BASE_FEE = 875_000_000
-"""Of block 1 on our development chain: the child of an empty block at 1 gwei."""
+"""Base fee of block 1 on our development chain, the child of an empty block at 1 gwei."""
 GAS_LIMIT = "36000000"
 ON_DEMAND = ("--block-time", "86400")
 SAME_RECEIPT_FIELDS = (
@@ -43,7 +43,7 @@ def _peer_is_installed() -> None:
 
 @pytest.fixture
 def nodes() -> Iterator[tuple[Node, Node]]:
-    """A fresh node of ours and a fresh anvil at the same rules and fees; both mine when they are told to."""
+    """A fresh Noria node and a fresh anvil with the same rules and fees. Both mine on request."""
     options = ("--hardfork", "osaka", "--no-mining", "--block-base-fee-per-gas", str(FIRST_BASE_FEE))
     with (
         run_noria([*ON_DEMAND, "--gas-limit", GAS_LIMIT]) as ours,
@@ -74,7 +74,7 @@ def lowered(value: Any) -> Any:
 
 
 def account(node: Node, address: bytes) -> dict[str, Any]:
-    """What a node tells about an account."""
+    """An account as a node reports it."""
     calls = {
         "balance": ("eth_getBalance", hexed(address), "latest"),
         "nonce": ("eth_getTransactionCount", hexed(address), "latest"),
@@ -86,7 +86,7 @@ def account(node: Node, address: bytes) -> dict[str, Any]:
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_same_receipts_and_accounts(name: str, nodes: tuple[Node, Node]) -> None:
     ours, theirs = nodes
-    story = tell(name)
+    story = build_story(name)
     for raws in story.finished():
         got, expected = mine(ours, raws), mine(theirs, raws)
         assert [comparable(each) for each in got] == [comparable(each) for each in expected]
@@ -95,7 +95,7 @@ def test_same_receipts_and_accounts(name: str, nodes: tuple[Node, Node]) -> None
 
 
 def outcome(node: Node, method: str, *params: object) -> Any:
-    """Result, or the code and data of the error: what a client acts upon."""
+    """The part of a response that clients use: the result, or the error's code and data."""
     answer = post(node, request(method, *params))
     if "error" in answer:
         return {"code": answer["error"]["code"], "data": answer["error"].get("data")}

@@ -11,7 +11,7 @@ from noria.execution.dev_mining import dev_attributes
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.execution.system_contracts import block_start_calls
 from tests.differential.assembly import CALL_AND_LOG, OPCODES, assemble, deployment, word
-from tests.differential.scenarios import SCENARIOS, tell
+from tests.differential.scenarios import SCENARIOS, build_story
 from tests.differential.story import Story
 
 specification = pytest.importorskip(
@@ -64,7 +64,7 @@ def assert_same_blocks(fork: str, story: Story, path: Path) -> None:
 def test_same_as_the_specification(name: str, fork: str, engine_path: Path) -> None:
     if name == "delegations" and fork == "cancun":
         pytest.skip("EIP-7702 begins with Prague")
-    assert_same_blocks(fork, tell(name), engine_path)
+    assert_same_blocks(fork, build_story(name), engine_path)
 
 
 def random_program(chooser: random.Random) -> bytes:

@@ -40,7 +40,7 @@ def sign(account: DevAccount, nonce: int, **fields: Any) -> Transaction:
 
 
 def attributes(parent: Header, **fields: Any) -> BlockAttributes:
-    """What a proposer would decide after ``parent``."""
+    """Attributes for a child of ``parent``."""
     values: dict[str, Any] = {
         "timestamp": parent.timestamp + 2,
         "fee_recipient": FEE_RECIPIENT,

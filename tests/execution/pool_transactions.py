@@ -48,7 +48,7 @@ def transaction(
     size: int = 110,
     chain_id: int | None = CHAIN_ID,
 ) -> Transaction:
-    """A transfer with a hash of its own, whoever made the same before."""
+    """A transfer with a unique hash, even if an earlier one had the same fields."""
     fake = FakeTransaction(
         hash=next(_serial).to_bytes(32, "big"),
         sender=account(sender),

@@ -167,11 +167,11 @@ def _change(*path: str, value: object) -> Callable[[dict[str, Any]], None]:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (_change("version", value=4), "of version 4"),
+        (_change("version", value=4), "has version 4"),
         (_change("version", value=None), "not a version 3 key file"),
         (_change("crypto", value=None), "not a version 3 key file"),
         (_change("crypto", value=[]), "not a version 3 key file"),
-        (_change("crypto", "kdf", value="argon2"), "uses the key derivation argon2"),
+        (_change("crypto", "kdf", value="argon2"), "uses the unsupported key derivation argon2"),
         (_change("crypto", "kdf", value="pbkdf2"), "no usable c"),
         (_change("crypto", "kdfparams", "n", value=2**40), "too much work"),
         (_change("crypto", "kdfparams", "n", value=2**70), "not a version 3 key file|no usable n"),
@@ -201,13 +201,13 @@ def test_every_damage_is_named(
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[" * 60_000, b"\xff\xfe", b" " * 70_000], ids=len)
-def test_what_is_no_key_file_is_refused(data: bytes) -> None:
+def test_an_invalid_key_file_is_refused(data: bytes) -> None:
     with pytest.raises(CorruptKeyFile):
         decrypt_key_file(data, PASSWORD)
 
 
 @given(data=st.binary(max_size=200))
-def test_random_bytes_are_no_key_file(data: bytes) -> None:
+def test_random_bytes_are_refused_as_a_key_file(data: bytes) -> None:
     with pytest.raises(CorruptKeyFile):
         decrypt_key_file(data, PASSWORD)
 
@@ -218,7 +218,7 @@ def test_private_keys_are_read_as_people_paste_them(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0x", "07", "0x" + "zz" * 32, "00" * 32, "ff" * 32, "0x" + "11" * 33])
-def test_what_is_no_private_key_is_refused_and_not_shown(text: str) -> None:
+def test_an_invalid_private_key_is_refused_and_not_shown(text: str) -> None:
     with pytest.raises(InvalidPrivateKey) as raised:
         parse_private_key(text)
     assert len(text) < 10 or text not in str(raised.value)
@@ -249,13 +249,13 @@ def test_another_mnemonic_makes_other_accounts() -> None:
 
 @pytest.mark.parametrize("words", ["", "test", "test " * 11 + "test", "nonsense words"])
 def test_a_bad_mnemonic_is_named(words: str) -> None:
-    with pytest.raises(InvalidMnemonic, match="not one of BIP-39"):
+    with pytest.raises(InvalidMnemonic, match="invalid BIP-39 mnemonic"):
         dev_accounts(1, words)
 
 
 @pytest.mark.parametrize("count", [-1, 1001])
 def test_dev_account_count_is_bounded(count: int) -> None:
-    with pytest.raises(ValueError, match=f"{count} accounts are asked for"):
+    with pytest.raises(ValueError, match=f"cannot derive {count} accounts"):
         dev_accounts(count)
 
 

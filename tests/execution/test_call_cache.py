@@ -1,4 +1,4 @@
-"""Contracts are not asked again while what they read has not changed."""
+"""The cache repeats a view call only if the storage that it reads has changed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Answer:
 
 
 class Chain:
-    """Blocks by hash, each with the storage roots of contracts; counts what it is asked."""
+    """A fake engine that holds each block's storage roots and counts calls."""
 
     def __init__(self) -> None:
         self.roots: dict[tuple[bytes, bytes], bytes] = {}
@@ -55,7 +55,7 @@ def test_another_state_is_asked_anew() -> None:
     for changed, asked in (
         (MINER_REGISTRY, MINER_REGISTRY),
         (WORK_LEDGER, WORK_LEDGER),
-        # The ledger's views read what Settlement holds, too.
+        # The ledger's views also read Settlement's storage.
         (SETTLEMENT, WORK_LEDGER),
     ):
         chain = Chain()
@@ -64,7 +64,7 @@ def test_another_state_is_asked_anew() -> None:
         chain.roots[b"two", changed] = b"\x01" * 32
         second = kept.call(b"two", request(asked), gas_cap=1)
         assert second is not first
-        # And a chain that goes back finds what it knew.
+        # Returning to an earlier state hits the cache.
         assert kept.call(b"one", request(asked), gas_cap=1) is first
 
 

@@ -1,4 +1,4 @@
-"""Transactions and heads: what the chain accepts, follows, gives back and tells."""
+"""The execution chain: admission, head changes, reinstated transactions and events."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def test_many_at_once_keep_their_order(chain: ExecutionChain, dev_keys: li
     assert await chain.submit([]) == []
 
 
-async def test_decoded_transactions_are_taken_as_they_are(
+async def test_decoded_transactions_can_be_submitted(
     chain: ExecutionChain, dev_keys: list[DevAccount]
 ) -> None:
     decoded = decode_transactions([transfer(dev_keys[0], 0), b"\x01"])
@@ -183,7 +183,7 @@ async def test_old_gapped_transactions_expire(
     assert len(chain.mempool) == 0
 
 
-# ---------------------------------------------------------------- what a build refuses
+# ---------------------------------------------------------------- rejections during a build
 
 
 async def test_what_a_build_refuses_is_dropped_with_its_reason(
@@ -223,7 +223,7 @@ async def test_a_sender_with_code_is_refused_and_the_chain_goes_on(
     engine.close()
 
 
-async def test_what_stood_behind_a_refused_one_waits_for_another(
+async def test_successors_of_a_rejected_transaction_wait_for_a_replacement(
     automining: ExecutionChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("noria.execution.mempool_rules.check_intrinsic_gas", lambda *_, **__: None)
@@ -305,7 +305,7 @@ async def test_a_longer_branch_wins_and_transactions_come_back(
     assert event.head.hash == three.hash
     assert [header.hash for header in event.added] == [one.hash, two.hash, three.hash]
     assert event.removed == [ours.hash, ours.parent_hash]
-    # What is not mined on the new branch waits again, before what waited already.
+    # Transactions missing from the new branch return to the pool, ahead of the pending ones.
     assert [tx.nonce for tx in chain.mempool.by_sender(first.address)] == [0, 1, 2, 3]
     assert chain.mempool.pending_nonce(first.address, 0) == 4
     assert tx_hash(both) not in chain.mempool
@@ -375,7 +375,7 @@ async def test_reverting_forgets_what_was_mined(chain: ExecutionChain, dev_keys:
     # Its predecessors are gone, so it waits behind a gap.
     assert chain.mempool.pending_nonce(first.address, 0) == 0
     assert [tx.hash for tx in chain.mempool.candidates(GWEI)] == [tx_hash(untouched)]
-    # And what was mined can be sent again.
+    # The reverted transactions can be sent again.
     assert await chain.submit(raws[:2]) == [tx_hash(raw) for raw in raws[:2]]
     again = await chain.mine()
     hashes = chain.engine.transaction_hashes(again.hash)
@@ -385,7 +385,7 @@ async def test_reverting_forgets_what_was_mined(chain: ExecutionChain, dev_keys:
         await chain.revert_to(bytes(32))
 
 
-async def test_heads_are_told_in_order(automining: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_heads_are_published_in_order(automining: ExecutionChain, dev_keys: list[DevAccount]) -> None:
     async with automining.events.subscribe_heads() as heads:
         for nonce in range(20):
             raw = transfer(dev_keys[0], nonce)
@@ -407,7 +407,7 @@ async def test_a_subscriber_that_sleeps_never_holds_the_chain(chain: ExecutionCh
     assert chain.head.number == 5
 
 
-# ---------------------------------------------------------------- life
+# ---------------------------------------------------------------- life cycle
 
 
 async def test_a_block_is_finished_though_its_caller_goes_away(chain: ExecutionChain) -> None:
@@ -440,7 +440,7 @@ async def test_a_stopped_chain_says_so(engine: Engine, spec: ChainSpec, dev_keys
     assert heads.closed == "chain-stopped"
 
 
-async def test_who_submits_while_the_chain_stops_is_told(
+async def test_a_submission_during_shutdown_raises(
     engine: Engine, spec: ChainSpec, dev_keys: list[DevAccount]
 ) -> None:
     chain = ExecutionChain(engine, spec)
@@ -454,7 +454,7 @@ async def test_who_submits_while_the_chain_stops_is_told(
     assert any(isinstance(submitted.exception(), ChainStopped) for submitted in submitting)
 
 
-async def test_a_submission_given_up_troubles_nobody(
+async def test_a_cancelled_submission_does_not_affect_others(
     chain: ExecutionChain, dev_keys: list[DevAccount]
 ) -> None:
     given_up = asyncio.ensure_future(chain.submit([transfer(dev_keys[0], nonce) for nonce in range(50)]))

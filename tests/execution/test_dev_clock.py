@@ -39,7 +39,7 @@ def test_a_fixed_time_holds_for_one_block_and_the_clock_goes_on_from_there() -> 
     clock.set_next(9_000, parent=1_000)
     assert clock.next_timestamp(1_000) == 9_000
     assert clock.next_timestamp(1_000) == 9_000, "asking changes nothing"
-    clock.sealed(9_000, requested=False)
+    clock.record_block(9_000, requested=False)
     wall.seconds += 7
     assert clock.next_timestamp(9_000) == 9_007
 
@@ -48,9 +48,9 @@ def test_a_requested_time_moves_the_clock_too() -> None:
     wall = Wall(1_000.0)
     clock = DevClock(wall)
     assert clock.next_timestamp(1_000, 8_000) == 8_000
-    clock.sealed(8_000, requested=True)
+    clock.record_block(8_000, requested=True)
     assert clock.now() == 8_000
-    clock.sealed(8_001, requested=False)
+    clock.record_block(8_001, requested=False)
     assert clock.now() == 8_000
 
 

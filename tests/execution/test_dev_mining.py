@@ -1,4 +1,4 @@
-"""When blocks are made, and what is in them."""
+"""Timing and contents of a development chain's blocks."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ async def test_a_failing_build_pauses_and_is_tried_again(monkeypatch: pytest.Mon
     assert pauses == [0.1, 0.2, 0.4, 0.8]
 
 
-async def test_who_waits_is_told_that_no_block_can_be_made(
+async def test_waiters_receive_the_production_error(
     automining: ExecutionChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def full(*_: object) -> None:

@@ -117,7 +117,7 @@ def test_the_system_calls_are_part_of_the_state(
 
 
 def test_a_system_call_has_the_gas_that_every_chain_began_with(tmp_path: Path) -> None:
-    # A contract that stores what GAS says: GAS, PUSH1 0, SSTORE.
+    # A contract that stores the remaining gas: GAS, PUSH1 0, SSTORE.
     contract = b"\x11" * 20
     spec = {
         "chain_id": 7,
@@ -321,7 +321,7 @@ def test_a_store_keeps_the_rules_of_its_past(engine_path: Path, spec: ChainSpec)
     head = spec.timestamp
     planned = (("cancun", 0), ("prague", 0), ("osaka", head + 1000))
     reopen(hardforks=planned)
-    reopen(hardforks=(("cancun", 0), ("prague", 0), ("osaka", head + 500)))  # what lies ahead may move
+    reopen(hardforks=(("cancun", 0), ("prague", 0), ("osaka", head + 500)))  # future forks may move
     for changes in (
         {"chain_id": 7},
         {"hardforks": (("cancun", 0), ("osaka", 0))},

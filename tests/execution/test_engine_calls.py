@@ -314,7 +314,7 @@ def test_the_bls_precompile(engine: Engine) -> None:
     assert (poor.status, poor.error) == ("halt", "out of gas")
 
 
-def test_nobody_but_the_system_begins_a_block(engine: Engine, dev_keys: list[DevAccount]) -> None:
+def test_only_the_system_begins_a_block(engine: Engine, dev_keys: list[DevAccount]) -> None:
     from noria.execution.system_contracts import begin_block_calldata
 
     request = {"from": hexed(dev_keys[0].address), "to": hexed(CONSENSUS)}

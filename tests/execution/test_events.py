@@ -17,15 +17,15 @@ def head_event(name: bytes) -> HeadEvent:
 async def test_every_subscriber_sees_every_event_in_order() -> None:
     events = Events()
     first, second = events.subscribe_heads(), events.subscribe_heads()
-    told = [head_event(bytes([index])) for index in range(5)]
-    for event in told[:3]:
+    published = [head_event(bytes([index])) for index in range(5)]
+    for event in published[:3]:
         events.heads.publish(event)
-    assert [await first.get() for _ in range(3)] == told[:3]
+    assert [await first.get() for _ in range(3)] == published[:3]
     late = events.subscribe_heads()
-    for event in told[3:]:
+    for event in published[3:]:
         events.heads.publish(event)
-    assert [await second.get() for _ in range(5)] == told
-    assert [await late.get() for _ in range(2)] == told[3:]
+    assert [await second.get() for _ in range(5)] == published
+    assert [await late.get() for _ in range(2)] == published[3:]
 
 
 async def test_get_waits_for_the_next_event() -> None:
@@ -66,7 +66,7 @@ async def test_iteration_ends_with_the_chain() -> None:
         await pending.get()
 
 
-async def test_close_wakes_who_waits() -> None:
+async def test_close_wakes_waiting_subscribers() -> None:
     events = Events()
     pending = events.subscribe_pending()
     waiting = asyncio.ensure_future(pending.get())

@@ -1,4 +1,4 @@
-"""The mempool: what it accepts, in which order it offers it, what it gives up and why."""
+"""The mempool: admission, ordering, eviction and the reasons for departures."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def test_the_last_nonce_of_all_is_refused() -> None:
     assert add(pool, transaction(1, 2**64 - 2)) == 0
 
 
-# ---------------------------------------------------------------- the transaction alone
+# ---------------------------------------------------------------- stateless checks
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_the_whole_queue_must_be_paid_for() -> None:
         f"insufficient funds for gas * price + value: balance {2 * cost + 5}, queued cost {2 * cost + 5}, "
         f"tx cost {cost}, overshot {cost}"
     )
-    # A replacement frees what it replaces.
+    # A replacement releases the cost of the replaced transaction.
     add(pool, transaction(1, 5, fee=110 * GWEI, tip=2 * GWEI, gas=90_000), balance=2 * cost + 5)
 
 
@@ -228,7 +228,7 @@ def test_even_a_free_transaction_is_replaced_only_by_a_dearer_one() -> None:
 # ---------------------------------------------------------------- limits and eviction
 
 
-def test_an_account_has_so_many_slots() -> None:
+def test_an_account_has_limited_slots() -> None:
     pool = pool_with(account_slots=3, account_gapped=2)
     for nonce in (0, 5, 6):
         add(pool, transaction(1, nonce))
@@ -289,14 +289,14 @@ def test_only_the_end_of_a_run_is_given_up() -> None:
     other = transaction(2, 0, tip=5)
     for tx in (*run, other):
         add(pool, tx)
-    # The run is worth what its first pays, so it goes first, from its end.
+    # The first transaction's tip prices the whole run, so the pool evicts from this run's end.
     add(pool, transaction(3, 0, tip=4))
     add(pool, transaction(4, 0, tip=4))
     assert pool.by_sender(account(1)) == run[:1]
     assert other.hash in pool
 
 
-def test_a_price_behind_a_low_one_buys_no_place() -> None:
+def test_a_high_price_behind_a_low_one_gives_no_priority() -> None:
     pool = pool_with(count=2)
     add(pool, transaction(1, 0, tip=1))
     add(pool, transaction(2, 0, tip=2))
@@ -313,7 +313,7 @@ def test_a_far_nonce_evicts_nothing_executable() -> None:
     assert list(pool) == txs
 
 
-def test_an_executable_transaction_needs_no_more_than_a_gapped_ones_place() -> None:
+def test_an_executable_transaction_evicts_a_gapped_one() -> None:
     pool = pool_with(count=3)
     gapped = [transaction(1, nonce, tip=90 * GWEI) for nonce in (5, 6)]
     for tx in (*gapped, transaction(2, 0, tip=1)):
@@ -350,7 +350,7 @@ def test_bytes_are_limited() -> None:
     for tx in small:
         add(pool, tx)
     assert pool.size_bytes == 1_000
-    # It would have to push out dearer ones, and a failed attempt pushes out none.
+    # It would have to evict more expensive transactions, and a failed attempt evicts none.
     assert rejection(pool, transaction(9, 0, tip=3, size=600, gas=10**6)).kind == "underpriced"
     big = transaction(9, 0, tip=4, size=600, gas=10**6)
     add(pool, big)

@@ -1,4 +1,4 @@
-"""What a transaction must bring: the formulas' amounts, and where the engine draws the line."""
+"""Intrinsic gas: the mempool agrees with the formulas and with the engine."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_the_exact_amount_is_enough(
     assert rejected.kind == "intrinsic-gas"
     assert f"gas {needed - 1}, minimum needed {needed}" in rejected.message
     assert check(enough.raw) is None
-    # The engine draws the line at the same place.
+    # The engine has the same threshold.
     refused = engine.build(engine.head.hash, attributes(engine.head), [short]).rejected
     assert [kind for _, kind, _ in refused] == ["intrinsic-gas"]
     assert engine.build(engine.head.hash, attributes(engine.head), [enough]).rejected == []

@@ -19,7 +19,7 @@ LIFETIME = 10.0
 
 
 def price(run: list[Transaction], base_fee: int) -> int:
-    """What a run of transactions is worth: the tip that even its worst pays."""
+    """The price of a run of transactions: its lowest tip."""
     return min(
         min(tx.max_priority_fee_per_gas for tx in run), min(tx.max_fee_per_gas for tx in run) - base_fee
     )
@@ -60,7 +60,7 @@ class PoolMachine(RuleBasedStateMachine):
         )
         self.accounts = dict.fromkeys(range(SENDERS), (0, 60 * GAS * 20))
 
-    # ------------------------------------------------------------ what the pool holds, seen from outside
+    # ------------------------------------------------------------ the pool's observable contents
 
     def by_sender(self) -> dict[int, list[Transaction]]:
         found = {index: self.pool.by_sender(account(index)) for index in range(SENDERS)}
@@ -155,14 +155,14 @@ class PoolMachine(RuleBasedStateMachine):
         self.check_evictions(before, after, index, tx)
 
     def offered(self, index: int, tx: Transaction) -> tuple[bool, int]:
-        """Whether a transaction would be executable, and what it would pay then."""
+        """Whether a transaction would be executable, and its price in that case."""
         run = self.run_of(index, self.pool.by_sender(account(index)))
         executable = tx.nonce <= self.accounts[index][0] + len(run)
         before = [other for other in run if other.nonce < tx.nonce]
         return executable, price([*before, tx] if executable else [tx], self.base_fee)
 
     def tails(self, queues: dict[int, list[Transaction]], executable: bool) -> dict[Transaction, int]:
-        """What may be given up next, with what it is worth."""
+        """The candidates for eviction, with their prices."""
         found = {}
         for index, txs in queues.items():
             run = self.run_of(index, txs)

@@ -1,4 +1,4 @@
-"""Parameters of a network: each within its bounds, and together such as a chain can have."""
+"""Chain parameters must be within their bounds and consistent with each other."""
 
 import dataclasses
 from typing import Any

@@ -1,4 +1,4 @@
-"""Chain specification: what a good file becomes, and the named refusal of every bad one."""
+"""Chain specification: valid files load, and each invalid file gets a named error."""
 
 import json
 from collections.abc import Callable
@@ -94,7 +94,7 @@ def _account(field: str, value: object) -> Callable[[Document], None]:
         (_set("fee_recipient", "0x00"), "fee_recipient: "),
         (_set("hardforks", {}), "hardforks: empty: name at least one"),
         (_set("hardforks", {"shanghai": 0}), "hardforks: 'shanghai' is not among cancun, prague, osaka"),
-        (_set("hardforks", {"osaka": 0, "prague": 0}), "hardforks: prague must stand before osaka"),
+        (_set("hardforks", {"osaka": 0, "prague": 0}), "hardforks: prague must appear once, before osaka"),
         (_set("hardforks", {"cancun": 5, "osaka": 4}), "hardforks: osaka at 4 is earlier than cancun at 5"),
         (_set("hardforks", {"osaka": 6}), "hardforks: osaka at 6 comes after genesis at 5"),
         (_set("hardforks", {"osaka": -1}), "hardforks.osaka: -1 is not within"),
@@ -102,7 +102,7 @@ def _account(field: str, value: object) -> Callable[[Document], None]:
         (lambda content: content.pop("gas_limit"), "missing required field `gas_limit`"),
         (_set("alloc", {"0x00": {}}), "alloc: .*length 2, want 40"),
         (_set("alloc", {"0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266": {}}), "alloc: .*wrong capitals"),
-        (_set("alloc", {ALICE: {}, ALICE.upper().replace("X", "x"): {}}), f"alloc.{ALICE}: stands twice"),
+        (_set("alloc", {ALICE: {}, ALICE.upper().replace("X", "x"): {}}), f"alloc.{ALICE}: appears twice"),
         (_set("alloc", {ALICE: 7}), f"alloc.{ALICE}: Expected `object`, got `int`"),
         (_account("balance", "-1"), f"alloc.{BOB}.balance: '-1' is not an amount"),
         (_account("balance", "5"), f"alloc.{BOB}.balance: '5' needs one of the units"),
@@ -116,7 +116,7 @@ def _account(field: str, value: object) -> Callable[[Document], None]:
         (_account("storage", {"0x" + "00" * 32: "0x01"}), f"alloc.{BOB}.storage.0x0+: .*want 64"),
         (
             _account("storage", {"0x" + "aa" * 32: "0x" + "00" * 32, "0x" + "AA" * 32: "0x" + "00" * 32}),
-            f"alloc.{BOB}.storage: 0x(aa)+ stands twice",
+            f"alloc.{BOB}.storage: 0x(aa)+ appears twice",
         ),
         (_account("colour", "red"), f"alloc.{BOB}: .*unknown field `colour`"),
     ],
@@ -146,24 +146,24 @@ def test_the_protocols_addresses_cannot_be_given_away(contract: Any) -> None:
         (b"[]", "Expected `object`, got `array`"),
         (b"null", "Expected `object`, got `null`"),
         (b"\xff", r"not UTF-8 text \(byte 0\)"),
-        (b'{"chain_id": NaN}', "NaN is not a number"),
-        (b'{"chain_id": -Infinity}', "-Infinity is not a number"),
+        (b'{"chain_id": NaN}', "NaN is not a valid JSON number"),
+        (b'{"chain_id": -Infinity}', "-Infinity is not a valid JSON number"),
         (b'{"chain_id": 1' + b"0" * 5000 + b"}", "not JSON"),
         (b"[" * 1_000_000, "nested more than 8 deep"),
         (b'{"a":' * 9 + b"1" + b"}" * 9, "nested more than 8 deep"),
         (b'{"[[[[[[[[[[": "\\"[[[[[[[[[["}', "Object (missing required|contains unknown) field"),
-        (b'{"name": "a", "name": "b"}', "'name' stands twice in the same object"),
+        (b'{"name": "a", "name": "b"}', "'name' appears twice in the same object"),
         (b" " * (16 * 1024 * 1024 + 1), "larger than 16777216 bytes"),
     ],
 )
-def test_what_is_no_specification_is_refused(data: bytes, message: str) -> None:
+def test_an_invalid_specification_is_refused(data: bytes, message: str) -> None:
     with pytest.raises(SpecError, match=message):
         ChainSpec.from_json(data)
 
 
 def test_a_number_as_a_repeated_account_is_found_before_it_is_lost() -> None:
     text = json.dumps(document()).replace(BOB, ALICE)
-    with pytest.raises(SpecError, match=f"'{ALICE}' stands twice in the same object"):
+    with pytest.raises(SpecError, match=f"'{ALICE}' appears twice in the same object"):
         ChainSpec.from_json(text.encode())
 
 
@@ -244,7 +244,7 @@ def test_values_without_effect_are_refused(tmp_path: Path, name: str, value: int
     words = f"parameters.{name}: {value} would have no effect: {reason}"
     with pytest.raises(SpecError, match=words):
         ChainSpec.load(path)
-    # A chain that was begun with it goes on.
+    # An existing chain with this value still opens.
     spec = ChainSpec.load(path, is_stored=True)
     assert getattr(spec.parameters, name) == value
     assert ChainSpec.from_json(spec.to_json(), is_stored=True) == spec

@@ -1,8 +1,8 @@
-"""Alarms: a snapshot miner's signed hint that a block's certificate is a lie (protocol 4.5).
+"""Alarms: a miner's signed warning that a block's work certificate is false (protocol 4.5).
 
-It proves nothing; it moves the check of that block to the front of a node's queue. So that this costs a liar
-more than those who listen, each signer has one alarm outstanding, and who was wrong is not listened to for a
-time: each node decides so for itself, by what its own checks have shown.
+An alarm proves nothing. It only moves the block to the front of a node's check queue. Two rules limit abuse:
+each signer has at most one outstanding alarm, and a node ignores the signer of a false alarm for ``LEAK``
+epochs. Each node applies these rules on the basis of its own checks.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from noria.primitives.types import (
 ALARM_TAG: Final = b"noria/alarm/1"
 ALARM_BYTES_MAX: Final = HASH_BYTES + ADDRESS_BYTES + BLS_SIGNATURE_BYTES + 8
 ALARMISTS_MAX: Final = 4096
-"""Signers whose alarms are outstanding, and as many that are ignored."""
+"""Maximum number of signers in each of the two tables of an `AlarmRecord`."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Who warns of which block."""
+    """A miner's signed warning about one block."""
 
     block_root: Hash32
     miner: Address
@@ -45,14 +45,14 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class AlarmRecord:
-    """What a node remembers of those who warn (protocol 4.5).
+    """A node's record of alarm signers (protocol 4.5).
 
     Attributes
     ----------
     outstanding
-        The block of each signer's alarm that led to a check and is not settled.
+        For each signer, the block whose check its alarm triggered, until that check finishes.
     ignored
-        The epoch from which on a signer that was wrong is listened to again.
+        For each signer of a false alarm, the first epoch in which the node accepts its alarms again.
     """
 
     outstanding: Mapping[Address, Hash32] = field(default_factory=dict)
@@ -60,60 +60,56 @@ class AlarmRecord:
 
 
 def alarm_message(genesis_root: Hash32, block_root: Hash32) -> bytes:
-    """Return what who warns signs (protocol 4.5)."""
+    """Return the message that an alarm signs (protocol 4.5)."""
     return ALARM_TAG + genesis_root + block_root
 
 
 def check_alarm(scheme: SignatureScheme, genesis_root: Hash32, snapshot: Snapshot, alarm: Alarm) -> None:
-    """Check who warns (protocol 4.5).
+    """Verify an alarm's signer and signature (protocol 4.5).
 
     Raises
     ------
     UnknownVoter, WrongVoteSignature
-        Where that is no miner with weight, or not its signature.
+        If the signer is not in the snapshot, or the signature is invalid.
     """
     row = snapshot.row(alarm.miner)
     if row is None:
         raise UnknownVoter(f"miner 0x{alarm.miner.hex()} has no weight in epoch {snapshot.epoch}")
     if not scheme.verify(row.bls_key, alarm_message(genesis_root, alarm.block_root), alarm.signature):
-        raise WrongVoteSignature(f"the alarm's signature is not that of miner 0x{alarm.miner.hex()}")
+        raise WrongVoteSignature(f"the alarm's signature does not belong to miner 0x{alarm.miner.hex()}")
 
 
 def why_unheard(
     record: AlarmRecord, alarm: Alarm, epoch: int, is_pending: Callable[[Hash32], bool]
 ) -> str | None:
-    """Return why an alarm is not to be looked into, `None` if it is (protocol 4.5).
+    """Return the reason to ignore an alarm, or `None` if the node should act on it (protocol 4.5).
 
     Parameters
     ----------
-    record
-        The node's.
-    alarm
-        What has come.
     epoch
-        That it is now.
+        The current epoch.
     is_pending
-        Whether a block's check waits or runs. What is no longer about to be checked may never be settled:
-        that must not mute whoever warned of it.
+        Returns whether a block's check is queued or running. A dropped check may never finish, so it must not
+        block the signer's later alarms.
     """
     name = "0x" + alarm.miner.hex()
     if record.ignored.get(alarm.miner, 0) > epoch:
         return f"{name} has raised a false alarm"
-    about = record.outstanding.get(alarm.miner, alarm.block_root)
-    if about != alarm.block_root and is_pending(about):
+    earlier = record.outstanding.get(alarm.miner, alarm.block_root)
+    if earlier != alarm.block_root and is_pending(earlier):
         return f"an alarm of {name} is outstanding"
     return None
 
 
 def record_alarm(record: AlarmRecord, alarm: Alarm) -> AlarmRecord:
-    """Return the record after an alarm whose block is to be checked (protocol 4.5)."""
+    """Return the record after an alarm has triggered a check (protocol 4.5)."""
     return replace(record, outstanding=_with(record.outstanding, [(alarm.miner, alarm.block_root)]))
 
 
 def record_false(
     parameters: ChainParameters, record: AlarmRecord, miners: Iterable[Address], epoch: int
 ) -> AlarmRecord:
-    """Return the record after alarms that were found to be false in an epoch (protocol 4.5)."""
+    """Return a record that ignores `miners` for ``LEAK`` epochs from `epoch` on (protocol 4.5)."""
     until = epoch + parameters.leak_epochs
     return replace(record, ignored=_with(record.ignored, [(miner, until) for miner in miners]))
 
@@ -121,27 +117,23 @@ def record_false(
 def record_check(
     parameters: ChainParameters, record: AlarmRecord, block_root: Hash32, *, is_right: bool, epoch: int
 ) -> tuple[AlarmRecord, tuple[Address, ...]]:
-    """Return the record after a block's check, and whose alarms it shows to be false (protocol 4.5).
+    """Return the record after a certificate check, and the signers of false alarms (protocol 4.5).
 
     Parameters
     ----------
-    parameters
-        The chain's.
-    record
-        The node's.
     block_root
-        What was checked.
+        Root of the checked block.
     is_right
-        Whether its certificate is right; not so where it is refuted, or could not be decided.
+        Whether the check confirmed the certificate. False if it refuted it or reached no verdict.
     epoch
-        That it is now.
+        The current epoch.
     """
-    about = tuple(miner for miner, root in record.outstanding.items() if root == block_root)
-    if not about:
+    signers = tuple(miner for miner, root in record.outstanding.items() if root == block_root)
+    if not signers:
         return record, ()
     rest = {miner: root for miner, root in record.outstanding.items() if root != block_root}
     record = replace(record, outstanding=rest)
-    return (record_false(parameters, record, about, epoch), about) if is_right else (record, ())
+    return (record_false(parameters, record, signers, epoch), signers) if is_right else (record, ())
 
 
 def encode_alarm(alarm: Alarm) -> bytes:
@@ -150,12 +142,12 @@ def encode_alarm(alarm: Alarm) -> bytes:
 
 
 def decode_alarm(data: bytes) -> Alarm:
-    """Read an alarm.
+    """Decode an alarm.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none.
+        If the bytes are not a valid encoding.
     """
     reader = Reader.open(data, "alarm", max_bytes=ALARM_BYTES_MAX)
     alarm = Alarm(
@@ -168,7 +160,7 @@ def decode_alarm(data: bytes) -> Alarm:
 
 
 def _with(entries: Mapping[Address, T], new: Iterable[tuple[Address, T]]) -> Mapping[Address, T]:
-    """Add entries; where there are too many the oldest go."""
+    """Return a copy with the new entries, dropping the oldest ones beyond the limit."""
     found = {**entries, **dict(new)}
     for miner in list(found)[: max(0, len(found) - ALARMISTS_MAX)]:
         del found[miner]

@@ -1,4 +1,4 @@
-"""Who of an ordered set, as the bits of one integer: bit i is row i of a snapshot (protocol 4.7)."""
+"""Subsets of an ordered set as integer bitfields: bit i is row i of a snapshot (protocol 4.7)."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ def bits_of(positions: Iterable[int]) -> int:
 
 
 def positions_of(bits: int) -> list[int]:
-    """Return where bits are set, ascending.
+    """Return the positions of the set bits in ascending order.
 
     Examples
     --------
     >>> positions_of(9)
     [0, 3]
     """
-    # Linear in the bits, where shifting the integer once per bit would be quadratic.
+    # This takes linear time. Shifting the integer once per bit would take quadratic time.
     return [position for position, digit in enumerate(reversed(f"{bits:b}")) if digit == "1"]

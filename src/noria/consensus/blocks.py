@@ -1,4 +1,4 @@
-"""Blocks as they are sent and kept: the consensus envelope around an execution payload (protocol 4.1)."""
+"""Blocks and their encoding: a consensus envelope around an execution payload (protocol 4.1)."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ VOTES_BYTES_MAX: Final = AGGREGATES_MAX * AGGREGATE_BYTES_MAX + 9
 ENVELOPE_BYTES_MAX: Final = (
     SIGNED_HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + VOTES_BYTES_MAX + EVIDENCE_BYTES_MAX + 64
 )
-"""Longest encoding of everything but the payload."""
+"""Maximum encoded size of a block without its payload."""
 BLOCK_BYTES_MAX: Final = ENVELOPE_BYTES_MAX + PAYLOAD_BYTES_MAX
-"""Longest encoding of a block."""
+"""Maximum encoded size of a block."""
 
 
 class InvalidCertificateForm(InvalidMessage):
-    """A certificate whose parts are not even a receipt and a path."""
+    """A block's certificate contains a malformed receipt or path."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,16 +60,16 @@ class Block:
     Parameters
     ----------
     header
-        What the root covers. `make_block` and `decode_block` compute its hashes from the other fields, so
-        that they always belong together.
+        The fields that the block root covers. `make_block` and `decode_block` compute its hashes from the
+        body, so header and body always match.
     certificate
-        `None` is the empty one.
+        The proposer's work certificate; `None` if it is empty.
     votes, evidence
-        What the proposer has included.
+        Aggregated votes and slashing evidence that the proposer included.
     payload
-        ``[header, transactions, [], []]`` as Ethereum encodes it.
+        Ethereum's block encoding, ``[header, transactions, [], []]``.
     signature
-        The proposer's, over the block's root.
+        The proposer's signature over the block root.
     """
 
     header: Header
@@ -81,7 +81,7 @@ class Block:
 
     @property
     def signed_header(self) -> SignedHeader:
-        """The block without its contents."""
+        """The header and signature, without the body."""
         return SignedHeader(self.header, self.signature)
 
     def root(self, genesis_root: Hash32) -> Hash32:
@@ -101,12 +101,14 @@ def make_block(
     payload: bytes,
     signature: BlsSignature,
 ) -> Block:
-    """Join a block's parts; who proposes signs the root of its header and calls `signed` (protocol 4.1).
+    """Assemble a block and compute its header (protocol 4.1).
+
+    A proposer then signs the block root and attaches the signature with `signed`.
 
     Raises
     ------
     InvalidMessage
-        Where the payload is none.
+        If the payload is malformed.
     """
     header = Header(
         slot=slot,
@@ -149,12 +151,12 @@ def encode_block(block: Block) -> bytes:
 
 
 def decode_block(data: bytes) -> Block:
-    """Read a block; its hashes are computed from what it carries.
+    """Decode a block and compute the header's hashes from its body.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none.
+        If the bytes are not a valid encoding.
     """
     reader = Reader.open(data, "block", max_bytes=BLOCK_BYTES_MAX)
     slot = reader.integer("slot", 64, least=1)

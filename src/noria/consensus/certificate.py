@@ -1,7 +1,7 @@
-"""Certificates: the lottery is an audit (protocol 4.5).
+"""Work certificates: the lottery is an audit (protocol 4.5).
 
-The number that wins a slot also names one receipt of the winner's own credited work. The block carries that
-receipt with its path, and its unit's program, input and fuel limit; everybody can run the unit again.
+The proof that wins a slot also selects one receipt of the winner's credited work. The block contains this
+receipt, its path, and the unit's program, input id and fuel limit, so any node can re-execute the unit.
 """
 
 from __future__ import annotations
@@ -32,55 +32,55 @@ from noria.work.receipts import ReceiptError, check_unit, check_weight
 
 CERTIFICATE_TAG: Final = b"noria/certificate/1"
 CERTIFICATE_BYTES_MAX: Final = PROOF_BYTES_MAX + 2 * HASH_BYTES + 32
-"""Longest encoding of a certificate."""
+"""Maximum encoded size of a certificate."""
 
 
 class CertificateError(ValueError):
-    """A certificate that does not show what the draw names; base of the errors below."""
+    """A certificate does not prove the work that the draw selects. Base class of the errors below."""
 
 
 class CertificateMissing(CertificateError):
-    """An empty certificate where the draw names credited work."""
+    """The certificate is empty although the draw selects credited work."""
 
 
 class CertificateNotEmpty(CertificateError):
-    """A certificate where the draw falls on the grant."""
+    """The certificate is not empty although the draw falls on the grant."""
 
 
 class CreditMissing(CertificateError):
-    """A draw on credit that the ledger does not hold."""
+    """The draw selects credit that is not in the ledger."""
 
 
 class CreditVoid(CertificateError):
-    """A draw on a batch that the court has voided."""
+    """The draw selects a batch that the court has voided."""
 
 
 class WrongReceipt(CertificateError):
-    """A receipt that is not the one which the draw names, or not of this batch."""
+    """The receipt is not the selected one, or does not belong to the batch."""
 
 
 class WrongProgram(CertificateError):
-    """A unit whose program the chain's specification does not pin."""
+    """The chain specification does not pin the unit's program."""
 
 
 class WrongUnitShown(CertificateError):
-    """Program, input and fuel limit that are not those of the receipt's unit, or may carry no weight."""
+    """Program, input and fuel limit do not match the receipt, or the unit cannot carry weight."""
 
 
 class WrongInput(CertificateError):
-    """Input bytes that are not those of the unit, or too many."""
+    """The input does not match the unit's input id, or is too long."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """What a block shows of its proposer's work (protocol 4.5).
+    """A block's proof of its proposer's work (protocol 4.5).
 
     Parameters
     ----------
     proof
-        The receipt and its path.
+        The selected receipt and its path in the batch's sum tree.
     program, input_id, fuel_limit
-        The receipt's unit.
+        The unit that the receipt describes.
     """
 
     proof: ReceiptProof
@@ -90,26 +90,26 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
-    """The one receipt that a draw names, by batch and weight offset (protocol 4.5).
+class SelectedReceipt:
+    """The location of the receipt that a draw selects (protocol 4.5).
 
     Attributes
     ----------
     batch_root
-        The credited batch.
+        Root of the credited batch.
     weight_offset
-        From 0 to the batch's weight, exclusive; the sum tree leads from it to the receipt.
+        A number in ``[0, batch weight)``. The sum tree maps it to one receipt.
     """
 
     batch_root: Hash32
     weight_offset: int
 
 
-def named_position(row: SnapshotRow, x: int) -> int | None:
-    """Return the position in the miner's cumulative credit that a draw names (protocol 4.5).
+def selected_position(row: SnapshotRow, x: int) -> int | None:
+    """Return the position in the miner's cumulative credit that a draw selects (protocol 4.5).
 
-    ``lo + (x - grant)·(hi - lo)/(w - grant)``, rounded down. Each weight beyond the grant names a position of
-    its own, so whoever cannot show all of them earns that much less.
+    The position is ``lo + (x - grant)·(hi - lo)/(w - grant)``, rounded down. Different draws select different
+    positions, so a miner that cannot show some receipts loses that share of its wins.
 
     Parameters
     ----------
@@ -121,24 +121,22 @@ def named_position(row: SnapshotRow, x: int) -> int | None:
     Returns
     -------
     int or None
-        `None` where the draw falls on the grant.
+        `None` if the draw falls on the grant.
     """
     if not 0 <= x < row.weight:
-        raise ValueError(f"a draw is from 0 to the weight {row.weight}, exclusive, not {x}")
+        raise ValueError(f"a draw must be at least 0 and below the weight {row.weight}, not {x}")
     if x < row.grant:
         return None
     return row.lo + (x - row.grant) * (row.hi - row.lo) // (row.weight - row.grant)
 
 
-def named_batch(credits: Sequence[CreditEntry], position: int) -> tuple[CreditEntry, int, int]:
-    """Return the ledger's line that holds a position, where in it the position lies, and the line's credit.
-
-    Protocol 4.5.
+def selected_batch(credits: Sequence[CreditEntry], position: int) -> tuple[CreditEntry, int, int]:
+    """Return the ledger entry that contains a position, the offset within it and its credit (protocol 4.5).
 
     Raises
     ------
     CreditMissing
-        Where the ledger ends before the position.
+        If the ledger ends before the position.
     """
     index = bisect_right(credits, position, key=lambda entry: entry.cumulative)
     if position < 0 or index == len(credits):
@@ -148,38 +146,40 @@ def named_batch(credits: Sequence[CreditEntry], position: int) -> tuple[CreditEn
     return entry, position - before, entry.cumulative - before
 
 
-def named_receipt(state: StateView, row: SnapshotRow, x: int) -> tuple[BatchCommitment, Named] | None:
-    """Return which receipt a draw names (protocol 4.5).
+def named_receipt(
+    state: StateView, row: SnapshotRow, x: int
+) -> tuple[BatchCommitment, SelectedReceipt] | None:
+    """Return the batch and the receipt location that a draw selects (protocol 4.5).
 
     Parameters
     ----------
     state
-        The parent block's; ledgers are only appended to, so it holds what the snapshot was taken from.
+        State after the parent block. Ledgers are append-only, so it still holds the snapshot's credit.
     row
         The proposer's row of the snapshot.
     x
-        The draw.
+        The draw, in ``[0, row.weight)``.
 
     Returns
     -------
-    (BatchCommitment, Named) or None
-        `None` where the draw falls on the grant: the certificate is empty.
+    (BatchCommitment, SelectedReceipt) or None
+        `None` if the draw falls on the grant. The certificate is then empty.
 
     Raises
     ------
     CreditMissing, CreditVoid
-        Where there is nothing to show: the block cannot be valid.
+        If the selected credit is missing or void. No valid block exists for this draw.
     """
-    position = named_position(row, x)
+    position = selected_position(row, x)
     if position is None:
         return None
-    entry, offset, credit = named_batch(state.credits(row.miner), position)
+    entry, offset, credit = selected_batch(state.credits(row.miner), position)
     if entry.void:
-        raise CreditVoid(f"the draw names batch 0x{entry.batch_root.hex()}, which the court has voided")
+        raise CreditVoid(f"the draw selects batch 0x{entry.batch_root.hex()}, which the court has voided")
     commitment = state.commitment(row.miner, entry.batch_root)
     if commitment is None:
         raise CreditMissing(f"batch 0x{entry.batch_root.hex()} has no commitment")
-    return commitment, Named(entry.batch_root, offset * commitment.weight // credit)
+    return commitment, SelectedReceipt(entry.batch_root, offset * commitment.weight // credit)
 
 
 def check_certificate(
@@ -190,38 +190,38 @@ def check_certificate(
     x: int,
     certificate: Certificate | None,
 ) -> None:
-    """Check everything about a certificate that needs no input bytes and no execution (protocol 4.5).
+    """Run the certificate checks that need neither the input nor execution (protocol 4.5).
 
     Parameters
     ----------
-    parameters, pinned
-        The chain's parameters and the programs that its specification pins.
     state
-        The parent block's.
+        State after the parent block.
+    pinned
+        Programs that the chain specification pins.
     row
         The proposer's row of the snapshot.
     x
-        The draw.
+        The draw, in ``[0, row.weight)``.
     certificate
-        The block's; `None` is the empty one.
+        The block's certificate; `None` if it is empty.
 
     Raises
     ------
     CertificateError
-        One of its subclasses.
+        If a check fails. The subclass names the check.
     """
-    named = named_receipt(state, row, x)
-    if named is None:
+    selected = named_receipt(state, row, x)
+    if selected is None:
         if certificate is not None:
             raise CertificateNotEmpty(
-                f"draw {x} is below the grant {row.grant}, where the certificate is empty"
+                f"draw {x} is below the grant {row.grant}, so the certificate must be empty"
             )
         return
     if certificate is None:
-        raise CertificateMissing(f"draw {x} is not below the grant {row.grant} and names work to be shown")
-    commitment, name = named
+        raise CertificateMissing(f"draw {x} is not below the grant {row.grant}, so it needs a certificate")
+    commitment, location = selected
     try:
-        verify_draw(commitment, certificate.proof, name.weight_offset)
+        verify_draw(commitment, certificate.proof, location.weight_offset)
     except (BatchError, SumTreeError, ReceiptError) as error:
         raise WrongReceipt(str(error)) from error
     if certificate.program not in pinned:
@@ -229,7 +229,7 @@ def check_certificate(
     try:
         receipt = certificate.proof.receipt
         check_unit(receipt, certificate.program, certificate.input_id, certificate.fuel_limit)
-        # Only batches of public jobs are credited; the input's length is checked with the input.
+        # Only batches of public jobs earn credit. `check_input` checks the input's length.
         check_weight(
             receipt,
             weight_rules(parameters),
@@ -243,17 +243,17 @@ def check_certificate(
 
 
 def check_input(parameters: ChainParameters, certificate: Certificate, input_bytes: bytes) -> None:
-    """Check the bytes that travel beside a block (protocol 4.5).
+    """Check the unit input that a peer sent with a block (protocol 4.5).
 
-    Whatever is wrong with them is the sender's fault: nodes reject the message, and the block may come again.
+    A wrong input is the sender's fault. The node rejects the message but can still accept the block later.
 
     Raises
     ------
     WrongInput
-        Where they are not the unit's input, or more than ``INPUT_MAX``.
+        If the bytes do not match the input id, or are longer than ``INPUT_MAX``.
     """
     if blob_id(input_bytes) != certificate.input_id:
-        raise WrongInput(f"{len(input_bytes)} bytes are not input {certificate.input_id.hex()}")
+        raise WrongInput(f"{len(input_bytes)} bytes do not match input {certificate.input_id.hex()}")
     if input_refutes(parameters, certificate, len(input_bytes)):
         raise WrongInput(
             f"the unit's input has {len(input_bytes)} bytes, above {parameters.input_bytes_max}, and"
@@ -262,10 +262,7 @@ def check_input(parameters: ChainParameters, certificate: Certificate, input_byt
 
 
 def input_refutes(parameters: ChainParameters, certificate: Certificate, input_bytes: int) -> bool:
-    """Tell whether an input of this length, its id being right, makes the certificate a lie.
-
-    Protocol 3, 4.5.
-    """
+    """Return whether the certificate claims weight for an input that is too long (protocol 3, 4.5)."""
     return certificate.proof.receipt.weight > 0 and input_bytes > parameters.input_bytes_max
 
 
@@ -287,12 +284,12 @@ def encode_certificate(certificate: Certificate | None) -> bytes:
 
 
 def decode_certificate(data: bytes) -> Certificate | None:
-    """Read a certificate (protocol 4.1).
+    """Decode a certificate (protocol 4.1).
 
     Raises
     ------
     InvalidMessage, BatchError, ReceiptError, SumTreeError
-        Where the bytes are none.
+        If the bytes are not a valid encoding.
     """
     reader = Reader.open(data, "certificate", max_bytes=CERTIFICATE_BYTES_MAX)
     if reader.at_end:
@@ -306,5 +303,5 @@ def decode_certificate(data: bytes) -> Certificate | None:
 
 
 def certificate_hash(certificate: Certificate | None) -> Hash32:
-    """Return what a block's root holds of its certificate (protocol 4.1)."""
+    """Return the certificate hash for the block header (protocol 4.1)."""
     return blake3(CERTIFICATE_TAG + encode_certificate(certificate))

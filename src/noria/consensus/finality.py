@@ -1,8 +1,8 @@
-"""Justification and finality, as they follow from the votes in blocks (protocol 4.7).
+"""Justification and finality, computed from the votes in blocks (protocol 4.7).
 
-A vote's target fixes everything else about it. Entering an epoch e on a chain fixes the target
-``checkpoint(e)``, the source (the chain's highest justified checkpoint at that moment) and the voting set, in
-a `Tally`; all votes for that target are then for the same thing and one bitfield counts them.
+When a chain enters epoch e, it opens a `Tally` that fixes the target ``checkpoint(e)``, the source (its
+highest justified checkpoint at that moment) and the voting set. All votes for a target are therefore
+identical, and one bitfield counts them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from noria.primitives.types import Hash32
 
 
 class ForeignVote(ValueError):
-    """A vote in a block that is not for this chain's checkpoints of this or the last epoch."""
+    """A vote in a block matches neither the current nor the previous epoch's tally on this chain."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +30,9 @@ class Tally:
     source
         The highest justified checkpoint when the epoch began.
     voting_epoch
-        Whose snapshot the voters and their weights are.
+        Epoch of the snapshot that gives the voters and their weights.
     bits
-        Who has voted.
+        Bitfield of the miners that have voted, in snapshot order.
     """
 
     target: Checkpoint
@@ -42,20 +42,20 @@ class Tally:
 
     @property
     def vote(self) -> Vote:
-        """The one vote that can be counted here."""
+        """The only vote that this tally counts."""
         return Vote(self.source, self.target)
 
 
 @dataclass(frozen=True, slots=True)
 class FinalityState:
-    """What a chain has justified and finalised after a block (protocol 4.7).
+    """A chain's finality state after a block (protocol 4.7).
 
     Attributes
     ----------
     justified, finalised
-        The highest of each.
+        The highest justified and the highest final checkpoint.
     tallies
-        Those of the last epoch and of this one, oldest first; none in epoch 0.
+        Tallies of the previous and the current epoch, oldest first. Empty in epoch 0.
     """
 
     justified: Checkpoint
@@ -70,11 +70,11 @@ def genesis_finality(genesis_root: Hash32) -> FinalityState:
 
 
 def voting_epoch(parameters: ChainParameters, finalised: Checkpoint, epoch: int) -> int:
-    """Return whose snapshot votes with a target in an epoch are counted by (protocol 4.7).
+    """Return the epoch whose snapshot is the voting set for a target in `epoch` (protocol 4.7).
 
-    That of the last finalised checkpoint in the target's ancestry, so that rival chains count alike; the
-    epoch's own if that is older than ``LEAK`` epochs, so that weight which has gone does not stop finality
-    for ever.
+    This is the epoch of the last final checkpoint in the target's ancestry, so competing chains use the same
+    weights. If that checkpoint is more than ``LEAK`` epochs old, it is `epoch` itself, so offline miners
+    cannot halt finality for ever.
     """
     return finalised.epoch if epoch - finalised.epoch <= parameters.leak_epochs else epoch
 
@@ -82,18 +82,16 @@ def voting_epoch(parameters: ChainParameters, finalised: Checkpoint, epoch: int)
 def enter_epoch(
     parameters: ChainParameters, state: FinalityState, parent_root: Hash32, parent_epoch: int, epoch: int
 ) -> FinalityState:
-    """Return the state at the beginning of a block, before its votes (protocol 4.7).
+    """Return the state at the start of a block, before its votes (protocol 4.7).
 
     Parameters
     ----------
-    parameters
-        The chain's.
     state
-        After the parent.
+        Finality state after the parent.
     parent_root, parent_epoch
-        The parent: the checkpoint of every epoch that begins between it and the block.
+        The parent block. It is the checkpoint of every epoch that starts between it and the block.
     epoch
-        The block's epoch.
+        Epoch of the new block.
     """
     if epoch == parent_epoch:
         return state
@@ -110,42 +108,39 @@ def enter_epoch(
 
 
 def tally_for(state: FinalityState, vote: Vote) -> Tally:
-    """Return the tally that a vote in a block belongs to (protocol 4.7).
+    """Return the tally that counts a vote (protocol 4.7).
 
     Raises
     ------
     ForeignVote
-        Where it is for another source or target than this chain's, or for an older epoch than the last.
+        If the source or target differs from this chain's, or the target is older than the previous epoch.
     """
     for tally in state.tallies:
         if tally.vote == vote:
             return tally
     raise ForeignVote(
         f"a vote from epoch {vote.source.epoch} to {vote.target.epoch}, 0x{vote.target.root.hex()}, is not"
-        " for this"
-        f" chain's checkpoints of epochs {[tally.target.epoch for tally in state.tallies]}"
+        f" for this chain's checkpoints of epochs {[tally.target.epoch for tally in state.tallies]}"
     )
 
 
 def count_vote(state: FinalityState, aggregate: AggregatedVote, voting_set: Snapshot) -> FinalityState:
-    """Return the state after a checked aggregated vote (protocol 4.7).
+    """Return the state after counting an aggregated vote (protocol 4.7).
 
-    A target with more than two thirds of the voting set's weight is justified; if its source is the
-    checkpoint of the epoch before, that one is final.
+    A target with more than two thirds of the voting set's weight is justified. If its source is the
+    checkpoint of the previous epoch, the source becomes final.
 
     Parameters
     ----------
-    state
-        Before it.
     aggregate
-        The vote, its signature and voters checked.
+        A vote whose signature and voters the caller has verified.
     voting_set
-        The snapshot of the tally's ``voting_epoch``. Who was slashed since stays in its total.
+        Snapshot of the tally's ``voting_epoch``. Miners slashed since then still count in its total.
 
     Raises
     ------
     ForeignVote
-        Where no tally takes it.
+        If no open tally matches the vote.
     """
     tally = tally_for(state, aggregate.vote)
     counted = replace(tally, bits=tally.bits | aggregate.bits)

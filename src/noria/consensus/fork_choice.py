@@ -1,7 +1,4 @@
-"""Which block is the head: a function of the blocks one knows, whatever order they came in.
-
-Protocol 4.5, 4.7.
-"""
+"""Fork choice: the head depends on the known blocks, not on their order of arrival (protocol 4.5, 4.7)."""
 
 from __future__ import annotations
 
@@ -16,27 +13,27 @@ from noria.consensus.votes import Checkpoint
 from noria.primitives.types import ZERO_HASH, Hash32
 
 KNOWN_EPOCHS: Final = 2
-"""So old must a justified checkpoint be before chains that do not know it give way (protocol 4.7)."""
+"""Epochs after which a chain that lacks a known justified checkpoint is abandoned (protocol 4.7)."""
 
 
 class UnknownAncestor(LookupError):
-    """A block whose ancestry does not reach as far back as asked within the blocks one knows."""
+    """The requested ancestor is not among the known blocks."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockNode:
-    """What fork choice knows of a valid block.
+    """The fields of a valid block that fork choice needs.
 
     Parameters
     ----------
     root, parent_root, slot
-        As in its header.
+        The block's root, and its parent and slot from the header.
     height
-        Blocks since genesis.
+        Number of blocks since genesis.
     tie
-        `noria.consensus.lottery.tie_break` of its proof.
+        `noria.consensus.lottery.tie_break` of the block's lottery proof.
     justified, finalised
-        The highest of each after the block, as its own chain sees it.
+        The highest justified and the highest final checkpoint in the state after the block.
     """
 
     root: Hash32
@@ -49,7 +46,7 @@ class BlockNode:
 
 
 Blocks = Mapping[Hash32, BlockNode]
-"""Valid blocks by root: the final one, and all that are known to descend from it."""
+"""Valid blocks by root: the final block and its known descendants."""
 
 
 def genesis_node(genesis_root: Hash32) -> BlockNode:
@@ -59,17 +56,17 @@ def genesis_node(genesis_root: Hash32) -> BlockNode:
 
 
 def ancestors(blocks: Blocks, root: Hash32) -> Iterator[BlockNode]:
-    """Walk from a block towards genesis, as far as its ancestors are known (protocol 4.7)."""
+    """Yield a block and then its known ancestors, newest first (protocol 4.7)."""
     node = blocks.get(root)
     while node is not None:
         yield node
         parent = blocks.get(node.parent_root)
-        # Heights fall along every chain: whatever the mapping holds, the walk ends.
+        # Requiring a lower height ends the walk even if the mapping contains a cycle.
         node = parent if parent is not None and parent.height < node.height else None
 
 
 def descends(blocks: Blocks, root: Hash32, ancestor: Hash32) -> bool:
-    """Tell whether a block is, or descends from, another (protocol 4.7); unknown blocks do from none."""
+    """Return whether a block is `ancestor` or its descendant; False if either is unknown (protocol 4.7)."""
     goal = blocks.get(ancestor)
     if goal is None:
         return False
@@ -84,7 +81,7 @@ def checkpoint(parameters: ChainParameters, blocks: Blocks, head: Hash32, epoch:
     Raises
     ------
     UnknownAncestor
-        Where it lies before the blocks that are known.
+        If that block is older than all known blocks.
     """
     # No block is older than genesis, which is the checkpoint of epoch 0.
     boundary = max(first_slot(parameters, epoch), 1)
@@ -95,12 +92,10 @@ def checkpoint(parameters: ChainParameters, blocks: Blocks, head: Hash32, epoch:
 
 
 def final_checkpoint(blocks: Blocks, current: Checkpoint) -> Checkpoint:
-    """Return the highest final checkpoint that any known chain through the current one has.
+    """Return the highest known final checkpoint that descends from `current` (protocol 4.5, 4.7).
 
-    Protocol 4.5, 4.7.
-
-    Refuted blocks count here: finality is what makes them viable again. A rival final checkpoint, which takes
-    a third of the weight to make, never replaces the one that a node holds.
+    Refuted blocks count here, because finality makes them viable again. A conflicting final checkpoint
+    requires a faulty third of the weight and never replaces `current`.
     """
     best = current
     for node in blocks.values():
@@ -113,46 +108,43 @@ def final_checkpoint(blocks: Blocks, current: Checkpoint) -> Checkpoint:
 def unviable(
     blocks: Blocks, final: Checkpoint, refuted: Collection[Hash32], pending: Collection[Hash32] = ()
 ) -> frozenset[Hash32]:
-    """Return the blocks that can be neither head nor voted for (protocol 4.5, 6).
+    """Return the blocks that can be neither head nor vote target (protocol 4.5, 6).
 
     Parameters
     ----------
     blocks
-        What is known.
+        All known valid blocks.
     final
         The node's final checkpoint.
     refuted
-        Blocks whose certificate was found to be a lie. Those at or below the final checkpoint are valid for
-        ever.
+        Blocks with a refuted certificate. Those at or below the final checkpoint stay valid for ever.
     pending
-        Blocks that must wait for something, such as a verdict of one's own.
+        Blocks that still wait for a local result, such as a verdict.
     """
-    settled = {node.root for node in ancestors(blocks, final.root)}
+    finalised = {node.root for node in ancestors(blocks, final.root)}
     found: set[Hash32] = set()
     for node in sorted(blocks.values(), key=lambda node: node.height):
         bad = node.root in refuted or node.root in pending or node.parent_root in found
-        if bad and node.root not in settled:
+        if bad and node.root not in finalised:
             found.add(node.root)
     return frozenset(found)
 
 
-def highest_justified(blocks: Blocks, final: Checkpoint, out: Collection[Hash32]) -> Checkpoint:
-    """Return the highest justified checkpoint known (protocol 4.7).
+def highest_justified(blocks: Blocks, final: Checkpoint, excluded: Collection[Hash32]) -> Checkpoint:
+    """Return the highest justified checkpoint that a viable block reports (protocol 4.7).
 
     Parameters
     ----------
-    blocks
-        What is known.
     final
-        The node's final checkpoint, below which nothing is chosen.
-    out
-        Blocks that are not viable; what only they say does not count.
+        The node's final checkpoint. The result is this checkpoint or a descendant.
+    excluded
+        Unviable blocks. Justifications that only they report do not count.
     """
     best = final
     for node in blocks.values():
         found = node.justified
         if (
-            node.root not in out
+            node.root not in excluded
             and (found.epoch, best.root) > (best.epoch, found.root)
             and descends(blocks, found.root, final.root)
         ):
@@ -167,49 +159,70 @@ def choose_head(
     refuted: Collection[Hash32] = (),
     pending: Collection[Hash32] = (),
 ) -> Hash32:
-    """Return the head (protocol 4.5, 4.7).
+    """Return the root of the head block (protocol 4.5, 4.7).
 
-    Of the chains through the highest justified checkpoint those whose own is not older than any that is known
-    and at least `KNOWN_EPOCHS` old; of these the one with the most blocks; where chains are equally long, at
-    the first block in which they differ the lower tie, then the lower root.
+    Start at the highest justified checkpoint and consider only viable blocks. At each fork:
 
-    Who has voted from a checkpoint must not vote from an older one on a chain that does not know it. Such a
-    chain is given up before enough voters are silent on it for long; but not at once, or a block that is the
-    first to include some votes would take back every longer chain that is about to include them.
+    1. Prefer the branch with the higher justified epoch. For this comparison, cap each epoch at the highest
+       known justified epoch that is at least `KNOWN_EPOCHS` old.
+    2. Then prefer the branch with the greater height.
+    3. Then prefer the branch whose first block has the lower tie-break, and then the lower root.
+
+    Rule 1 keeps finality going. A miner that has voted from a checkpoint cannot vote from an older one. It
+    therefore cannot vote on a branch that lacks this justification. The cap delays the switch. Without it,
+    the first block with new votes would revert every longer branch that is about to include them.
 
     Parameters
     ----------
     blocks, final, refuted, pending
-        As in `unviable`. The final checkpoint's block must be known.
+        See `unviable`.
     epoch
-        The present one.
+        The current epoch.
 
     Raises
     ------
     UnknownAncestor
-        Where the final block is not known.
+        If the final block is not in `blocks`.
+
+    Examples
+    --------
+    Branch ``a1 - a2 - a3`` is longer than ``a1 - b2``, but only b2 has the votes that justify a1 in epoch 1.
+
+    >>> start, justified = Checkpoint(0, b"g"), Checkpoint(1, b"a1")
+    >>> nodes = [
+    ...     genesis_node(b"g"),
+    ...     BlockNode(b"a1", b"g", 15, 1, ZERO_HASH, start, start),
+    ...     BlockNode(b"a2", b"a1", 16, 2, ZERO_HASH, start, start),
+    ...     BlockNode(b"a3", b"a2", 17, 3, ZERO_HASH, start, start),
+    ...     BlockNode(b"b2", b"a1", 21, 2, ZERO_HASH, justified, start),
+    ... ]
+    >>> blocks = {node.root: node for node in nodes}
+    >>> choose_head(blocks, start, epoch=2)  # The justification is recent, so height decides.
+    b'a3'
+    >>> choose_head(blocks, start, epoch=3)  # It is two epochs old, and a3 still lacks it.
+    b'b2'
     """
     if final.root not in blocks:
         raise UnknownAncestor(
             f"the final block 0x{final.root.hex()} is not among the {len(blocks)} known ones"
         )
-    out = unviable(blocks, final, refuted, pending)
+    excluded = unviable(blocks, final, refuted, pending)
     children: dict[Hash32, list[BlockNode]] = {final.root: []}
     above = [blocks[final.root]]
     for node in sorted(blocks.values(), key=lambda node: node.height):
         parent = blocks.get(node.parent_root)
-        if parent and parent.root in children and parent.height < node.height and node.root not in out:
+        if parent and parent.root in children and parent.height < node.height and node.root not in excluded:
             children[parent.root].append(node)
             children[node.root] = []
             above.append(node)
-    # Also where it is known beside the highest justified checkpoint: who has voted from it is bound by it.
+    # Include branches beside the highest justified checkpoint: their justifications also bind voters.
     known = (node.justified.epoch for node in above if node.justified.epoch + KNOWN_EPOCHS <= epoch)
     newest = max(known, default=0)
     reach: dict[Hash32, tuple[int, int]] = {}
     for node in reversed(above):
         own = min(node.justified.epoch, newest), node.height
         reach[node.root] = max([own, *(reach[child.root] for child in children[node.root])])
-    head = highest_justified(blocks, final, out).root
+    head = highest_justified(blocks, final, excluded).root
     while candidates := children.get(head):
         most = max(reach[node.root] for node in candidates)
         tied = [node for node in candidates if reach[node.root] == most]
@@ -218,13 +231,13 @@ def choose_head(
 
 
 def snapshot_block(parameters: ChainParameters, blocks: Blocks, head: Hash32, epoch: int) -> Hash32:
-    """Return the block whose state an epoch's snapshot is taken from, on a head's chain (protocol 4.3).
+    """Return the block on `head`'s chain whose state gives an epoch's snapshot (protocol 4.3).
 
-    The last block of epoch ``epoch - 2``, or its last ancestor if slots were empty; genesis for 0 and 1.
+    This is the last block before epoch ``epoch - 1``. Epochs 0 and 1 use genesis.
 
     Raises
     ------
     UnknownAncestor
-        Where it lies before the blocks that are known.
+        If that block is older than all known blocks.
     """
     return checkpoint(parameters, blocks, head, max(epoch - 1, 0)).root

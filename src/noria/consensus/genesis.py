@@ -1,9 +1,8 @@
-"""Which chain this is: one hash over everything that its nodes must agree on beforehand (protocol 1, 4.3, 9).
+"""Chain identity: one hash over all data that nodes must agree on in advance (protocol 1, 4.3, 9).
 
-Work that a chain begins with is part of its genesis state, and a receipt names its chain: so there are two
-roots. The *draft root* covers all that is decided before there is a state. The *genesis root* covers that
-and the state, and stands in everything afterwards. Receipts and proofs of possession that go into the genesis
-state carry neither, but the chain's origin (`noria.execution.genesis`).
+The *draft root* covers the settings that are fixed before the genesis state exists. The *genesis root* covers
+the draft root and the state, and all later messages contain it. Receipts and proofs of possession inside the
+genesis state cannot contain the genesis root, so they contain the chain's origin (`noria.execution.genesis`).
 """
 
 from __future__ import annotations
@@ -27,36 +26,36 @@ NAME_BYTES_MAX: Final = 64
 
 
 class InvalidGenesis(ValueError):
-    """A genesis that no chain can have: one line with what is wrong."""
+    """A genesis field is invalid. The one-line message names the field and the reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainDraft:
-    """Everything about a chain that is decided before it has a state.
+    """The settings of a chain that are fixed before its genesis state exists.
 
     Parameters
     ----------
     name
-        For people, ASCII.
+        Human-readable name, 1 to 64 ASCII characters.
     chain_id
-        EIP-155 id.
+        EIP-155 chain id, at most 64 bits.
     genesis_seconds
-        When slot 0 starts, Unix seconds; the genesis payload's timestamp.
+        Start of slot 0 and timestamp of the genesis payload, in Unix seconds.
     parameters
-        Protocol 9.
+        Parameters of the chain (protocol 9).
     hardforks
-        Ethereum's rules by activation time, as in the chain specification.
+        Names and activation times of Ethereum's hardforks, as in the chain specification.
     instrumenter_version
-        Of the fuel rules (protocol 2).
+        Version of the fuel rules (protocol 2).
     pinned_programs
-        Programs that carry weight (protocol 2.2, 3).
+        Programs whose units carry weight (protocol 2.2, 3).
     grants
-        Genesis weights by miner, fuel (protocol 4.3).
+        Genesis weight of each miner, in fuel (protocol 4.3).
 
     Raises
     ------
     InvalidGenesis
-        Where a field does not fit.
+        If a field is out of range or has the wrong length.
     """
 
     name: str
@@ -87,22 +86,22 @@ class ChainDraft:
 
 @dataclass(frozen=True, slots=True)
 class Genesis:
-    """Everything that makes a chain this one and no other.
+    """The data that identifies a chain.
 
     Parameters
     ----------
     draft
-        What was decided before there was a state.
+        The settings that precede the genesis state.
     payload_hash
-        Ethereum's hash of the genesis header. It covers the state root and with it every account, contract,
-        miner, bond and credited batch that the chain begins with.
+        Ethereum's hash of the genesis header. Through the state root it covers every initial account,
+        contract, miner, bond and credited batch.
     state_root
-        That state root, so that a node can say which of the two differs.
+        The genesis state root. It lets a node report whether the header or the state differs.
 
     Raises
     ------
     InvalidGenesis
-        Where a hash is not 32 bytes.
+        If a hash is not 32 bytes.
     """
 
     draft: ChainDraft
@@ -118,7 +117,7 @@ class Genesis:
 
 
 def draft_root(draft: ChainDraft) -> Hash32:
-    """Return what of the genesis root is known before the genesis state (protocol 1, 9).
+    """Return the hash of the settings that precede the genesis state (protocol 1, 9).
 
     ``H("noria/draft/1" ‖ rlp(name, chain_id, genesis_seconds, [parameters…], [[hardfork, time]…],
     instrumenter_version, [pinned program…], [[miner, grant]…]))``, programs and grants in ascending order,
@@ -142,7 +141,7 @@ def draft_root(draft: ChainDraft) -> Hash32:
 
 
 def genesis_root(genesis: Genesis) -> Hash32:
-    """Return the root that stands in every message of the chain and is the first block's parent (protocol 1).
+    """Return the genesis root, which identifies the chain and is the first block's parent (protocol 1).
 
     ``H("noria/genesis/1" ‖ draft_root ‖ payload_hash ‖ state_root)``
     """
@@ -150,5 +149,5 @@ def genesis_root(genesis: Genesis) -> Hash32:
 
 
 def genesis_states(root: Hash32) -> tuple[Randomness, FinalityState]:
-    """Return the lottery's and finality's state after genesis (protocol 4.4, 4.7)."""
+    """Return the randomness and the finality state after genesis (protocol 4.4, 4.7)."""
     return genesis_randomness(root), genesis_finality(root)

@@ -1,7 +1,4 @@
-"""A block's header: what its root covers and its proposer signs, so that it can be evidence alone.
-
-Protocol 4.1.
-"""
+"""Block headers. A signed header can serve as evidence without the block's body (protocol 4.1)."""
 
 from __future__ import annotations
 
@@ -24,27 +21,27 @@ BLOCK_TAG: Final = b"noria/block/1"
 SIGNED_HEADER_BYTES_MAX: Final = (
     9 + 5 * (HASH_BYTES + 1) + ADDRESS_BYTES + 1 + 2 * (BLS_SIGNATURE_BYTES + 2) + 3
 )
-"""Longest encoding of a signed header."""
+"""Maximum encoded size of a signed header."""
 
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """What a block's root is made of (protocol 4.1).
+    """The fields that a block root covers (protocol 4.1).
 
     Parameters
     ----------
     slot
-        When.
+        The block's slot, 1 or higher.
     parent_root
-        On what.
+        Root of the parent block; the genesis root for the first block.
     proposer
         The miner that won the slot.
     vrf_proof
-        The signature that won it.
+        The lottery proof that won the slot.
     certificate_hash, votes_hash, evidence_hash
-        What the block carries beside its payload.
+        Hashes of the block's certificate, votes and evidence.
     payload_hash
-        Ethereum's hash of the payload's header.
+        Ethereum's hash of the payload header.
     """
 
     slot: int
@@ -66,27 +63,8 @@ class SignedHeader:
 
 
 def block_root(genesis_root: Hash32, header: Header) -> Hash32:
-    """Return a block's root, which is what its proposer signs (protocol 4.1)."""
+    """Return the block root, which the proposer signs (protocol 4.1)."""
     return blake3(BLOCK_TAG + genesis_root + rlp.encode(_fields(header)))
-
-
-def encode_signed_header(signed: SignedHeader) -> bytes:
-    """Return a signed header's RLP: the fields in the order of their declaration, then the signature."""
-    return rlp.encode(signed_header_fields(signed))
-
-
-def decode_signed_header(data: bytes) -> SignedHeader:
-    """Read a signed header.
-
-    Raises
-    ------
-    InvalidMessage
-        Where the bytes are none.
-    """
-    reader = Reader.open(data, "header", max_bytes=SIGNED_HEADER_BYTES_MAX)
-    signed = read_signed_header(reader)
-    reader.close()
-    return signed
 
 
 def signed_header_fields(signed: SignedHeader) -> list[rlp.RlpItem]:
@@ -95,12 +73,12 @@ def signed_header_fields(signed: SignedHeader) -> list[rlp.RlpItem]:
 
 
 def read_signed_header(reader: Reader) -> SignedHeader:
-    """Take a signed header's fields.
+    """Read a signed header's fields.
 
     Raises
     ------
     InvalidMessage
-        Where they are none.
+        If a field is missing or malformed.
     """
     header = Header(
         slot=reader.integer("slot", 64, least=1),

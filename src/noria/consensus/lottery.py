@@ -1,10 +1,10 @@
-"""Who may produce a block: randomness, the verifiable draw, and what it wins (protocol 4.1, 4.4, 4.5).
+"""The block lottery: randomness, proofs and winners (protocol 4.1, 4.4, 4.5).
 
-Randomness runs on in one word that every block in the first two thirds of an epoch stirs:
+The randomness is one running value R. Every block in the first two thirds of an epoch updates it:
 
-- ``R = η(0) = H("noria/eta/1" ‖ genesis_root)`` at genesis;
-- each such block: ``R ← H("noria/eta/1" ‖ R ‖ vrf_proof)``;
-- the first block of an epoch e > 0 fixes ``η(e) = H("noria/eta/1" ‖ R ‖ e)`` before it stirs R itself.
+- at genesis, ``R = η(0) = H("noria/eta/1" ‖ genesis_root)``;
+- each such block sets ``R ← H("noria/eta/1" ‖ R ‖ vrf_proof)``;
+- the first block of an epoch e > 0 fixes ``η(e) = H("noria/eta/1" ‖ R ‖ e)`` before it updates R.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Randomness:
     eta
         η of that epoch.
     running
-        R: what later epochs' η come from.
+        The running value R, from which later epochs derive their η.
     """
 
     epoch: int
@@ -79,20 +79,20 @@ def after_block(
 
 
 def vrf_message(genesis_root: Hash32, eta: Hash32, slot: int) -> bytes:
-    """Return what a miner signs to draw its lot for a slot (protocol 4.4)."""
+    """Return the message that a miner signs to get its lottery proof for a slot (protocol 4.4)."""
     return VRF_TAG + genesis_root + eta + slot.to_bytes(8, "big")
 
 
 def lot(vrf_proof: BlsSignature) -> int:
-    """Return the 256-bit number that a proof draws (protocol 4.4)."""
+    """Return a proof's lot, a 256-bit number (protocol 4.4)."""
     return int.from_bytes(blake3(LOT_TAG + vrf_proof), "big")
 
 
 def wins(parameters: ChainParameters, vrf_proof: BlsSignature, weight: int, total_weight: int) -> bool:
-    """Tell whether a proof may produce its slot's block (protocol 4.4).
+    """Return whether a proof wins its slot (protocol 4.4).
 
-    ``lot · W · F_DEN < 2^256 · F_NUM · w``: linear in the weight, so that splitting an identity gains
-    nothing.
+    The condition is ``lot · W · F_DEN < 2^256 · F_NUM · w``. It is linear in the weight, so a miner gains
+    nothing by splitting its identity.
     """
     return lot(vrf_proof) * total_weight * parameters.win_denominator < (
         weight * parameters.win_numerator << 256
@@ -100,12 +100,12 @@ def wins(parameters: ChainParameters, vrf_proof: BlsSignature, weight: int, tota
 
 
 def draw(vrf_proof: BlsSignature, weight: int) -> int:
-    """Return x, the number below the proposer's weight that names what it must show (protocol 4.5)."""
+    """Return the draw x in ``[0, weight)``, which selects the certificate's receipt (protocol 4.5)."""
     return int.from_bytes(blake3(DRAW_TAG + vrf_proof), "big") % weight
 
 
 def tie_break(vrf_proof: BlsSignature) -> Hash32:
-    """Return what decides between chains of equal length: the lower wins (protocol 4.7)."""
+    """Return the tie-break between chains of equal length; the lower value wins (protocol 4.7)."""
     return blake3(TIE_TAG + vrf_proof)
 
 

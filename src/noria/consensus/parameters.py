@@ -1,6 +1,6 @@
-"""The numbers that a network chooses (protocol 9), and what the bounds on receipts are made of.
+"""Chain parameters (protocol 9) and the limits for units with weight.
 
-They are defined where the chain's specification is read, `noria.execution.parameters`.
+`noria.execution.parameters` defines the parameters, because that package reads the chain specification.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
-"""The part of an execution payload that consensus looks at: its header, read without reading the rest.
+"""Decoding and checking the header of an execution payload (protocol 4.1).
 
-Protocol 4.1.
-
-A payload is Ethereum's block encoding ``[header, transactions, [], []]``. Consensus checks how the header
-ties it to the envelope; whether body and header belong together, and execution, are the engine's to check.
+A payload is Ethereum's block encoding ``[header, transactions, [], []]``. Consensus checks that the header
+matches the envelope. The engine checks that the body matches the header, and executes it.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address, BlsSignature, Hash32
 
 PAYLOAD_BYTES_MAX: Final = 8 << 20
-"""EIP-7934: longest block of the Osaka rules."""
+"""Maximum block size under the Osaka rules (EIP-7934)."""
 HEADER_BYTES_MAX: Final = 1024
 """An Osaka header has about 640 bytes."""
 BLOOM_BYTES: Final = 256
@@ -25,28 +23,28 @@ EXTRA_DATA_BYTES_MAX: Final = 32
 
 
 class PayloadError(ValueError):
-    """A payload that does not belong into this envelope; base of the errors below."""
+    """A payload does not match its envelope. Base class of the errors below."""
 
 
 class WrongPayloadParent(PayloadError):
-    """A payload that does not follow the parent's."""
+    """The payload does not extend the parent block's payload."""
 
 
 class WrongTimestamp(PayloadError):
-    """A timestamp that is not the start of the slot."""
+    """The timestamp is not the start of the slot."""
 
 
 class WrongPrevRandao(PayloadError):
-    """A prevRandao that does not come from the parent's and the proof."""
+    """prevRandao does not follow from the parent's prevRandao and the lottery proof."""
 
 
 class WrongBeaconRoot(PayloadError):
-    """A parentBeaconBlockRoot that is not the envelope's parent."""
+    """parentBeaconBlockRoot is not the envelope's parent root."""
 
 
 @dataclass(frozen=True, slots=True)
 class PayloadHeader:
-    """What consensus reads of a payload's header (protocol 4.1).
+    """The payload header fields that consensus uses (protocol 4.1).
 
     Attributes
     ----------
@@ -65,19 +63,19 @@ class PayloadHeader:
 
 
 def read_payload_header(payload: bytes) -> PayloadHeader:
-    """Read the header of a payload; transactions stay unread bytes (protocol 4.1).
+    """Decode a payload's header without decoding its transactions (protocol 4.1).
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are no block of the Osaka rules without uncles and withdrawals.
+        If the bytes are not an Osaka block, or contain uncles or withdrawals.
     """
     block = Reader.open(payload, "payload", max_bytes=PAYLOAD_BYTES_MAX)
     raw = block.raw("header", max_bytes=HEADER_BYTES_MAX)
     block.raw("transactions", max_bytes=PAYLOAD_BYTES_MAX)
     for name in ("uncles", "withdrawals"):
         if not block.list(name).at_end:
-            raise WrongShape(f"payload: there are {name}, where none are allowed")
+            raise WrongShape(f"payload: contains {name}, which are not allowed")
     block.close()
     return _read_header(raw)
 
@@ -90,23 +88,21 @@ def check_links(
     vrf_proof: BlsSignature,
     slot_seconds: int,
 ) -> None:
-    """Check how a payload is tied to its envelope and its parent (protocol 4.1).
+    """Check a payload header against its envelope and its parent (protocol 4.1).
 
     Parameters
     ----------
-    header
-        The payload's.
     parent_payload
-        That of the parent block's payload.
+        Payload header of the parent block.
     parent_root, vrf_proof
-        The envelope's.
+        The corresponding fields of the envelope.
     slot_seconds
-        When its slot starts, Unix seconds.
+        Start of the block's slot, in Unix seconds.
 
     Raises
     ------
     PayloadError
-        One of its subclasses.
+        If a check fails. The subclass names the check.
     """
     if header.parent_hash != parent_payload.block_hash or header.number != parent_payload.number + 1:
         raise WrongPayloadParent(

@@ -1,4 +1,4 @@
-"""How many certificates a node runs again (protocol 4.5). Which ones is its own secret draw."""
+"""The share of certificates that a node re-executes. Each node picks its sample privately (protocol 4.5)."""
 
 from __future__ import annotations
 
@@ -7,25 +7,23 @@ from typing import Final
 from noria.consensus.parameters import WHOLE_PERCENT, ChainParameters
 
 CERTAIN: Final = 1 << 32
-"""The chance of what always happens; chances are integers of one part in this many."""
+"""Probability 1 in fixed point: a probability is an integer from 0 to this value."""
 
 
 def check_chance(
     parameters: ChainParameters, *, certificates_per_epoch: int, mean_run_milliseconds: int
 ) -> int:
-    """Return q: the chance with which a node checks a certificate, of `CERTAIN` (protocol 4.5).
+    """Return the probability q that a node checks a certificate, scaled by `CERTAIN` (protocol 4.5).
 
-    The largest with which running units again stays within ``VERIFY_SHARE`` of one core. With n honest nodes
-    a lie escapes all of them with ``(1 - q)^n``.
+    q is the largest value that keeps re-execution within ``VERIFY_SHARE`` of one core. With n honest nodes, a
+    false certificate escapes with probability ``(1 - q)^n``.
 
     Parameters
     ----------
-    parameters
-        The chain's.
     certificates_per_epoch
-        How many blocks with a certificate an epoch has.
+        Number of blocks with a certificate in one epoch.
     mean_run_milliseconds
-        How long a unit takes, compilation left out.
+        Mean run time of a unit, excluding compilation.
     """
     cost = certificates_per_epoch * mean_run_milliseconds * WHOLE_PERCENT
     budget = parameters.epoch_slots * parameters.slot_seconds * 1000 * parameters.verify_share_percent

@@ -1,7 +1,4 @@
-"""A block as it travels: the envelope with its payload, and beside it the input of its certificate's unit.
-
-Protocol 4.5, 8.
-"""
+"""The network message for a block: its encoding and the input of its certificate (protocol 4.5, 8)."""
 
 from __future__ import annotations
 
@@ -18,14 +15,14 @@ _OVERHEAD: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class SentBlock:
-    """A block's encoding and its input, `None` where it has no certificate or came without."""
+    """An encoded block and its input; `None` if the block has no certificate or the sender omitted it."""
 
     block: bytes
     input: bytes | None
 
 
 def sent_block_bytes_max(parameters: ChainParameters) -> int:
-    """Return how long the message can be, bytes."""
+    """Return the maximum size of the message in bytes."""
     return BLOCK_BYTES_MAX + parameters.input_bytes_max + _OVERHEAD
 
 
@@ -35,12 +32,12 @@ def encode_sent_block(sent: SentBlock) -> bytes:
 
 
 def decode_sent_block(data: bytes, parameters: ChainParameters) -> SentBlock:
-    """Read the message; the block itself stays encoded.
+    """Decode the message, leaving the block itself encoded.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none.
+        If the bytes are not a valid encoding.
     """
     reader = Reader.open(data, "sent block", max_bytes=sent_block_bytes_max(parameters))
     block = reader.blob("block", max_bytes=BLOCK_BYTES_MAX)

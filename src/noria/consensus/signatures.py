@@ -1,4 +1,4 @@
-"""The seam for signatures of miners: BLS everywhere, except where a simulation needs thousands per second."""
+"""The interface for miners' signatures. Networks use BLS; simulations substitute a faster scheme."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ from noria.primitives.keys import bls_aggregate, bls_verify, bls_verify_aggregat
 from noria.primitives.types import BlsPublicKey, BlsSignature
 
 Signed = tuple[BlsPublicKey, bytes, BlsSignature]
-"""A public key, a message, and what should be the key's signature of it."""
+"""A public key, a message and the signature to verify."""
 
 
 class SignatureScheme(Protocol):
-    """Signatures that are unique per key and message and can be added up (protocol 4.4, 4.7)."""
+    """An aggregatable signature scheme with one signature per key and message (protocol 4.4, 4.7)."""
 
     def verify(self, public_key: BlsPublicKey, message: bytes, signature: BlsSignature) -> bool:
-        """Tell whether a key's owner signed a message."""
+        """Return whether a key's owner signed a message."""
         ...
 
     def verify_many(self, signed: Sequence[Signed]) -> bool:
-        """Tell whether all of at least one signature are right, in less time than one after the other."""
+        """Return whether all signatures of a non-empty batch are valid; faster than one by one."""
         ...
 
     def aggregate(self, signatures: Sequence[BlsSignature]) -> BlsSignature:
-        """Add signatures up; raise where there are none or one is no signature."""
+        """Aggregate signatures; raise if the list is empty or a signature is malformed."""
         ...
 
     def verify_aggregate(
         self, public_keys: Sequence[BlsPublicKey], message: bytes, signature: BlsSignature
     ) -> bool:
-        """Tell whether the owners of all keys signed one message; never of no keys.
+        """Return whether the owners of all keys signed the message; False for an empty list.
 
-        Sound only for keys whose owners have proven possession, as registration demands.
+        This is sound only for keys with a proof of possession, which registration requires.
         """
         ...
 
@@ -43,23 +43,23 @@ class Bls:
     """The signatures of the protocol: BLS12-381, public keys in G1, proof-of-possession ciphersuite."""
 
     def verify(self, public_key: BlsPublicKey, message: bytes, signature: BlsSignature) -> bool:
-        """Tell whether a key's owner signed a message."""
+        """Return whether a key's owner signed a message."""
         return bls_verify(public_key, message, signature)
 
     def verify_many(self, signed: Sequence[Signed]) -> bool:
-        """Tell whether all of at least one signature are right, in less time than one after the other."""
+        """Return whether all signatures of a non-empty batch are valid; faster than one by one."""
         return bls_verify_many(signed)
 
     def aggregate(self, signatures: Sequence[BlsSignature]) -> BlsSignature:
-        """Add signatures up; `InvalidKey` where there are none or one is no signature."""
+        """Aggregate signatures; raise `InvalidKey` if the list is empty or a signature is malformed."""
         return bls_aggregate(signatures)
 
     def verify_aggregate(
         self, public_keys: Sequence[BlsPublicKey], message: bytes, signature: BlsSignature
     ) -> bool:
-        """Tell whether the owners of all keys signed one message; never of no keys."""
+        """Return whether the owners of all keys signed the message; False for an empty list."""
         return bls_verify_aggregate(public_keys, message, signature)
 
 
 BLS: Final[SignatureScheme] = Bls()
-"""What every network uses."""
+"""The scheme that all networks use."""

@@ -1,4 +1,4 @@
-"""What costs a miner its bond: three offences, their evidence, and where the money goes (protocol 4.8)."""
+"""The three slashable offences and their evidence (protocol 4.8)."""
 
 from __future__ import annotations
 
@@ -26,49 +26,45 @@ from noria.primitives.types import ADDRESS_BYTES, BLS_SIGNATURE_BYTES, Address, 
 
 EVIDENCE_TAG: Final = b"noria/evidence/1"
 EVIDENCE_ITEMS_MAX: Final = 8
-"""Most pieces of evidence in a block."""
+"""Maximum pieces of evidence in a block."""
 _SIGNER_BYTES: Final = ADDRESS_BYTES + 1
 EVIDENCE_BYTES_MAX: Final = 2 * (SIGNERS_MAX * _SIGNER_BYTES + 2 * SIGNED_HEADER_BYTES_MAX)
-"""Longest encoding of all evidence in a block: one pair of the largest aggregated votes fits."""
-LESSER_PENALTY_PRICES: Final = 64
-"""A lesser penalty is this many times the batch's price."""
+"""Maximum encoded size of all evidence in a block: one pair of the largest aggregated votes fits."""
 
 _PROPOSALS: Final = 1
 _VOTES: Final = 2
 
 
 class EvidenceError(ValueError):
-    """Evidence that proves nothing; base of the errors below."""
+    """Evidence does not prove a punishable offence. Base class of the errors below."""
 
 
 class NoOffence(EvidenceError):
-    """Two messages that an honest miner may sign both."""
+    """An honest miner could have signed both messages."""
 
 
 class FutureOffence(EvidenceError):
-    """An offence of an epoch that has not begun: it can be punished once it has."""
+    """The offence is from a future epoch. It becomes punishable when that epoch starts."""
 
 
 class NobodyGuilty(EvidenceError):
-    """No miner that signed both and can still be punished for it."""
+    """No miner that signed both messages can still be punished for them."""
 
 
 class WrongEvidenceSignature(EvidenceError):
-    """A signature that is not that of who is accused."""
+    """A signature does not belong to the accused miners."""
 
 
 @dataclass(frozen=True, slots=True)
 class AttributedVote:
-    """A vote and who signed it, by address: keys never change, so no snapshot is needed to check it.
+    """A vote with its signers' addresses. Keys never change, so verifying it needs no snapshot.
 
     Parameters
     ----------
-    vote
-        What was signed.
     signers
-        Who, ascending; the signature is the sum of all of theirs.
+        Addresses of the signers, in ascending order.
     signature
-        As in an aggregated vote, or a single one.
+        The aggregate of their signatures, or the signature of a single signer.
     """
 
     vote: Vote
@@ -86,7 +82,7 @@ class ProposalEvidence:
 
 @dataclass(frozen=True, slots=True)
 class VoteEvidence:
-    """Two votes that nobody may sign both (protocol 4.8)."""
+    """Two conflicting votes: a double vote or a surround vote (protocol 4.8)."""
 
     first: AttributedVote
     second: AttributedVote
@@ -95,45 +91,23 @@ class VoteEvidence:
 Evidence = ProposalEvidence | VoteEvidence
 
 
-@dataclass(frozen=True, slots=True)
-class Penalty:
-    """Who loses what, and who gets it (protocol 4.8). The parts add up to the whole, in wei.
-
-    Attributes
-    ----------
-    amount
-        What is taken from the bond.
-    burned
-        Half of it, rounded up.
-    wronged
-        What makes a wronged requester whole, as far as the other half goes.
-    prover
-        The rest, for who proved the offence.
-    """
-
-    amount: int
-    burned: int
-    wronged: int
-    prover: int
-
-
 def double_vote(first: Vote, second: Vote) -> bool:
-    """Tell whether two votes are different and have one target epoch (protocol 4.8)."""
+    """Return whether two different votes have the same target epoch (protocol 4.8)."""
     return first != second and first.target.epoch == second.target.epoch
 
 
 def surrounds(outer: Vote, inner: Vote) -> bool:
-    """Tell whether one vote surrounds another (protocol 4.8)."""
+    """Return whether one vote surrounds another (protocol 4.8)."""
     return outer.source.epoch < inner.source.epoch and inner.target.epoch < outer.target.epoch
 
 
 def slashable(first: Vote, second: Vote) -> bool:
-    """Tell whether nobody may sign both votes (protocol 4.8)."""
+    """Return whether signing both votes is an offence (protocol 4.8)."""
     return double_vote(first, second) or surrounds(first, second) or surrounds(second, first)
 
 
 def double_proposal(genesis_root: Hash32, first: SignedHeader, second: SignedHeader) -> bool:
-    """Tell whether two headers are different blocks of one proposer for one slot (protocol 4.8)."""
+    """Return whether two headers are different blocks of one proposer for one slot (protocol 4.8)."""
     return (
         first.header.slot == second.header.slot
         and first.header.proposer == second.header.proposer
@@ -142,18 +116,18 @@ def double_proposal(genesis_root: Hash32, first: SignedHeader, second: SignedHea
 
 
 def punishable(record: MinerRecord | None, offence_epoch: int) -> bool:
-    """Tell whether a miner can still lose something for an offence (protocol 4.8).
+    """Return whether a miner can still be slashed for an offence (protocol 4.8).
 
-    Who has been slashed in full has paid for everything up to that epoch.
+    A full slash covers all offences up to its epoch.
     """
     return record is not None and (record.slashed_epoch is None or offence_epoch > record.slashed_epoch)
 
 
 def epoch_of_offence(parameters: ChainParameters, evidence: Evidence) -> int:
-    """Return the epoch that dates an offence (protocol 4.8)."""
+    """Return the epoch of an offence (protocol 4.8)."""
     if isinstance(evidence, ProposalEvidence):
         return epoch_of(parameters, evidence.first.header.slot)
-    # The later of the two made it an offence.
+    # The later vote completes the offence.
     return max(evidence.first.vote.target.epoch, evidence.second.vote.target.epoch)
 
 
@@ -165,57 +139,35 @@ def check_evidence(
     evidence: Evidence,
     epoch: int,
 ) -> tuple[Address, ...]:
-    """Check evidence and say whom it convicts (protocol 4.8), in the order of cost.
+    """Verify evidence, cheapest checks first, and return the guilty miners (protocol 4.8).
 
     Parameters
     ----------
-    parameters, genesis_root
-        The chain's.
-    scheme
-        How miners sign.
     state
-        The parent block's: keys, and who has been punished already.
+        State after the parent block. It gives the miners' keys and earlier slashes.
     evidence
-        From anywhere.
+        Untrusted evidence from a block or a peer.
     epoch
-        Of the block that includes it. Its slash pays for offences up to there; one of a later epoch would
-        convict again and again.
+        Epoch of the including block. A slash covers offences only up to this epoch, so evidence from a later
+        epoch could convict a miner repeatedly.
 
     Returns
     -------
     tuple of Address
-        At least one, ascending.
+        At least one miner, in ascending order.
 
     Raises
     ------
     NoOffence, FutureOffence, NobodyGuilty, WrongEvidenceSignature
-        Where it proves nothing.
+        If the evidence proves no punishable offence.
     """
     if isinstance(evidence, ProposalEvidence):
         return _check_proposals(parameters, scheme, genesis_root, state, evidence, epoch)
     return _check_votes(parameters, scheme, genesis_root, state, evidence, epoch)
 
 
-def lesser_penalty(bond_wei: int, batch_price_wei: int, wronged_loss_wei: int) -> Penalty:
-    """Return what a wrong receipt or an unanswered demand costs: ``min(bond, 64 · batch price)``.
-
-    Protocol 4.8.
-    """
-    return split_penalty(min(bond_wei, LESSER_PENALTY_PRICES * batch_price_wei), wronged_loss_wei)
-
-
-def split_penalty(amount_wei: int, wronged_loss_wei: int) -> Penalty:
-    """Split a penalty: half burned, of the rest the wronged first, the remainder to the prover.
-
-    Protocol 4.8.
-    """
-    burned = (amount_wei + 1) // 2
-    wronged = min(amount_wei - burned, wronged_loss_wei)
-    return Penalty(amount_wei, burned, wronged, amount_wei - burned - wronged)
-
-
 def slashed(parameters: ChainParameters, record: MinerRecord, epoch: int) -> MinerRecord:
-    """Return a miner as a full slash leaves it: no bond, no earlier weight, in jail (protocol 4.8)."""
+    """Return a miner's record after a full slash: no bond, no earlier weight, in jail (protocol 4.8)."""
     return MinerRecord(
         miner=record.miner,
         bls_key=record.bls_key,
@@ -242,7 +194,7 @@ def _check_proposals(
     _require_begun(offence_epoch, epoch)
     record = state.miner(proposer)
     if record is None or not punishable(record, offence_epoch):
-        raise NobodyGuilty(f"proposer 0x{proposer.hex()} is no miner, or has been punished for slot {slot}")
+        raise NobodyGuilty(f"proposer 0x{proposer.hex()} is unknown or already slashed for slot {slot}")
     for signed in (first, second):
         if not scheme.verify(record.bls_key, block_root(genesis_root, signed.header), signed.signature):
             raise WrongEvidenceSignature(f"a header of slot {slot} is not signed by 0x{proposer.hex()}")
@@ -265,7 +217,7 @@ def _check_votes(
     both = sorted(set(first.signers) & set(second.signers))
     guilty = tuple(miner for miner in both if punishable(state.miner(miner), offence_epoch))
     if not guilty:
-        raise NobodyGuilty(f"nobody signed both votes, or all {len(both)} have been punished")
+        raise NobodyGuilty(f"none of the {len(both)} miners that signed both votes can be slashed")
     for attributed in (first, second):
         records = [state.miner(miner) for miner in attributed.signers]
         keys = [record.bls_key for record in records if record is not None]
@@ -285,20 +237,20 @@ def _require_begun(offence_epoch: int, epoch: int) -> None:
 
 
 def encode_evidence(items: Sequence[Evidence]) -> bytes:
-    """Return the RLP of evidence: per piece 1 and two headers, or 2 and two attributed votes.
+    """Encode a list of evidence as RLP (protocol 4.1).
 
-    Protocol 4.1.
+    Each piece is ``[1, header, header]`` or ``[2, attributed vote, attributed vote]``.
     """
     return rlp.encode([_fields(item) for item in items])
 
 
 def decode_evidence(data: bytes) -> tuple[Evidence, ...]:
-    """Read evidence: a block's, or a gossiped piece in a list of one.
+    """Decode a block's evidence, or a gossip message, which is a list of one piece.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none, or more than a block may have.
+        If the bytes are malformed or hold more than `EVIDENCE_ITEMS_MAX` pieces.
     """
     outer = Reader(data, "block", 0, len(data))
     items = tuple(_read(reader) for reader in outer.lists("evidence", max_items=EVIDENCE_ITEMS_MAX))
@@ -307,7 +259,7 @@ def decode_evidence(data: bytes) -> tuple[Evidence, ...]:
 
 
 def evidence_hash(items: Sequence[Evidence]) -> Hash32:
-    """Return what a block's root holds of its evidence (protocol 4.1)."""
+    """Return the evidence hash for the block header (protocol 4.1)."""
     return blake3(EVIDENCE_TAG + encode_evidence(items))
 
 
@@ -344,7 +296,7 @@ def _read_attributed(reader: Reader) -> AttributedVote:
     vote = read_vote(reader)
     data = reader.blob("signers", min_bytes=ADDRESS_BYTES, max_bytes=SIGNERS_MAX * ADDRESS_BYTES)
     if len(data) % ADDRESS_BYTES:
-        raise FieldOutOfRange(f"{reader.what}: {len(data)} bytes are no whole number of signers")
+        raise FieldOutOfRange(f"{reader.what}: {len(data)} bytes are not a whole number of signers")
     signers = tuple(Address(data[at : at + ADDRESS_BYTES]) for at in range(0, len(data), ADDRESS_BYTES))
     if any(left >= right for left, right in pairwise(signers)):
         raise FieldOutOfRange(f"{reader.what}: signers are not ascending")

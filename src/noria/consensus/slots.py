@@ -1,6 +1,6 @@
-"""Slots and epochs: how time is cut.
+"""Slot and epoch arithmetic (protocol 4.2, 4.4, 4.7).
 
-Protocol 4.2, 4.4, 4.7. Times are integers of Unix seconds or milliseconds.
+Times are integers, in Unix seconds or milliseconds.
 """
 
 from __future__ import annotations
@@ -10,38 +10,20 @@ from typing import Final
 from noria.consensus.parameters import ChainParameters
 
 EARLY_TOLERANCE_MILLISECONDS: Final = 500
-"""How long before its slot a block may come without being held (protocol 4.2)."""
-
-
-class BeforeGenesis(ValueError):
-    """A time before the chain's first slot."""
+"""A node holds a block that arrives more than this long before its slot (protocol 4.2)."""
 
 
 def slot_start_seconds(parameters: ChainParameters, genesis_seconds: int, slot: int) -> int:
-    """Return when a slot starts, which is its payload's timestamp (protocol 4.1, 4.2)."""
+    """Return the start time of a slot, which is also its payload's timestamp (protocol 4.1, 4.2)."""
     return genesis_seconds + slot * parameters.slot_seconds
-
-
-def slot_at(parameters: ChainParameters, genesis_seconds: int, time_milliseconds: int) -> int:
-    """Return the slot that a time lies in (protocol 4.2).
-
-    Raises
-    ------
-    BeforeGenesis
-        Where it lies before slot 0.
-    """
-    elapsed = time_milliseconds - genesis_seconds * 1000
-    if elapsed < 0:
-        raise BeforeGenesis(f"{-elapsed} ms before genesis at {genesis_seconds}")
-    return elapsed // (parameters.slot_seconds * 1000)
 
 
 def held_milliseconds(
     parameters: ChainParameters, genesis_seconds: int, slot: int, time_milliseconds: int
 ) -> int:
-    """Return how long a block of a slot must be held (protocol 4.2).
+    """Return how long a node must hold a block that arrives before its slot (protocol 4.2).
 
-    It is 0 from `EARLY_TOLERANCE_MILLISECONDS` before the slot on.
+    The result is 0 if the block is at most `EARLY_TOLERANCE_MILLISECONDS` early.
     """
     wait = slot_start_seconds(parameters, genesis_seconds, slot) * 1000 - time_milliseconds
     return wait if wait > EARLY_TOLERANCE_MILLISECONDS else 0
@@ -58,15 +40,12 @@ def first_slot(parameters: ChainParameters, epoch: int) -> int:
 
 
 def feeds_randomness(parameters: ChainParameters, slot: int) -> bool:
-    """Tell whether a block of this slot goes into later randomness: the first ⌊2·EPOCH/3⌋ slots.
-
-    Protocol 4.4.
-    """
+    """Return whether a slot is among the first ⌊2·EPOCH/3⌋, whose blocks update R (protocol 4.4)."""
     return slot % parameters.epoch_slots < 2 * parameters.epoch_slots // 3
 
 
 def vote_slot(parameters: ChainParameters, epoch: int) -> int:
-    """Return the slot in which an epoch's vote is cast (protocol 4.7)."""
+    """Return the slot in which miners cast an epoch's vote (protocol 4.7)."""
     return first_slot(parameters, epoch) + parameters.epoch_slots // 4
 
 

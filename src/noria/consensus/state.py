@@ -1,7 +1,6 @@
-"""What consensus reads of a chain's state, kept there by the system contracts (protocol 4.1, 4.3, 5.1).
+"""Read-only access to the state of the system contracts (protocol 4.1, 4.3, 5.1).
 
-`StateView` is a seam: the chain's rooms answer it from contract storage at one block, tests from plain data.
-Nothing here writes.
+`noria.chain` implements `StateView` on the contract storage at one block. Tests implement it on plain data.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from noria.work.batches import BatchCommitment
 
 
 class InvalidState(ValueError):
-    """State that no sequence of valid blocks leads to: the store or the contracts are damaged."""
+    """No sequence of valid blocks produces this state: the store or the contracts are damaged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,22 +31,22 @@ class MinerRecord:
     Parameters
     ----------
     miner
-        Its address.
+        The miner's account address.
     bls_key
         Its BLS key, which never changes.
     bond_wei
-        Bond at stake, without what is unbonding: that weighs nothing from the next snapshot on.
+        Its bond, excluding unbonding amounts. These carry no weight from the next snapshot on.
     sign_of_life_epoch
-        Epoch of its last vote included in a block, or of its registration or `wake`, whichever was last.
+        Epoch of its latest included vote, registration or `wake` call.
     jailed_until_epoch
-        First epoch in which it may win and vote again; 0 if it never was in jail.
+        First epoch in which it may propose and vote again; 0 if it was never jailed.
     slashed_epoch
-        Epoch in which it was last slashed in full: its grant is gone, and credit up to then weighs nothing.
+        Epoch of its last full slash, which removed its grant and its credit up to that epoch.
 
     Raises
     ------
     InvalidState
-        Where a field does not fit.
+        If a field is out of range or has the wrong length.
     """
 
     miner: Address
@@ -64,29 +63,29 @@ class MinerRecord:
             raise InvalidState(f"miner 0x{self.miner.hex()}: a number is negative")
 
     def jailed(self, epoch: int) -> bool:
-        """Tell whether it can neither win nor vote in an epoch (protocol 4.8)."""
+        """Return whether the miner is barred from proposing and voting in an epoch (protocol 4.8)."""
         return epoch < self.jailed_until_epoch
 
 
 @dataclass(frozen=True, slots=True)
 class CreditEntry:
-    """One line of a miner's ledger, which is only ever appended to (protocol 4.3).
+    """One entry of a miner's append-only credit ledger (protocol 4.3).
 
     Parameters
     ----------
     batch_root
-        Root of the batch that was credited.
+        Root of the credited batch.
     epoch
-        When.
+        Epoch in which the batch was credited.
     cumulative
-        The miner's credit up to and with this batch, fuel.
+        The miner's total credit including this batch, in fuel.
     void
-        Whether the court has voided the batch. It keeps its place, so that a draw that hits it fails (5.5).
+        Whether the court voided the batch. The entry stays, and a draw that selects it fails (protocol 5.5).
 
     Raises
     ------
     InvalidState
-        Where a field does not fit.
+        If a field is out of range or has the wrong length.
     """
 
     batch_root: Hash32
@@ -97,7 +96,7 @@ class CreditEntry:
     def __post_init__(self) -> None:
         if len(self.batch_root) != HASH_BYTES or self.epoch < 0 or self.cumulative <= 0:
             raise InvalidState(
-                f"credit 0x{self.batch_root.hex()} of epoch {self.epoch} up to {self.cumulative} is none"
+                f"credit 0x{self.batch_root.hex()} of epoch {self.epoch} up to {self.cumulative} is invalid"
             )
 
 
@@ -115,20 +114,20 @@ class StateView(Protocol):
     def credits(self, miner: Address) -> Sequence[CreditEntry]:
         """Return a miner's ledger, oldest first; epochs never fall, cumulative credit rises (protocol 4.3).
 
-        It is searched by halving: an answer that reads storage on demand need not read it all.
+        Callers use binary search, so an implementation can load entries lazily.
         """
         ...
 
     def commitment(self, miner: Address, batch_root: Hash32) -> BatchCommitment | None:
         """Return the commitment of a batch credited to a miner (protocol 5.4).
 
-        A root alone says too little: somebody may have committed another's, falsely.
+        The root alone is ambiguous, because another miner may have committed a copy of it.
         """
         ...
 
     def voting_epochs_since(self, miner: Address, epoch: int) -> int:
-        """Return in how many epochs after `epoch`, up to the state's own, a miner was in the voting set.
+        """Count the epochs after `epoch` in which a miner was in the voting set (protocol 4.3, 4.7).
 
-        Protocol 4.3, 4.7. More than ``LEAK`` need not be counted exactly.
+        The count includes the state's own epoch. It need not be exact above ``LEAK``.
         """
         ...

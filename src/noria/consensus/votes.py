@@ -1,4 +1,4 @@
-"""Votes: what is signed, how many are joined into one, and what a block may carry of them (protocol 4.7)."""
+"""Votes: messages, aggregation, verification and encoding (protocol 4.7)."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from noria.primitives.types import (
 VOTE_TAG: Final = b"noria/vote/1"
 VOTES_TAG: Final = b"noria/votes/1"
 AGGREGATES_MAX: Final = 16
-"""Most aggregated votes in a block."""
+"""Maximum aggregated votes in a block."""
 SIGNERS_MAX: Final = 8192
-"""Most signers of one aggregated vote, so that evidence against them all fits a block."""
+"""Maximum signers of one aggregated vote. Evidence against all of them must fit in a block."""
 VOTERS_MAX: Final = 65_536
 BITFIELD_BYTES_MAX: Final = VOTERS_MAX // 8
 SIGNED_VOTE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + ADDRESS_BYTES + BLS_SIGNATURE_BYTES + 16
@@ -35,19 +35,19 @@ AGGREGATE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + BITFIELD_BYTES_MAX + BLS_SI
 
 
 class VoteError(ValueError):
-    """A vote that cannot be taken; base of the errors below."""
+    """A vote is invalid. Base class of the errors below."""
 
 
 class UnknownVoter(VoteError):
-    """A vote of a miner that is not in the voting set, or in jail."""
+    """The voter is not in the voting set, or is in jail."""
 
 
 class WrongVoteSignature(VoteError):
-    """A signature that is not the voters'."""
+    """The signature does not belong to the voters."""
 
 
-class NothingToJoin(VoteError):
-    """No votes, or votes for different things, where one aggregate was asked for."""
+class CannotAggregate(VoteError):
+    """The list of votes to aggregate is empty or contains different votes."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -60,7 +60,7 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """From which justified checkpoint to which newer one a miner wants the chain to go (protocol 4.7)."""
+    """A link from a justified source checkpoint to a newer target checkpoint (protocol 4.7)."""
 
     source: Checkpoint
     target: Checkpoint
@@ -68,7 +68,7 @@ class Vote:
 
 @dataclass(frozen=True, slots=True)
 class SignedVote:
-    """One miner's vote, as it is gossiped."""
+    """One miner's vote, as sent by gossip."""
 
     vote: Vote
     miner: Address
@@ -77,16 +77,14 @@ class SignedVote:
 
 @dataclass(frozen=True, slots=True)
 class AggregatedVote:
-    """The same vote of several miners, as a block carries it (protocol 4.7).
+    """The same vote by several miners, as included in a block (protocol 4.7).
 
     Parameters
     ----------
-    vote
-        What they want.
     bits
-        Who: bit i is row i of the voting snapshot.
+        The signers: bit i is row i of the voting set.
     signature
-        The sum of their signatures.
+        The aggregate of their signatures.
     """
 
     vote: Vote
@@ -95,7 +93,7 @@ class AggregatedVote:
 
 
 def vote_message(genesis_root: Hash32, vote: Vote) -> bytes:
-    """Return what a voter signs (protocol 4.7).
+    """Return the message that a voter signs (protocol 4.7).
 
     ``"noria/vote/1" ‖ genesis_root ‖ source.epoch ‖ source.root ‖ target.epoch ‖ target.root``, epochs in 64
     bits.
@@ -118,39 +116,39 @@ def check_signed_vote(
     Raises
     ------
     UnknownVoter, WrongVoteSignature
-        Where they are wrong.
+        If a voter is not in the voting set, or the signature is invalid.
     """
     row = voting_set.row(vote.miner)
     if row is None:
-        raise UnknownVoter(f"miner 0x{vote.miner.hex()} has no vote in the set of epoch {voting_set.epoch}")
+        raise UnknownVoter(f"miner 0x{vote.miner.hex()} is not in the voting set of epoch {voting_set.epoch}")
     if not scheme.verify(row.bls_key, vote_message(genesis_root, vote.vote), vote.signature):
-        raise WrongVoteSignature(f"the vote's signature is not that of miner 0x{vote.miner.hex()}")
+        raise WrongVoteSignature(f"the vote's signature does not belong to miner 0x{vote.miner.hex()}")
 
 
 def aggregate_votes(
     scheme: SignatureScheme, voting_set: Snapshot, votes: Iterable[SignedVote]
 ) -> tuple[AggregatedVote, ...]:
-    """Join checked votes for the same thing (protocol 4.7), at most `SIGNERS_MAX` to an aggregate.
+    """Aggregate verified, identical votes in groups of at most `SIGNERS_MAX` (protocol 4.7).
 
-    A miner's second signature for the same vote is the same and is left out.
+    Each miner counts once, even if its vote appears twice.
 
     Raises
     ------
-    NothingToJoin
-        Where there are none, or they differ in what they want.
+    CannotAggregate
+        If there are no votes, or they differ.
     UnknownVoter
-        Where a voter is not in the set.
+        If a voter is not in the voting set.
     """
     by_position: dict[int, SignedVote] = {}
     for vote in votes:
         position = voting_set.position(vote.miner)
         if position is None:
             raise UnknownVoter(
-                f"miner 0x{vote.miner.hex()} has no vote in the set of epoch {voting_set.epoch}"
+                f"miner 0x{vote.miner.hex()} is not in the voting set of epoch {voting_set.epoch}"
             )
         by_position[position] = vote
     if len({vote.vote for vote in by_position.values()}) != 1:
-        raise NothingToJoin("votes for one and the same thing can be joined, not none or different ones")
+        raise CannotAggregate("aggregation needs at least one vote, and all votes must be identical")
     positions = sorted(by_position)
     joined = []
     for start in range(0, len(positions), SIGNERS_MAX):
@@ -161,12 +159,12 @@ def aggregate_votes(
 
 
 def voters(voting_set: Snapshot, aggregate: AggregatedVote) -> tuple[Address, ...]:
-    """Return who an aggregated vote is by (protocol 4.7).
+    """Return the signers of an aggregated vote (protocol 4.7).
 
     Raises
     ------
     UnknownVoter
-        Where a bit has no row.
+        If a bit has no row.
     """
     _require_rows(voting_set, aggregate)
     return tuple(voting_set.rows[position].miner for position in positions_of(aggregate.bits))
@@ -175,17 +173,19 @@ def voters(voting_set: Snapshot, aggregate: AggregatedVote) -> tuple[Address, ..
 def check_aggregate(
     scheme: SignatureScheme, genesis_root: Hash32, voting_set: Snapshot, aggregate: AggregatedVote
 ) -> None:
-    """Check an aggregated vote's voters and signature (protocol 4.7). Who is in jail is the block's business.
+    """Check an aggregated vote's voters and signature (protocol 4.7).
+
+    Block validation checks separately that no voter is in jail.
 
     Raises
     ------
     UnknownVoter, WrongVoteSignature
-        Where they are wrong.
+        If a voter is not in the voting set, or the signature is invalid.
     """
     _require_rows(voting_set, aggregate)
     keys: list[BlsPublicKey] = [voting_set.rows[i].bls_key for i in positions_of(aggregate.bits)]
     if not scheme.verify_aggregate(keys, vote_message(genesis_root, aggregate.vote), aggregate.signature):
-        raise WrongVoteSignature(f"the sum of {len(keys)} votes' signatures is not theirs")
+        raise WrongVoteSignature(f"the aggregate signature of {len(keys)} votes is invalid")
 
 
 def _require_rows(voting_set: Snapshot, aggregate: AggregatedVote) -> None:
@@ -210,12 +210,12 @@ def vote_fields(vote: Vote) -> list[rlp.RlpItem]:
 
 
 def read_vote(reader: Reader) -> Vote:
-    """Take a vote's fields.
+    """Read a vote's fields.
 
     Raises
     ------
     InvalidMessage
-        Where they are none, or the source is not older than the target.
+        If a field is malformed, or the source is not older than the target.
     """
     source = Checkpoint(reader.integer("source epoch", 64), Hash32(reader.fixed("source root", HASH_BYTES)))
     target = Checkpoint(reader.integer("target epoch", 64), Hash32(reader.fixed("target root", HASH_BYTES)))
@@ -230,12 +230,12 @@ def encode_signed_vote(vote: SignedVote) -> bytes:
 
 
 def decode_signed_vote(data: bytes) -> SignedVote:
-    """Read a gossiped vote.
+    """Decode a gossiped vote.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none.
+        If the bytes are not a valid encoding.
     """
     reader = Reader.open(data, "vote", max_bytes=SIGNED_VOTE_BYTES_MAX)
     vote = read_vote(reader)
@@ -254,12 +254,12 @@ def encode_votes(votes: Sequence[AggregatedVote]) -> bytes:
 
 
 def decode_votes(data: bytes) -> tuple[AggregatedVote, ...]:
-    """Read a block's votes.
+    """Decode a block's votes.
 
     Raises
     ------
     InvalidMessage
-        Where the bytes are none, or there are more than a block may have.
+        If the bytes are malformed or hold more than `AGGREGATES_MAX` votes.
     """
     outer = Reader(data, "block", 0, len(data))
     votes = tuple(_read_aggregate(reader) for reader in outer.lists("votes", max_items=AGGREGATES_MAX))
@@ -268,7 +268,7 @@ def decode_votes(data: bytes) -> tuple[AggregatedVote, ...]:
 
 
 def votes_hash(votes: Sequence[AggregatedVote]) -> Hash32:
-    """Return what a block's root holds of its votes (protocol 4.1)."""
+    """Return the votes hash for the block header (protocol 4.1)."""
     return blake3(VOTES_TAG + encode_votes(votes))
 
 
@@ -285,5 +285,5 @@ def _read_aggregate(reader: Reader) -> AggregatedVote:
 
 def _bitfield(bits: int) -> bytes:
     if not 0 < bits < 1 << VOTERS_MAX:
-        raise InvalidMessage(f"bits up to {bits.bit_length()} are no bitfield of 1 to {VOTERS_MAX} voters")
+        raise InvalidMessage(f"bits up to {bits.bit_length()} do not select 1 to {VOTERS_MAX} voters")
     return bits.to_bytes((bits.bit_length() + 7) // 8, "little")

@@ -1,9 +1,7 @@
-"""What a miner signs, and what it must never sign (protocol 4.5, 4.7, 4.8, invariant 6).
+"""The decision to vote, and the rules of slashing protection (protocol 4.5, 4.7, 4.8, invariant 6).
 
-A node keeps an `SigningRecord` durably and writes the new one before it sends what was signed. The
-record is the
-least that suffices: votes whose target rises and whose source never falls can be neither double nor
-surrounding.
+A node writes its new `SigningRecord` to disk before it sends a signed message. The record is minimal: if
+targets rise and sources never fall, no two votes can be a double vote or a surround vote.
 """
 
 from __future__ import annotations
@@ -12,37 +10,31 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import takewhile
-from typing import Final
 
 from noria.consensus.finality import FinalityState, Tally, enter_epoch
 from noria.consensus.fork_choice import Blocks, ancestors, highest_justified, unviable
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of, last_waiting_slot, vote_slot
-from noria.consensus.votes import Checkpoint, Vote, read_vote, vote_fields
-from noria.consensus.wire import FieldOutOfRange, Reader, integer_to_bytes
-from noria.primitives import rlp
-from noria.primitives.types import HASH_BYTES, Hash32
-
-RECORD_BYTES_MAX: Final = 2 * (HASH_BYTES + 10) + 2 * 9 + 8
-"""Longest encoding of a record."""
+from noria.consensus.votes import Checkpoint, Vote
+from noria.primitives.types import Hash32
 
 
 class WouldBeSlashable(Exception):
-    """A vote or block that could be punished together with one that was signed before."""
+    """Signing this vote or block could conflict with an earlier signature."""
 
 
 @dataclass(frozen=True, slots=True)
 class SigningRecord:
-    """What a miner has signed so far, kept durably (protocol 4.7, invariant 6).
+    """A durable summary of a miner's signatures (protocol 4.7, invariant 6).
 
     Attributes
     ----------
     vote
         The last vote, which has the highest target.
     source_epoch
-        Highest source of any vote; where there is no vote, what the first one's source may not be below.
+        Highest source epoch of any vote. Before the first vote, the lowest source that it may have.
     proposed_slot
-        Highest slot of any block; 0 if there was none.
+        Highest slot of any signed block; 0 before the first.
     """
 
     vote: Vote | None = None
@@ -51,7 +43,7 @@ class SigningRecord:
 
 
 class AbstainReason(Enum):
-    """Why there is no vote."""
+    """The reason why a miner does not vote."""
 
     TOO_EARLY = "the epoch's vote is not due yet"
     NO_VOTE_IN_EPOCH_0 = "epoch 0 has no vote: its checkpoint is genesis"
@@ -63,7 +55,7 @@ class AbstainReason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """Sign this vote, after the record has been written."""
+    """Write `record` to disk, then sign `vote`."""
 
     vote: Vote
     record: SigningRecord
@@ -71,7 +63,7 @@ class Cast:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Ask again; at the latest in a slot."""
+    """Decide again later, no later than `until_slot`."""
 
     reason: AbstainReason
     until_slot: int
@@ -79,7 +71,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Abstain:
-    """No vote in this epoch."""
+    """Do not vote in this epoch."""
 
     reason: AbstainReason
 
@@ -90,8 +82,8 @@ def record_vote(record: SigningRecord, vote: Vote) -> SigningRecord:
     Raises
     ------
     WouldBeSlashable
-        Where the vote's target does not rise or its source falls. The very vote that was signed last may be
-        signed again: it is the same signature.
+        If the target does not rise or the source falls. Repeating the last vote is safe, because it gives the
+        same signature.
     """
     last = record.vote
     if vote == last:
@@ -111,54 +103,26 @@ def record_proposal(record: SigningRecord, slot: int) -> SigningRecord:
     Raises
     ------
     WouldBeSlashable
-        Where a block for this slot or a later one has been signed.
+        If a block for this slot or a later one has been signed.
     """
     if slot <= record.proposed_slot:
         raise WouldBeSlashable(f"a block for slot {slot} after one for slot {record.proposed_slot}")
     return replace(record, proposed_slot=slot)
 
 
-def encode_record(record: SigningRecord) -> bytes:
-    """Return the record's RLP: ``[source_epoch, proposed_slot, vote]``, with ``[]`` for no vote."""
-    vote: list[rlp.RlpItem] = [] if record.vote is None else vote_fields(record.vote)
-    return rlp.encode([integer_to_bytes(record.source_epoch), integer_to_bytes(record.proposed_slot), vote])
-
-
-def decode_record(data: bytes) -> SigningRecord:
-    """Read a record that was kept.
-
-    Raises
-    ------
-    InvalidMessage
-        Where the bytes are none, or contradict themselves: a miner must not sign on such a record.
-    """
-    reader = Reader.open(data, "signing record", max_bytes=RECORD_BYTES_MAX)
-    source_epoch = reader.integer("source_epoch", 64)
-    proposed_slot = reader.integer("proposed_slot", 64)
-    inner = reader.list("vote")
-    vote = None if inner.at_end else read_vote(inner)
-    inner.close()
-    reader.close()
-    if source_epoch != (vote.source.epoch if vote else 0):
-        raise FieldOutOfRange(f"signing record: source_epoch {source_epoch} is not that of the last vote")
-    return SigningRecord(vote, source_epoch, proposed_slot)
-
-
 def due_tally(
     parameters: ChainParameters, head_root: Hash32, head_slot: int, state: FinalityState, epoch: int
 ) -> Tally | None:
-    """Return the target, source and voting set of an epoch on the chain of a head (protocol 4.7).
+    """Return the target, source and voting set of an epoch on the head's chain (protocol 4.7).
 
     Parameters
     ----------
-    parameters
-        The chain's.
     head_root, head_slot
-        The head, not younger than the epoch.
+        The head block. Its slot must be in `epoch` or earlier.
     state
-        Finality after the head.
+        Finality state after the head.
     epoch
-        Which.
+        Target epoch of the vote.
 
     Returns
     -------
@@ -170,33 +134,31 @@ def due_tally(
 
 
 def without_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> SigningRecord:
-    """Return what a miner must suppose of its votes where the record of them is lost (protocol 4.7, 4.8).
+    """Return a safe substitute for a lost signing record (protocol 4.7, 4.8).
 
-    Every earlier vote's target is of an epoch before `before_epoch`, and its source of one before that: see
-    `latest_source`. Every source is a justified checkpoint that the miner knew, too: a first vote from the
-    highest one that is known surrounds none of them either, if that is known here which was known then.
+    Two bounds limit the sources of earlier votes. Their targets precede `before_epoch`, so their sources are
+    at most `latest_source`. Each source was also a justified checkpoint, so it is at most the highest known
+    one, provided that the node has recovered the checkpoints that it knew. A vote from the lower of these
+    bounds surrounds no earlier vote.
 
     Parameters
     ----------
     blocks, final
-        As in fork choice. Blocks that are not viable count.
+        Known blocks, including unviable ones, and the node's final checkpoint.
     before_epoch
-        The first epoch whose vote is certain not to have been signed.
+        The first epoch in which the miner certainly has not voted.
     """
     known = highest_justified(blocks, final, ()).epoch
     return SigningRecord(source_epoch=min(known, latest_source(before_epoch)))
 
 
 def latest_source(before_epoch: int) -> int:
-    """Return the latest source that a vote for a target before an epoch can have (protocol 4.7)."""
+    """Return the highest possible source epoch of a vote for a target before an epoch (protocol 4.7)."""
     return max(before_epoch - 2, 0)
 
 
-def unsettled_ancestors(blocks: Blocks, final: Checkpoint, target: Hash32) -> frozenset[Hash32]:
-    """Return the blocks from above the final one to the target, whose certificates a voter answers for.
-
-    Protocol 4.5.
-    """
+def unfinalised_ancestors(blocks: Blocks, final: Checkpoint, target: Hash32) -> frozenset[Hash32]:
+    """Return the target and its non-final ancestors, whose certificates a vote vouches for (protocol 4.5)."""
     above = takewhile(lambda node: node.root != final.root, ancestors(blocks, target))
     return frozenset(node.root for node in above)
 
@@ -213,28 +175,22 @@ def decide_vote(
     unchecked: Collection[Hash32],
     record: SigningRecord,
 ) -> Cast | Wait | Abstain:
-    """Decide about this epoch's vote (protocol 4.5, 4.7).
+    """Decide whether to vote in this epoch (protocol 4.5, 4.7).
 
     Parameters
     ----------
-    parameters
-        The chain's.
     slot
-        The current one.
+        The current slot by the node's clock.
     tally
-        `due_tally` of the head.
+        Result of `due_tally` for the head.
     voter
-        Whether the miner has a row in the snapshot of the tally's ``voting_epoch`` and is not in jail.
+        Whether the miner is in the snapshot of the tally's ``voting_epoch`` and not in jail.
     blocks, final, refuted
-        As in fork choice.
+        See `noria.consensus.fork_choice.unviable`.
     unchecked
-        Blocks whose certificates are still being checked.
+        Blocks whose certificate checks are still pending.
     record
-        What the miner has signed so far.
-
-    Returns
-    -------
-    Cast, Wait or Abstain
+        The miner's current signing record.
     """
     if tally is None:
         return Abstain(AbstainReason.NO_VOTE_IN_EPOCH_0)
@@ -246,7 +202,7 @@ def decide_vote(
     if tally.target.root in unviable(blocks, final, refuted):
         return Abstain(AbstainReason.TARGET_REFUTED)
     last_wait = last_waiting_slot(parameters, epoch)
-    if slot < last_wait and not unsettled_ancestors(blocks, final, tally.target.root).isdisjoint(unchecked):
+    if slot < last_wait and not unfinalised_ancestors(blocks, final, tally.target.root).isdisjoint(unchecked):
         return Wait(AbstainReason.CHECKS_PENDING, last_wait)
     try:
         return Cast(tally.vote, record_vote(record, tally.vote))

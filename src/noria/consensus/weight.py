@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final
 
 from noria.consensus.bitfield import positions_of
-from noria.consensus.parameters import BASIS_POINTS, ChainParameters
+from noria.consensus.parameters import ChainParameters
 from noria.consensus.state import CreditEntry, MinerRecord, StateView
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3
@@ -17,67 +17,22 @@ from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
 SNAPSHOT_TAG: Final = b"noria/snapshot/1"
-FLOOR_STEP: Final = 8
-"""The floor price moves by at most one part in this many per epoch."""
 GRANT_REST: Final = 8
-"""Grants fall to one part in this many."""
+"""A grant falls to ``1 / GRANT_REST`` of its initial value."""
 
 
 class InvalidSnapshot(ValueError):
-    """Rows that are no snapshot: out of order, doubled, empty, or with bounds that contradict each other."""
+    """Snapshot rows are unordered, duplicated, without weight or inconsistent."""
 
 
 class TooManyMiners(ValueError):
     """More rows than ``MAX_MINERS``."""
 
 
-def credit_of_batch(parameters: ChainParameters, batch_weight: int, fee_paid_wei: int, floor_wei: int) -> int:
-    """Return what a batch adds to its miner's ledger, fuel: no more than its protocol fee backs.
-
-    Protocol 4.3.
-
-    ``min(batch weight, protocol fee paid / (FEE · floor))``, rounded down.
-
-    Parameters
-    ----------
-    parameters
-        The chain's.
-    batch_weight
-        Sum of its receipts' weights, fuel.
-    fee_paid_wei
-        Protocol fee paid for it, wei.
-    floor_wei
-        The epoch's floor price, wei per fuel.
-    """
-    return min(batch_weight, fee_paid_wei * BASIS_POINTS // (parameters.fee_basis_points * floor_wei))
-
-
-def next_floor(
-    parameters: ChainParameters, floor_wei: int, paid_in_window_wei: int, credit_in_window: int
-) -> int:
-    """Return the next epoch's floor price, wei per fuel (protocol 4.3).
-
-    It heads for half the mean price of the batches credited in the window, or for ``FLOOR_MIN`` where there
-    were none, in steps of at most an eighth, and is never below ``FLOOR_MIN``.
-
-    Parameters
-    ----------
-    parameters
-        The chain's.
-    floor_wei
-        This epoch's.
-    paid_in_window_wei, credit_in_window
-        Sums of price and of credit over the batches credited in the window.
-    """
-    goal = paid_in_window_wei // (2 * credit_in_window) if credit_in_window else 0
-    step = floor_wei // FLOOR_STEP
-    return max(parameters.floor_min_wei, min(max(goal, floor_wei - step), floor_wei + step))
-
-
 def grant_at(parameters: ChainParameters, grant: int, epoch: int) -> int:
-    """Return what is left of a genesis grant in an epoch, fuel (protocol 4.3).
+    """Return the value of a genesis grant in an epoch, in fuel (protocol 4.3).
 
-    Constant for ``GRANT_EPOCHS``, then falling linearly to an eighth over as many epochs again.
+    It is constant for ``GRANT_EPOCHS``, then falls linearly to an eighth over another ``GRANT_EPOCHS``.
     """
     if parameters.grant_epochs == 0:
         return grant
@@ -86,21 +41,14 @@ def grant_at(parameters: ChainParameters, grant: int, epoch: int) -> int:
 
 
 def bond_cover(parameters: ChainParameters, bond_wei: int) -> int:
-    """Return the weight that a bond covers, fuel (protocol 4.3)."""
+    """Return the weight that a bond covers, in fuel (protocol 4.3)."""
     return bond_wei // parameters.bond_per_weight_wei
 
 
-def capacity_cover(parameters: ChainParameters, bond_wei: int) -> int:
-    """Return the most capacity that a bond covers, fuel per epoch; 0 below ``BOND_MIN`` (protocol 5.1)."""
-    return bond_wei // parameters.bond_per_capacity_wei if bond_wei >= parameters.bond_min_wei else 0
-
-
 def window(parameters: ChainParameters, epoch: int) -> tuple[int, int]:
-    """Return the first and last epoch whose credit counts in an epoch: ``e-1-WINDOW`` to ``e-2``.
+    """Return the first and last epoch whose credit counts: ``e-1-WINDOW`` and ``e-2`` (protocol 4.3).
 
-    Protocol 4.3.
-
-    Snapshots 0 and 1 are taken from genesis like that of epoch 2, so that genesis work counts from the start.
+    Snapshots 0 and 1 use the window of epoch 2, so genesis work counts from the start.
     """
     last = max(epoch - 2, 0)
     return max(last + 1 - parameters.window_epochs, 0), last
@@ -119,18 +67,18 @@ class SnapshotRow:
     Parameters
     ----------
     miner, bls_key
-        Who.
+        The miner's address and signing key.
     lo, hi
-        Cumulative credit before and at the end of the window.
+        Cumulative credit before the window and at its end, in fuel.
     weight
-        ``w``: `grant` and what of the credit the bond covers.
+        ``w``: the grant plus the credit that the bond covers, in fuel.
     grant
-        The genesis grant's part of it.
+        The part of `weight` that comes from the genesis grant.
 
     Raises
     ------
     InvalidSnapshot
-        Where these contradict each other.
+        If the values are inconsistent or the weight is 0.
     """
 
     miner: Address
@@ -152,24 +100,22 @@ class SnapshotRow:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """Who may win and vote in an epoch, and with what weight (protocol 4.3).
+    """The miners that may propose and vote in an epoch, with their weights (protocol 4.3).
 
     Parameters
     ----------
-    epoch
-        Which.
     rows
-        By address, ascending. Bitfields of votes follow this order.
+        One row per miner, in ascending order of address. Vote bitfields use this order.
 
     Attributes
     ----------
     total_weight
-        ``W``.
+        ``W``: the sum of all weights, in fuel.
 
     Raises
     ------
     InvalidSnapshot
-        Where the rows are out of order.
+        If the rows are out of order.
     """
 
     epoch: int
@@ -180,30 +126,27 @@ class Snapshot:
     def __post_init__(self) -> None:
         for left, right in pairwise(self.rows):
             if left.miner >= right.miner:
-                raise InvalidSnapshot(f"miner 0x{right.miner.hex()} stands after 0x{left.miner.hex()}")
+                raise InvalidSnapshot(f"miner 0x{right.miner.hex()} must come before 0x{left.miner.hex()}")
         object.__setattr__(self, "total_weight", sum(row.weight for row in self.rows))
         object.__setattr__(self, "_positions", {row.miner: i for i, row in enumerate(self.rows)})
 
     def position(self, miner: Address) -> int | None:
-        """Return a miner's place in bitfields, `None` for one without weight (protocol 4.7)."""
+        """Return a miner's index in vote bitfields, or `None` if it has no weight (protocol 4.7)."""
         return self._positions.get(miner)
 
     def row(self, miner: Address) -> SnapshotRow | None:
-        """Return a miner's row, `None` for one without weight (protocol 4.3)."""
+        """Return a miner's row, or `None` if it has no weight (protocol 4.3)."""
         position = self._positions.get(miner)
         return None if position is None else self.rows[position]
 
     def weight_of(self, bits: int) -> int:
-        """Return the weight of the rows whose bit is set (protocol 4.7); others weigh nothing."""
+        """Return the total weight of the selected rows, ignoring bits without a row (protocol 4.7)."""
         count = len(self.rows)
         return sum(self.rows[position].weight for position in positions_of(bits) if position < count)
 
 
-def awake(parameters: ChainParameters, state: StateView, record: MinerRecord) -> bool:
-    """Tell whether a miner has given a sign of life in its last ``LEAK`` epochs in the voting set.
-
-    Protocol 4.3.
-    """
+def is_active(parameters: ChainParameters, state: StateView, record: MinerRecord) -> bool:
+    """Return whether a miner was active within its last ``LEAK`` epochs in the voting set (protocol 4.3)."""
     silent = state.voting_epochs_since(record.miner, record.sign_of_life_epoch)
     return silent < parameters.leak_epochs
 
@@ -215,26 +158,23 @@ def snapshot_row(
 
     Parameters
     ----------
-    parameters
-        The chain's.
     state
-        After the last block of epoch ``epoch - 2``, or genesis.
+        The snapshot's source state; see `take_snapshot`.
     record
-        The miner in that state.
+        The miner's record in that state.
     grant
-        Its genesis grant, 0 without one.
-    epoch
-        The snapshot's epoch.
+        Its genesis grant in fuel; 0 if it has none.
 
     Returns
     -------
     SnapshotRow or None
-        `None` where it has no weight, sleeps, or is in jail. Below ``BOND_MIN`` it has none, also of a grant:
-        who takes its bond out is gone from all voting sets before its place is given away.
+        `None` if the miner has no weight, is inactive, is in jail, or has a bond below ``BOND_MIN``. The last
+        rule also applies to grants, so an exiting miner leaves all voting sets before the registry reuses its
+        index.
     """
     if record.bond_wei < parameters.bond_min_wei or record.jailed(epoch):
         return None
-    if not awake(parameters, state, record):
+    if not is_active(parameters, state, record):
         return None
     first, last = window(parameters, epoch)
     credits = state.credits(record.miner)
@@ -253,24 +193,19 @@ def snapshot_row(
 def take_snapshot(
     parameters: ChainParameters, state: StateView, grants: Mapping[Address, int], epoch: int
 ) -> Snapshot:
-    """Return an epoch's snapshot (protocol 4.3).
+    """Compute an epoch's snapshot (protocol 4.3).
 
     Parameters
     ----------
-    parameters
-        The chain's.
     state
-        After the last block of epoch ``epoch - 2`` (its last ancestor if slots were empty); genesis for
-        epochs 0 and 1.
+        State after the last block before epoch ``epoch - 1``; the genesis state for epochs 0 and 1.
     grants
-        The genesis list, fuel.
-    epoch
-        Which.
+        Genesis grant of each miner, in fuel.
 
     Raises
     ------
     TooManyMiners
-        Where more than ``MAX_MINERS`` have weight.
+        If more than ``MAX_MINERS`` miners have weight.
     """
     rows = []
     for record in sorted(state.miners(), key=lambda record: record.miner):
@@ -283,7 +218,7 @@ def take_snapshot(
 
 
 def snapshot_root(genesis_root: Hash32, snapshot: Snapshot) -> Hash32:
-    """Return what the chain stores of a snapshot, so that nodes can compare theirs (protocol 4.1, 4.3).
+    """Return the snapshot hash that the chain stores, so nodes can compare snapshots (protocol 4.1, 4.3).
 
     ``H("noria/snapshot/1" ‖ genesis_root ‖ rlp(epoch, [miner, bls_key, lo, hi, w, grant]…))``
     """
@@ -299,32 +234,3 @@ def snapshot_root(genesis_root: Hash32, snapshot: Snapshot) -> Hash32:
         for row in snapshot.rows
     ]
     return blake3(SNAPSHOT_TAG + genesis_root + rlp.encode([integer_to_bytes(snapshot.epoch), rows]))
-
-
-def voting_epochs_since(
-    membership: Mapping[int, Snapshot], miner: Address, epoch: int, now: int, enough: int
-) -> int:
-    """Count the epochs after `epoch`, up to `now`, in which a miner was in the voting set.
-
-    Protocol 4.3, 4.7.
-
-    A plain answer to `StateView.voting_epochs_since` for who keeps the voting sets.
-
-    Parameters
-    ----------
-    membership
-        The snapshot that counted votes in each epoch.
-    miner
-        Who.
-    epoch, now
-        Between which epochs; `now` is included.
-    enough
-        Where counting may stop.
-    """
-    count = 0
-    for number in range(now, epoch, -1):
-        if count >= enough:
-            break
-        snapshot = membership.get(number)
-        count += snapshot is not None and snapshot.position(miner) is not None
-    return count

@@ -1,9 +1,8 @@
-"""Strict RLP read by schema: what a peer sends costs no more memory than its own bytes.
+"""A strict, schema-driven RLP reader whose memory use is bounded by the size of the message.
 
-`noria.primitives.rlp.decode` builds the whole tree before anybody looks at it, and a list of empty lists
-costs the reader 64 times what it costs its sender. Here a decoder says which field it expects next and how
-long it may be; nothing is built that was not asked for. What is read is exactly what
-`noria.primitives.rlp.encode` writes.
+`noria.primitives.rlp.decode` builds the whole tree first, so a list of empty lists takes 64 times its encoded
+size in memory. With `Reader`, a decoder states the type and maximum length of each field, and only requested
+fields are allocated. It accepts exactly the encodings that `noria.primitives.rlp.encode` produces.
 """
 
 from __future__ import annotations
@@ -26,49 +25,49 @@ __all__ = [
 ]
 
 _SHORT: Final = 56
-"""Lengths from here on have bytes of their own."""
+"""RLP encodes lengths from this value on in separate bytes."""
 
 
 class InvalidMessage(ValueError):
-    """Bytes that are not the message they should be; base of the errors below."""
+    """The bytes do not encode the expected message. Base class of the errors below."""
 
 
 class EncodingTooLong(InvalidMessage):
-    """More bytes than any message of this kind has."""
+    """The message exceeds the maximum size for its kind."""
 
 
 class NotCanonical(InvalidMessage):
-    """Bytes that are not RLP, or not the one RLP of what they say."""
+    """The bytes are not canonical RLP."""
 
 
 class WrongShape(InvalidMessage):
-    """A field that is missing, one too many, or a list in the place of bytes and the other way round."""
+    """A field is missing, is superfluous, or has the wrong RLP type (list or bytes)."""
 
 
 class FieldTooLong(InvalidMessage):
-    """A field of another length than it has, or longer than it may be."""
+    """A field is longer or shorter than allowed."""
 
 
 class FieldOutOfRange(InvalidMessage):
-    """A number, bit or choice that the field cannot hold."""
+    """A field's value is outside its allowed range."""
 
 
 class TooManyItems(InvalidMessage):
-    """A list with more items than it may have."""
+    """A list has more items than allowed."""
 
 
 @final
 class Reader:
-    """The fields of one RLP list, taken one after the other.
+    """Reads the fields of one RLP list in order.
 
     Parameters
     ----------
     data
-        Bytes from anywhere.
+        Untrusted bytes that contain the list.
     what
         Name of the message, for errors.
     start, end
-        The list's contents within `data`.
+        Offsets of the list's contents in `data`.
 
     Examples
     --------
@@ -78,7 +77,7 @@ class Reader:
     >>> reader.close()
     >>> Reader.open(bytes.fromhex("c3820400"), "pair", max_bytes=2)
     Traceback (most recent call last):
-    noria.consensus.wire.EncodingTooLong: pair: 4 bytes, at most 2 are read
+    noria.consensus.wire.EncodingTooLong: pair: 4 bytes, at most 2 are allowed
     """
 
     __slots__ = ("_at", "_data", "_end", "what")
@@ -88,15 +87,15 @@ class Reader:
 
     @classmethod
     def open(cls, data: bytes, what: str, *, max_bytes: int) -> Reader:
-        """Begin to read a message that is one list and nothing after it.
+        """Open a message that consists of exactly one list.
 
         Raises
         ------
         InvalidMessage
-            Where it is longer than `max_bytes` or no such list.
+            If the message is longer than `max_bytes` or is not a single list.
         """
         if len(data) > max_bytes:
-            raise EncodingTooLong(f"{what}: {len(data)} bytes, at most {max_bytes} are read")
+            raise EncodingTooLong(f"{what}: {len(data)} bytes, at most {max_bytes} are allowed")
         outer = cls(data, what, 0, len(data))
         inner = outer.list(what)
         outer.close()
@@ -104,27 +103,21 @@ class Reader:
 
     @property
     def at_end(self) -> bool:
-        """Whether every field has been taken."""
+        """Whether all fields have been read."""
         return self._at == self._end
 
     def close(self) -> None:
-        """Insist that nothing is left.
-
-        Raises
-        ------
-        WrongShape
-            Where something is.
-        """
+        """Raise `WrongShape` if unread fields remain."""
         if self._at != self._end:
             raise WrongShape(f"{self.what}: {self._end - self._at} bytes are left after the last field")
 
     def blob(self, field: str, *, max_bytes: int, min_bytes: int = 0) -> bytes:
-        """Take a field of bytes.
+        """Read a byte string.
 
         Raises
         ------
         InvalidMessage
-            Where the next field is none, or shorter or longer than it may be.
+            If the next field is not a byte string of `min_bytes` to `max_bytes` bytes.
         """
         is_list, start, end = self._next(field)
         if is_list:
@@ -135,16 +128,16 @@ class Reader:
         return self._data[start:end]
 
     def fixed(self, field: str, size: int) -> bytes:
-        """Take a field of exactly `size` bytes; raise as `blob` does."""
+        """Read a field of exactly `size` bytes. Raises the same errors as `blob`."""
         return self.blob(field, min_bytes=size, max_bytes=size)
 
     def integer(self, field: str, bits: int, *, least: int = 0) -> int:
-        """Take an integer of at most `bits` bits.
+        """Read an integer of at most `bits` bits.
 
         Raises
         ------
         InvalidMessage
-            Where the next field is none, has leading zeros, or is too wide or below `least`.
+            If the next field is not an integer, has leading zeros, is too wide or is below `least`.
         """
         data = self.blob(field, max_bytes=(bits + 7) // 8)
         if data[:1] == b"\x00":
@@ -155,25 +148,19 @@ class Reader:
         return value
 
     def list(self, field: str) -> Reader:
-        """Take a field that is a list, to be read with the reader that comes back.
-
-        Raises
-        ------
-        InvalidMessage
-            Where the next field is none.
-        """
+        """Return a reader for the next field; raise `InvalidMessage` if it is not a list."""
         is_list, start, end = self._next(field)
         if not is_list:
             raise WrongShape(f"{self.what}: {field} is bytes where a list was expected")
         return Reader(self._data, field, start, end)
 
     def lists(self, field: str, *, max_items: int) -> Iterator[Reader]:
-        """Take a field that is a list of lists, and read them one by one.
+        """Read a list of lists and yield a reader for each inner list.
 
         Raises
         ------
         InvalidMessage
-            Where the next field is none, or holds more than `max_items`.
+            If the next field is not a list of lists, or has more than `max_items` items.
         """
         outer, count = self.list(field), 0
         while not outer.at_end:
@@ -185,12 +172,12 @@ class Reader:
             count += 1
 
     def raw(self, field: str, *, max_bytes: int) -> bytes:
-        """Take a field of either kind as it is encoded; the contents of a list are not looked at.
+        """Return the next field's encoding without checking the contents of a list.
 
         Raises
         ------
         InvalidMessage
-            Where it is longer than `max_bytes`.
+            If it is longer than `max_bytes`.
         """
         begin = self._at
         _, _, end = self._next(field)
@@ -201,7 +188,7 @@ class Reader:
         return self._data[begin:end]
 
     def _next(self, field: str) -> tuple[bool, int, int]:
-        """Step over the next item; return whether it is a list, and where its contents begin and end."""
+        """Advance past the next item; return whether it is a list, and the bounds of its contents."""
         data, at, limit = self._data, self._at, self._end
         if at >= limit:
             raise WrongShape(f"{self.what}: {field} is missing")
@@ -220,8 +207,8 @@ class Reader:
                 raise NotCanonical(f"{self.what}: the length of {field} is not canonical RLP")
         end = start + size
         if end > limit:
-            raise NotCanonical(f"{self.what}: {field} reaches past the end of what holds it")
+            raise NotCanonical(f"{self.what}: {field} reaches past the end of its container")
         if not is_list and size == 1 and data[start] < 0x80:
-            raise NotCanonical(f"{self.what}: {field} is a small byte with a length")
+            raise NotCanonical(f"{self.what}: {field} is a byte below 0x80 with a length prefix")
         self._at = end
         return is_list, start, end

@@ -1,1 +1,1 @@
-"""Execution: the chain specification, system contracts, accounts and the mempool around the EVM engine."""
+"""The execution chain around the EVM engine: chain specification, system contracts, accounts and mempool."""

@@ -1,7 +1,7 @@
-"""Accounts that sign: encrypted key files on disk, and the known keys of a development chain.
+"""Signing accounts: encrypted key files, and the well-known keys of a development chain.
 
-A keystore is a folder of files in the Web3 Secret Storage format, version 3, as geth writes them; wallets and
-geth can read each other's. The key derivation is deliberately slow, about a second.
+A keystore is a folder of files in the Web3 Secret Storage format, version 3, which geth and wallets also use.
+Key derivation is deliberately slow: it takes about a second.
 """
 
 import json
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from eth_account import Account
 
 DEV_MNEMONIC: Final = "test test test test test test test test test test test junk"
-"""Known to everybody: whoever sends money to its accounts on a public network loses it."""
+"""This mnemonic is public. Money sent to its accounts on a public network is lost."""
 DEV_ACCOUNTS: Final = 10
 MAX_DEV_ACCOUNTS: Final = 1000
 DERIVATION_PATH: Final = "m/44'/60'/0'/0/{index}"
-"""BIP-44, as wallets derive Ethereum accounts."""
+"""The BIP-44 path that wallets use for Ethereum accounts."""
 
 SCRYPT_N: Final = 262_144
 """Work factor of new key files: 256 MiB of memory for about a second."""
@@ -41,11 +41,11 @@ _FILE_NAME: Final = re.compile(r"UTC--.*--([0-9a-fA-F]{40})")
 
 
 class AccountError(Exception):
-    """Something is wrong with an account or its key file; one line that says what to do."""
+    """An account or its key file is unusable. The one-line message gives the remedy."""
 
 
 class WrongPassword(AccountError):
-    """The password does not open the key file."""
+    """The password does not decrypt the key file."""
 
 
 class EmptyPassword(AccountError):
@@ -61,15 +61,15 @@ class DuplicateAccount(AccountError):
 
 
 class CorruptKeyFile(AccountError):
-    """A key file that is not one, is damaged, or asks for unreasonable work."""
+    """The key file is malformed or damaged, or its work factor is excessive."""
 
 
 class InvalidPrivateKey(AccountError):
-    """Not a private key of secp256k1."""
+    """The value is not a secp256k1 private key."""
 
 
 class InvalidMnemonic(AccountError):
-    """Not a BIP-39 word list."""
+    """The words are not a BIP-39 mnemonic."""
 
 
 class KeystoreUnavailable(AccountError):
@@ -86,25 +86,25 @@ class StoredAccount:
 
 @dataclass(frozen=True, slots=True)
 class DevAccount:
-    """An account whose key everybody knows."""
+    """An account with a publicly known key."""
 
     address: Address
     private_key: bytes
 
     def __repr__(self) -> str:
-        """Leave the key out: representations end in logs."""
+        """Omit the key, because representations end up in logs."""
         return f"DevAccount({checksum_address(self.address)})"
 
 
 class Keystore:
-    """A folder of encrypted key files, one account each.
+    """A folder of encrypted key files, one per account.
 
-    Nothing is kept in memory; several processes may use the same folder.
+    The keystore caches nothing, so several processes can share the folder.
 
     Parameters
     ----------
     directory
-        Created on the first write, readable by its owner alone.
+        Folder of the key files. The first write creates it, readable only by its owner.
     scrypt_n
         Work factor of new files, a power of two.
 
@@ -120,7 +120,7 @@ class Keystore:
         self._scrypt_n = scrypt_n
 
     def list(self) -> list[StoredAccount]:
-        """Return the accounts, oldest file first. Files that are not key files by their name are passed over.
+        """Return the accounts, oldest file first. Skip files that are not named like key files.
 
         Raises
         ------
@@ -143,14 +143,14 @@ class Keystore:
         ]
 
     def create(self, password: str) -> StoredAccount:
-        """Make a new account and write its key file.
+        """Create an account and write its key file.
 
         Raises
         ------
         EmptyPassword, KeystoreUnavailable
         """
         while True:
-            # All but one in 2**128 random words are valid keys.
+            # Only about one in 2**128 random values is an invalid key.
             with suppress(InvalidPrivateKey):
                 return self.import_key(secrets.token_bytes(32), password)
 
@@ -185,14 +185,14 @@ class Keystore:
             if account.address == address:
                 private_key = decrypt_key_file(_read(account.path), password, name=str(account.path))
                 if private_key_address(private_key) != address:
-                    raise CorruptKeyFile(f"{account.path} holds another account's key than its name says")
+                    raise CorruptKeyFile(f"{account.path} holds another account's key: check its name")
                 return private_key
         raise UnknownAccount(
             f"no key file for {checksum_address(Address(address))} in {self._directory}: noria account list"
         )
 
     def _write(self, path: Path, data: bytes) -> None:
-        """Write so that the file is there whole or not at all, and only its owner can read it."""
+        """Write a file atomically, readable only by its owner."""
         temporary: str | None = None
         try:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -221,13 +221,15 @@ def key_address(private_key: bytes) -> Address:
     try:
         return Address(private_key_address(private_key))
     except (InvalidKey, ValueError) as error:
-        raise InvalidPrivateKey("not a private key: 32 bytes, above 0 and below the curve's order") from error
+        raise InvalidPrivateKey(
+            "not a private key: expected 32 bytes, above 0 and below the curve order"
+        ) from error
 
 
 def parse_private_key(text: str) -> bytes:
-    """Read a private key as people paste it: 64 hexadecimal digits, with or without ``0x``.
+    """Parse a private key: 64 hexadecimal digits, with or without ``0x``.
 
-    The message of a failure never shows the text.
+    Error messages never contain the text.
     """
     digits = text.strip().removeprefix("0x")
     if not re.fullmatch(r"[0-9a-fA-F]{64}", digits):
@@ -238,7 +240,7 @@ def parse_private_key(text: str) -> bytes:
 
 
 def decrypt_key_file(data: bytes, password: str, *, name: str = "the key file") -> bytes:
-    """Open the content of a version 3 key file and return the private key.
+    """Decrypt the content of a version 3 key file and return the private key.
 
     Raises
     ------
@@ -252,7 +254,7 @@ def decrypt_key_file(data: bytes, password: str, *, name: str = "the key file") 
             raise WrongPassword(f"wrong password for {name}") from error
         raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
     except Exception as error:
-        # The library meets a damaged file with whatever its parts raise.
+        # For a damaged file, eth_account passes on arbitrary exceptions from its dependencies.
         raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
 
 
@@ -267,7 +269,7 @@ def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> lis
         ``count`` is not within 0 and `MAX_DEV_ACCOUNTS`.
     """
     if not 0 <= count <= MAX_DEV_ACCOUNTS:
-        raise ValueError(f"{count} accounts are asked for, 0 to {MAX_DEV_ACCOUNTS} are possible")
+        raise ValueError(f"cannot derive {count} accounts: choose 0 to {MAX_DEV_ACCOUNTS}")
     _eth_account()
     from eth_account.hdaccount import key_from_seed, seed_from_mnemonic
     from eth_utils.exceptions import ValidationError
@@ -275,16 +277,16 @@ def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> lis
     try:
         seed = seed_from_mnemonic(mnemonic, "")
     except (ValidationError, ValueError) as error:
-        raise InvalidMnemonic("the mnemonic is not one of BIP-39: check its words and their order") from error
+        raise InvalidMnemonic("invalid BIP-39 mnemonic: check its words and their order") from error
     keys = [bytes(key_from_seed(seed, DERIVATION_PATH.format(index=index))) for index in range(count)]
     return [DevAccount(key_address(key), key) for key in keys]
 
 
 def _eth_account() -> "type[Account]":
-    """Import the library where it is needed: it takes most of a second.
+    """Import eth_account lazily, because the import takes almost a second.
 
-    One of its parts raises the recursion limit of the whole process a hundredfold. Deeply nested input from
-    outside would then end the process where it should raise `RecursionError`, so the limit is put back.
+    One of its dependencies raises the process's recursion limit a hundredfold. Deeply nested untrusted input
+    would then crash the process instead of raising `RecursionError`, so this function restores the limit.
     """
     limit = sys.getrecursionlimit()
     try:
@@ -294,7 +296,7 @@ def _eth_account() -> "type[Account]":
     return Account
 
 
-# ---------------------------------------------------------------- key files from outside
+# ---------------------------------------------------------------- untrusted key files
 
 
 class _Crypto(msgspec.Struct):
@@ -318,7 +320,7 @@ def _read(path: Path) -> bytes:
 
 
 def _check_key_file(data: bytes, name: str) -> None:
-    """Refuse what is no key file, and work factors that would take the machine's memory or hours."""
+    """Reject malformed key files, and work factors that would exhaust memory or take hours."""
     if len(data) > MAX_KEY_FILE_BYTES:
         raise CorruptKeyFile(f"{name} is larger than {MAX_KEY_FILE_BYTES} bytes: not a key file")
     try:
@@ -328,7 +330,7 @@ def _check_key_file(data: bytes, name: str) -> None:
     except (ValueError, RecursionError) as error:
         raise CorruptKeyFile(f"{name} is not a version 3 key file: {_one_line(error)}") from error
     if file.version != 3:
-        raise CorruptKeyFile(f"{name} is of version {file.version}: only version 3 is read")
+        raise CorruptKeyFile(f"{name} has version {file.version}: only version 3 is supported")
     parameters = file.crypto.kdfparams
     if file.crypto.kdf == "scrypt":
         n, r, p = (_positive(parameters, key, name) for key in ("n", "r", "p"))
@@ -338,7 +340,7 @@ def _check_key_file(data: bytes, name: str) -> None:
         if (rounds := _positive(parameters, "c", name)) > _MAX_PBKDF2_ROUNDS:
             raise CorruptKeyFile(f"{name} asks for too much work (pbkdf2 c={rounds})")
     else:
-        raise CorruptKeyFile(f"{name} uses the key derivation {_one_line(file.crypto.kdf)}: not known")
+        raise CorruptKeyFile(f"{name} uses the unsupported key derivation {_one_line(file.crypto.kdf)}")
     if not 32 <= _positive(parameters, "dklen", name) <= 1024:
         raise CorruptKeyFile(f"{name} has a dklen that is not within 32 and 1024")
 

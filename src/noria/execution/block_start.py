@@ -1,7 +1,7 @@
-"""What a drawn block tells `Consensus` at its start (protocol 4.1).
+"""The arguments of `Consensus.begin_slot`, the system call that starts a block (protocol 4.1).
 
-Every node derives it from the block and the state after its parent, and compares what follows from it with
-the state root; so it is not part of the block.
+The call is not part of the block. Every node derives it from the block and the state after the parent, and
+the state root confirms the result.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.types import BLS_SIGNATURE_BYTES, HASH_BYTES, Address, BlsSignature, Hash32
 
 GUILTY_MAX: Final = 16
-"""Most miners that one block punishes; evidence against more of them stays good for later blocks."""
-SLEEPER_WORDS_MAX: Final = 128
-"""Most words in which miners fall asleep at once; those above follow in the next epoch."""
+"""Maximum miners that one block slashes. Evidence against further miners stays valid for later blocks."""
+INACTIVE_WORDS_MAX: Final = 128
+"""Maximum bitfield words of newly inactive miners per call. Higher words follow in the next epoch."""
 WORD_BITS: Final = 256
 WORDS_MAX: Final = 256
 _TYPES: Final = (
@@ -35,16 +35,16 @@ _SELECTOR: Final = keccak256(f"begin_slot({','.join(_TYPES)})".encode())[:4]
 
 @dataclass(frozen=True, slots=True)
 class Ballot:
-    """The votes of a block for one target epoch.
+    """A block's votes for one target epoch.
 
     Parameters
     ----------
     epoch
-        The target's.
+        Epoch of the target checkpoint.
     voters
-        Bit i: the miner with index i in `MinerRegistry` has voted.
+        Bit i is set if the miner with index i in `MinerRegistry` voted.
     justified
-        Whether its target has more than two thirds of the weight with these votes, or had before.
+        Whether the target has more than two thirds of the weight, counting these and earlier votes.
     """
 
     epoch: int
@@ -54,30 +54,33 @@ class Ballot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SlotStart:
-    """What a drawn block tells `Consensus`, checked by the node.
+    """The arguments of `Consensus.begin_slot`, already validated by the node.
 
     Raises
     ------
     ValueError
-        Where a field does not fit.
+        If a field is out of range or has the wrong length.
     """
 
     prev_randao: Hash32
-    """Of the block."""
+    """The block's prevRandao."""
     vrf_proof: BlsSignature
-    """Which won the slot."""
+    """The lottery proof that won the slot."""
     snapshot_roots: tuple[Hash32, ...] = ()
-    """In the first block of an epoch e after one of epoch p: of the snapshots ``max(p + 2, e - 1)`` to
-    ``e + 1``; in the chain's first block ``max(0, e - 1)`` to ``e + 1``."""
+    """Roots of snapshots ``max(p + 2, e - 1)`` to ``e + 1``, if the block is the first of epoch e and its
+    parent is in epoch p. In the chain's first block the range starts at ``max(0, e - 1)``.
+    """
     members: tuple[int, ...] = ()
-    """In the first block of an epoch e after one of epoch p: who may vote in ``max(p + 1, e - 1)`` to e; bits
-    by index."""
+    """Voting sets of epochs ``max(p + 1, e - 1)`` to e as bitfields by registry index, if the block is the
+    first of epoch e and its parent is in epoch p.
+    """
     newly_inactive: int = 0
     """In the first block of an epoch: `ConsensusState.newly_inactive` of the parent's state."""
     votes: tuple[Ballot, ...] = ()
-    """At most one for each of the two latest epochs."""
+    """At most one ballot for each of the two latest epochs."""
     guilty: tuple[Address, ...] = ()
-    """Whom the evidence convicts, ascending; those after the first `GUILTY_MAX` are left for later blocks."""
+    """Convicted miners in ascending order. The call takes the first `GUILTY_MAX`; later blocks take the rest.
+    """
 
     def __post_init__(self) -> None:
         """Check lengths."""
@@ -93,7 +96,7 @@ class SlotStart:
             self.vrf_proof,
             self.snapshot_roots,
             [bit_words(bits) for bits in self.members],
-            [(w, word) for w, word in enumerate(bit_words(self.newly_inactive)) if word][:SLEEPER_WORDS_MAX],
+            [(w, word) for w, word in enumerate(bit_words(self.newly_inactive)) if word][:INACTIVE_WORDS_MAX],
             [(ballot.epoch, bit_words(ballot.voters), ballot.justified) for ballot in self.votes],
             self.guilty[:GUILTY_MAX],
         )
@@ -105,14 +108,16 @@ class SlotStart:
 
 
 def bit_words(bits: int) -> list[int]:
-    """Cut a set of indices into words as the contracts keep them: bit i of word w is index 256·w + i.
+    """Split a bitfield into the contracts' words: bit i of word w is index 256·w + i.
 
     Raises
     ------
     ValueError
-        Where an index is beyond 65,535.
+        If an index is beyond 65,535.
     """
     if not 0 <= bits < 1 << WORD_BITS * WORDS_MAX:
-        raise ValueError(f"a set of indices up to {bits.bit_length()} has more than {WORD_BITS * WORDS_MAX}")
+        raise ValueError(
+            f"a bitfield of {bits.bit_length()} bits exceeds the limit of {WORD_BITS * WORDS_MAX}"
+        )
     data = bits.to_bytes((bits.bit_length() + WORD_BITS - 1) // WORD_BITS * 32, "little")
     return [int.from_bytes(data[at : at + 32], "little") for at in range(0, len(data), 32)]

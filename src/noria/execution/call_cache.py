@@ -1,8 +1,7 @@
-"""Answers of contracts that need not be asked again, block after block.
+"""A cache for view calls to the system contracts.
 
-What a view returns that reads only storage of certain contracts, is the same as long as their storage roots
-are. Most blocks register nobody and credit nothing, so that most of what is asked about miners and their work
-has been answered before.
+A view that reads only contract storage returns the same result as long as the storage roots are unchanged.
+Most blocks register no miner and credit no batch, so most queries about miners and their work hit the cache.
 """
 
 from __future__ import annotations
@@ -20,17 +19,17 @@ READS: Final[dict[Address, tuple[Address, ...]]] = {
     MINER_REGISTRY: (MINER_REGISTRY,),
     WORK_LEDGER: (WORK_LEDGER, SETTLEMENT),
 }
-"""Of these contracts views are asked that read the storage of those, and nothing else."""
+"""For each cached contract, the contracts whose storage its views read. Cached views read nothing else."""
 KEPT_MAX: Final = 4_096
 KEPT_BYTES_MAX: Final = 16 << 20
 BLOCKS_MAX: Final = 512
-"""Blocks whose storage roots are remembered."""
+"""Maximum (block, contract) pairs with cached storage roots."""
 
 Value = TypeVar("Value")
 
 
-class Engine(Protocol):
-    """What is needed of `noria._core.Engine`."""
+class CallEngine(Protocol):
+    """The part of `noria._core.Engine` that the cache uses."""
 
     def account(self, block_hash: bytes, address: bytes) -> Account:
         """Return an account after a block."""
@@ -46,17 +45,9 @@ class _Request(msgspec.Struct):
 
 
 class KeptAnswers:
-    """Reads the contracts of a chain, and keeps what they answer: a `StateReader` for `ConsensusState`.
+    """A caching `StateReader` for `ConsensusState`. Any thread may use it."""
 
-    Any thread may use it.
-
-    Parameters
-    ----------
-    engine
-        The chain's.
-    """
-
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: CallEngine) -> None:
         self._engine = engine
         self._decoder = msgspec.json.Decoder(_Request)
         self._roots: OrderedDict[tuple[bytes, Address], bytes] = OrderedDict()
@@ -64,7 +55,7 @@ class KeptAnswers:
         self._bytes = 0
 
     def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:
-        """Run a call on the state after a block, or return what it gave on the same state before."""
+        """Run a call on the state after a block, or return its cached result for the same storage."""
         to = Address(bytes.fromhex(self._decoder.decode(request).to[2:]))
         if to not in READS:
             return self._engine.call(block_hash, request, gas_cap=gas_cap)
@@ -72,33 +63,33 @@ class KeptAnswers:
         found = self._answers.get(key)
         if found is None:
             found = self._engine.call(block_hash, request, gas_cap=gas_cap)
-            self._keep(key, found)
+            self._store(key, found)
         return found
 
     def _root(self, block_hash: bytes, contract: Address) -> bytes:
-        """Return what everything that the contract's views read hangs on."""
+        """Return the concatenated storage roots that the contract's views depend on."""
         found = self._roots.get((block_hash, contract))
         if found is None:
             account = self._engine.account
             found = b"".join(account(block_hash, read).storage_root for read in READS[contract])
             self._roots[block_hash, contract] = found
             while len(self._roots) > BLOCKS_MAX:
-                self._forget(self._roots)
+                self._evict_oldest(self._roots)
         return found
 
-    def _keep(self, key: tuple[bytes, bytes], answer: CallResult) -> None:
-        self._answers[key] = answer
-        self._bytes += len(answer.output)
+    def _store(self, key: tuple[bytes, bytes], result: CallResult) -> None:
+        self._answers[key] = result
+        self._bytes += len(result.output)
         while len(self._answers) > KEPT_MAX or self._bytes > KEPT_BYTES_MAX:
-            gone = self._forget(self._answers)
-            if gone is None:
+            evicted = self._evict_oldest(self._answers)
+            if evicted is None:
                 return
-            self._bytes -= len(gone.output)
+            self._bytes -= len(evicted.output)
 
     @staticmethod
-    def _forget(kept: OrderedDict[Any, Value]) -> Value | None:
-        # Another thread may have taken the last one.
+    def _evict_oldest(entries: OrderedDict[Any, Value]) -> Value | None:
+        # Another thread may have removed the last entry.
         try:
-            return kept.popitem(last=False)[1]
+            return entries.popitem(last=False)[1]
         except KeyError:
             return None

@@ -1,4 +1,4 @@
-"""The chain of one node: the engine and the mempool joined, with one writer."""
+"""The execution chain: engine and mempool behind a single writer."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ from noria.execution.transaction_admission import Outcome, TransactionAdmission
 from noria.execution.writer import EXTEND, ChainWriter, Extend, StoredHeadChange
 
 TRANSFER_GAS: Final = 21_000
-"""No transaction takes less."""
+"""Minimum gas of any transaction."""
 TRANSACTION_GAS_CAP: Final = 2**24
-"""EIP-7825."""
+"""Maximum gas limit of one transaction (EIP-7825)."""
 _SPARE_CANDIDATES: Final = 64
-"""Candidates beyond what fits, for those that turn out to be invalid."""
+"""Extra candidates for a block, to replace those that turn out to be invalid."""
 
 T = TypeVar("T")
 
@@ -45,39 +45,39 @@ _log = structlog.get_logger(__name__)
 
 
 class ExecutionChain:
-    """Engine and mempool of one chain; everything that changes them passes through here, one after the other.
+    """The engine and mempool of one chain. All changes pass through this class, one at a time.
 
-    All methods belong to one event loop. What takes long runs in threads: one that writes, some that read.
+    Call all methods from one event loop. Slow operations run in threads: one writer and several readers.
 
     Parameters
     ----------
     engine
-        Open; it is not closed by the chain.
+        An open engine. The caller closes it.
     spec
-        Of this chain.
+        The specification that the engine was opened with.
     limits
-        Of the mempool; by default those of a development chain.
+        Mempool limits; `dev_limits` by default.
     automine
-        Make a block as soon as transactions are pending.
+        Whether to mine a block as soon as transactions are pending.
     block_time_seconds
-        Make a block at this pace instead; ``None`` for automine or, without it, only by `mine`.
+        Mine at this interval instead. With ``None`` and no automine, only `mine` produces blocks.
     clock
-        Wall clock, Unix seconds.
+        Returns the wall-clock time in Unix seconds.
     expiry_period_seconds
-        How often transactions behind old nonce gaps are looked for.
+        Interval between sweeps for expired gapped transactions.
 
     Attributes
     ----------
     pool_head
-        The head that the mempool has followed: `head`, except while a change of it is under way.
+        The head that the mempool reflects. It equals `head`, except during a head change.
     events
         Subscriptions to heads and pending transactions.
     production_error
-        Why the last attempt to make a block failed, ``None`` if it did not.
+        The error of the last attempt to mine a block; ``None`` if it succeeded.
 
     Examples
     --------
-    >>> async def use(chain: Chain, raw: bytes) -> None:
+    >>> async def use(chain: ExecutionChain, raw: bytes) -> None:
     ...     async with chain:
     ...         (outcome,) = await chain.submit([raw])
     ...         if isinstance(outcome, bytes):
@@ -120,10 +120,10 @@ class ExecutionChain:
         self._writes: set[asyncio.Task[Any]] = set()
         self._stopped = False
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ life cycle
 
     async def start(self) -> None:
-        """Begin to admit transactions and to make blocks."""
+        """Start the background tasks."""
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._admission.run(), name="chain-admission"),
@@ -133,7 +133,7 @@ class ExecutionChain:
             self._tasks.append(loop.create_task(self._producer.run(), name="chain-production"))
 
     async def stop(self) -> None:
-        """Finish the write that is under way and stop; events end with ``"chain-stopped"``."""
+        """Finish pending writes and stop. Subscriptions end with ``"chain-stopped"``."""
         if self._stopped:
             return
         self._stopped = True
@@ -142,7 +142,7 @@ class ExecutionChain:
         await asyncio.gather(*self._tasks, *self._writes, return_exceptions=True)
         self._waiters.failed(ChainStopped())
         self.events.close("chain-stopped")
-        # Off the loop: a long read may have to end first.
+        # Shut down in a thread, because a long read may still be running.
         await asyncio.to_thread(self._writing.shutdown)
         await asyncio.to_thread(self._readers.shutdown)
 
@@ -158,12 +158,12 @@ class ExecutionChain:
     # ------------------------------------------------------------ transactions
 
     async def submit(self, raws: Sequence[bytes]) -> list[Outcome]:
-        """Decode network-encoded transactions and add them to the mempool.
+        """Decode raw transactions and add them to the mempool.
 
         Returns
         -------
         list
-            For each, in order, its hash or the `RejectedTransaction` that says why it was not accepted.
+            For each transaction, in order, its hash or a `RejectedTransaction` with the reason.
         """
         self._check_running()
         return await self._admission.submit(raws=raws)
@@ -179,11 +179,11 @@ class ExecutionChain:
         Raises
         ------
         RejectedTransaction
-            It left the mempool without being mined; this says why.
+            If the transaction left the mempool without being mined.
         TransactionNotMined
-            Not within this time.
+            If the timeout expires.
         NoriaError
-            No block can be made at present, for example `StoreFull`.
+            If block production fails, for example with `StoreFull`.
         """
         found = self.engine.transaction_location(tx_hash)
         if found is not None:
@@ -198,41 +198,41 @@ class ExecutionChain:
             raise ChainStopped()
 
     def admitted(self, executable: list[Transaction]) -> None:
-        """Tell subscribers about transactions that became executable, and the producer that there is work."""
+        """Announce newly executable transactions, and notify the waiters of dropped ones."""
         if executable:
             self.events.pending.publish(PendingEvent(executable))
             if self._producer is not None:
                 self._producer.wake()
-        self._tell_departed()
+        self._notify_departed()
 
     # ------------------------------------------------------------ reading
 
     @property
     def head(self) -> Header:
-        """Header of the canonical head, never older than what any other read has shown."""
-        # A block can be read from the moment it is stored, a little before the mempool has followed it.
+        """Header of the canonical head. It is never older than the result of any other read."""
+        # A block is readable as soon as it is stored, shortly before the mempool is updated.
         return self.engine.head if self._changing else self.pool_head
 
     async def read(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function of the engine that may take long, in a thread."""
+        """Run a slow engine read in a reader thread."""
         return await asyncio.get_running_loop().run_in_executor(self._readers, function, *arguments)
 
     # ------------------------------------------------------------ blocks
 
     async def mine(self, timestamp: int | None = None) -> Header:
-        """Make one block now with what is pending, empty if nothing is, and return its header.
+        """Mine a block with the pending transactions, if any, and return its header.
 
         Parameters
         ----------
         timestamp
-            Unix seconds, later than the parent's; by default the chain's clock.
+            Block time in Unix seconds, later than the parent's; the chain's clock by default.
 
         Raises
         ------
         InvalidTimestamp
-            The chain cannot take this time.
+            If the timestamp is too early or too large.
         StoreError
-            The block could not be stored; the chain is as before.
+            If storing the block fails. The chain is then unchanged.
         """
         header, _ = await self._exclusive(self._mine(timestamp, empty=True))
         return header
@@ -240,51 +240,51 @@ class ExecutionChain:
     async def import_block(
         self, rlp: bytes, system_calls: Iterable[tuple[bytes, bytes]] = (), *, make_head: bool | None = None
     ) -> Header:
-        """Check, execute and store a block made elsewhere.
+        """Validate, execute and store a block from another node.
 
         Parameters
         ----------
         rlp
-            The block as Ethereum encodes it.
+            The block in Ethereum's encoding.
         system_calls
-            The calls at its start, as its proposer made them.
+            The (contract, input) calls that the proposer made at the start of the block.
         make_head
-            Whether it becomes the head; by default if its chain is longer than the present one.
+            Whether the block becomes the head. By default it does if its chain is longer.
 
         Raises
         ------
         InvalidBlock
-            It breaks a rule.
+            If the block breaks a rule.
         UnknownBlock
-            Its parent is not here.
+            If its parent is not stored.
         StoreError
-            It could not be stored; the chain is as before.
+            If storing the block fails. The chain is then unchanged.
         """
         return await self._exclusive(self._import(rlp, tuple(system_calls), make_head))
 
     async def revert_to(self, block_hash: bytes) -> None:
-        """Make a stored block the head again, as if what came after had not happened.
+        """Rewind the head to a stored block.
 
-        The transactions of the blocks taken back are forgotten; those that wait are checked anew.
+        This discards the transactions of the removed blocks and revalidates the pending ones.
 
         Raises
         ------
         UnknownBlock
-            There is no such block.
+            If the block is not stored.
         """
         await self._exclusive(self._revert(block_hash))
 
     async def build(self, attributes: BlockAttributes, *, deadline_seconds: float) -> ExecutedBlock:
-        """Execute what is pending as a child of the head; nothing is stored.
+        """Build a child of the head from pending transactions, without storing it.
 
-        Candidates that turn out to be invalid leave the mempool.
+        The mempool drops candidates that turn out to be invalid.
 
         Parameters
         ----------
         attributes
-            What the proposer decides.
+            The header fields and system calls that the proposer chooses.
         deadline_seconds
-            When to stop taking in transactions.
+            Time after which the build adds no more transactions.
         """
         parent = self.pool_head
         candidates = self.mempool.candidates(
@@ -299,73 +299,73 @@ class ExecutionChain:
         return built
 
     async def store(self, block: ExecutedBlock) -> Header:
-        """Store a block that was built here; it becomes the head if it extends the present one."""
+        """Store a locally built block. It becomes the head if it extends the current head."""
         return await self._exclusive(self._store(block))
 
     async def execute(self, rlp: bytes, system_calls: Iterable[tuple[bytes, bytes]]) -> Header:
-        """Check, execute and store a block made elsewhere; it becomes the head if it extends the present one.
+        """Validate, execute and store a block. It becomes the head only if it extends the current head.
 
-        Which of several branches is the head is not decided here: see `switch_to`. Raises as `import_block`.
+        Use `switch_to` to change branches. Raises the same errors as `import_block`.
         """
         return await self._exclusive(self._import(rlp, tuple(system_calls), EXTEND))
 
     async def writing(self, work: Callable[[ChainWriter], T]) -> T:
-        """Run something in the thread that writes, alone. It must not change the head: see `switch_to`."""
+        """Run `work` exclusively in the writer thread. It must not change the head: use `switch_to`."""
         return await self._exclusive(self._write(work, self._writer))
 
     async def switch_to(self, block_hash: bytes) -> None:
-        """Make a stored block the head; transactions of the blocks taken back wait again.
+        """Make a stored block the head, and return the removed blocks' transactions to the mempool.
 
         Raises
         ------
         UnknownBlock
-            There is no such block.
+            If the block is not stored.
         """
         await self._exclusive(self._switch(block_hash))
 
     async def relax(self) -> None:
-        """Let blocks be stored without waiting for the disk, until `settle`; for many that others have.
+        """Store blocks without syncing to disk until `settle`. Use it for bulk imports from peers.
 
-        A killed process loses nothing by it. Should the machine stop meanwhile, the engine does not open
-        again: see `noria.chain.recovery.open_engine`.
+        Killing the process loses no data. If the machine crashes meanwhile, the engine refuses to open: see
+        `noria.chain.recovery.open_engine`.
         """
         await self._write(self.engine.relax)
 
     async def settle(self) -> None:
-        """Bring all blocks to the disk, and let each wait for it again."""
+        """Sync all blocks to disk, and sync after each block from now on."""
         await self._write(self.engine.settle)
 
     # ------------------------------------------------------------ time
 
     @property
     def now(self) -> int:
-        """The chain's time in Unix seconds: the wall clock and what it was moved by."""
+        """The chain's time in Unix seconds: the wall clock plus the offset."""
         return self._clock.now()
 
     def increase_time(self, seconds: int) -> int:
-        """Move the chain's clock forward; return by how many seconds it is ahead now.
+        """Advance the chain's clock and return its total offset in seconds.
 
         Raises
         ------
         InvalidTimestamp
-            ``seconds`` is negative or too far.
+            If ``seconds`` is negative or too large.
         """
         return self._clock.increase(seconds)
 
     def set_next_timestamp(self, timestamp: int) -> None:
-        """Fix the time of the next block (Unix seconds); the clock goes on from there.
+        """Set the next block's timestamp, in Unix seconds. The clock continues from there.
 
         Raises
         ------
         InvalidTimestamp
-            It is not later than the head's, or too far.
+            If the timestamp is not later than the head's, or is too large.
         """
         self._clock.set_next(timestamp, parent=self.head.timestamp)
 
     # ------------------------------------------------------------ one writer
 
     async def _exclusive(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run work that changes the chain, alone, and to its end even if the caller goes away."""
+        """Run a change under the write lock, to completion even if the caller is cancelled."""
         if self._stopped:
             work.close()
             raise ChainStopped()
@@ -376,7 +376,7 @@ class ExecutionChain:
                 try:
                     return await work
                 except Exception:
-                    self._follow_engine()
+                    self._adopt_engine_head()
                     raise
                 finally:
                     self._changing = False
@@ -389,10 +389,10 @@ class ExecutionChain:
     def _written(self, task: asyncio.Task[Any]) -> None:
         self._writes.discard(task)
         if not task.cancelled():
-            task.exception()  # the caller may have gone away
+            task.exception()  # the caller may have been cancelled
 
-    def _follow_engine(self) -> None:
-        """Make sure after a failure that the next block is built on what is stored."""
+    def _adopt_engine_head(self) -> None:
+        """Adopt the engine's head after a failure, so that the next block builds on stored data."""
         try:
             head = self.engine.head
         except NoriaError as error:
@@ -405,7 +405,7 @@ class ExecutionChain:
         return await asyncio.get_running_loop().run_in_executor(self._writing, function, *arguments)
 
     async def _mine_pending(self) -> bool:
-        """Make a block of what is pending; return whether there was nothing to do or something was done."""
+        """Mine the pending transactions. Return False if there were candidates but no progress."""
         _, progress = await self._exclusive(self._mine(None, empty=False))
         return progress
 
@@ -418,7 +418,7 @@ class ExecutionChain:
         )
         if not candidates and not empty:
             return parent, True
-        # Authorisations raise nonces of accounts that sent nothing.
+        # EIP-7702 authorisations can raise the nonce of an account that sent no transaction.
         others = self.mempool.senders() if any(tx.type == 4 for tx in candidates) else []
         try:
             built = await self._write(self._writer.build, parent, attributes, candidates, others, empty)
@@ -428,7 +428,7 @@ class ExecutionChain:
             raise
         self.production_error = None
         if built.change is not None:
-            self._clock.sealed(at, requested=timestamp is not None)
+            self._clock.record_block(at, requested=timestamp is not None)
             self._adopt(built.change)
         else:
             self._refresh(built.accounts)
@@ -459,7 +459,7 @@ class ExecutionChain:
             self._adopt(await self._write(self._writer.switch_to, block_hash, senders))
 
     def _adopt(self, change: StoredHeadChange) -> None:
-        """Follow a change of the head that is already stored."""
+        """Update the mempool, waiters and subscribers after a stored head change."""
         self.pool_head = change.head
         self._admission.forget_accounts()
         self.mempool.on_head(
@@ -472,7 +472,7 @@ class ExecutionChain:
         if self._waiters:
             for header, hashes in change.added:
                 self._waiters.mined(header.hash, header.number, hashes)
-        self._tell_departed()
+        self._notify_departed()
         self.events.heads.publish(
             HeadEvent(change.removed, [header for header, _ in change.added], change.head)
         )
@@ -480,18 +480,18 @@ class ExecutionChain:
             self._producer.wake()
 
     def _refresh(self, accounts: dict[bytes, tuple[int, int]]) -> None:
-        """Check transactions anew against their accounts at the present head."""
+        """Revalidate pending transactions against their accounts at the current head."""
         self.mempool.on_head(accounts=accounts, base_fee=self.pool_head.next_base_fee(), now=self._wall())
 
     def _drop_rejected(self, rejected: list[tuple[bytes, str, str]]) -> int:
-        """Drop what a build found to be invalid, and return how many; accounts are up to date already."""
+        """Drop the transactions that a build rejected and return their number. Refresh accounts first."""
         dropped = 0
         for tx_hash, kind, message in rejected:
             transaction = self.mempool.get(tx_hash)
             if transaction is None:
                 continue
             if kind == "nonce-too-high" and not self.mempool.is_first(tx_hash):
-                # One before it was left out: it waits behind the gap, or for the next block.
+                # The build skipped an earlier nonce. This one waits behind the gap or for the next block.
                 continue
             self.mempool.drop(tx_hash, kind, message)
             dropped += 1
@@ -504,10 +504,10 @@ class ExecutionChain:
                 reason=message,
             )
         if dropped:
-            self._tell_departed()
+            self._notify_departed()
         return dropped
 
-    def _tell_departed(self) -> None:
+    def _notify_departed(self) -> None:
         if self._waiters:
             self._waiters.departed(self.mempool.departure)
 
@@ -517,11 +517,11 @@ class ExecutionChain:
             expired = self.mempool.expire(self._wall())
             if expired:
                 _log.info("transactions_expired", count=len(expired))
-                self._tell_departed()
+                self._notify_departed()
 
 
 def dev_limits(spec: ChainSpec, head: Header) -> MempoolLimits:
-    """Return the mempool's limits for a development chain under the rules that hold at its head."""
+    """Return a development chain's mempool limits under the hardforks active at `head`."""
     active = {name for name, timestamp in spec.hardforks if timestamp <= head.timestamp}
     return msgspec.structs.replace(
         MempoolLimits.for_dev(spec.chain_id, spec.gas_limit),

@@ -1,7 +1,7 @@
-"""What the system contracts hold after one block, read in bulk.
+"""Bulk reads of the system contracts' state after one block.
 
-Sets of miners are integers: bit i is the miner with index i in `MinerRegistry`. An index names one miner as
-long as anything that is still counted refers to it.
+Sets of miners are integer bitfields: bit i is the miner with index i in `MinerRegistry`. The registry reuses
+an index only after no counted vote or voting set refers to it.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
 PAGE: Final = 256
-"""Rows that a contract answers at once."""
+"""Maximum rows that a contract returns per call."""
 GAS_CAP: Final = 1_000_000_000
-"""Above what the largest page costs."""
+"""Gas limit of a view call; more than the largest page needs."""
 _WORD: Final = 32
 _PLAIN: Final = frozenset(("address", "bytes32", "uint256"))
-"""Types whose values are single words: integers, and bytes with zeros in front."""
+"""ABI types that encode as one left-padded word."""
 
 
 class ContractStateError(Exception):
-    """A system contract did not answer: the state is none of a chain of ours, or the store is damaged."""
+    """A system contract call failed: the state is not from a Noria chain, or the store is damaged."""
 
 
 class StateReader(Protocol):
-    """What is needed of `noria._core.Engine`."""
+    """The part of `noria._core.Engine` that `ConsensusState` uses."""
 
     def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:
         """Run a call on the state after a block."""
@@ -47,11 +47,11 @@ class MinerState:
     address: Address
     bls_key: BlsPublicKey
     bond_wei: int
-    """What counts, without what is unbonding."""
+    """The bond, excluding unbonding amounts."""
     life_epoch: int
     """Epoch of registration or of the last `wake`."""
     jailed_until_epoch: int
-    """First epoch in which it may win and vote again; 0 if it never was in jail."""
+    """First epoch in which the miner may propose and vote again; 0 if it was never jailed."""
     slashed_epoch: int | None
     """Epoch of its last full slash."""
 
@@ -81,18 +81,18 @@ class TallyState:
     source: CheckpointState
     voting_epoch: int
     members: int
-    """Who may vote."""
+    """Bitfield of the voting set."""
     voted: int
-    """Who has."""
+    """Bitfield of the miners that have voted."""
 
 
 ClosedTallies = MutableMapping[tuple[int, Hash32], TallyState]
-"""By number, and the target root of the tally after the next."""
+"""Closed tallies, keyed by their number n and the target root of tally n + 2."""
 
 
 @dataclass(frozen=True, slots=True)
 class CreditLine:
-    """One line of a miner's ledger (protocol 4.3)."""
+    """One entry of a miner's ledger (protocol 4.3)."""
 
     batch_root: Hash32
     epoch: int
@@ -101,7 +101,7 @@ class CreditLine:
 
 @dataclass(frozen=True, slots=True)
 class LocatedCredit:
-    """The line that holds a position in a miner's cumulative credit."""
+    """The ledger entry that contains a position in a miner's cumulative credit."""
 
     line: int
     batch_root: Hash32
@@ -123,30 +123,29 @@ class CreditedBatch:
     fuel: int
     weight: int
     genesis: bool
-    """Its receipts carry the chain's origin instead of its genesis root."""
+    """Whether this is genesis work, whose receipts contain the origin instead of the genesis root."""
     void: bool
-    """Found wrong by the court."""
+    """Whether the court has voided the batch."""
 
 
 class ConsensusState:
-    """The state after one block. What has been read is kept; a block's state never changes.
+    """The state after one block. It never changes, so this class caches its reads.
 
     Parameters
     ----------
     reader
-        The chain's engine.
+        The chain's engine, or a cache in front of it.
     block_hash
-        Of the payload.
+        Hash of the block's execution payload.
     leak_epochs
-        The chain's ``LEAK``.
+        The inactivity window ``LEAK``, in epochs.
     closed
-        Tallies to which no votes can be added any more, shared by the states of a chain. Whoever shares it
-        sees to its size.
+        Cache of tallies that accept no more votes, shared by a chain's states. The caller limits its size.
 
     Raises
     ------
     ContractStateError
-        From any method, where a contract does not answer.
+        From any method, if a contract call fails.
     """
 
     def __init__(
@@ -166,13 +165,13 @@ class ConsensusState:
 
     @cached_property
     def genesis_root(self) -> Hash32:
-        """Parent of the first block; zero before there was one."""
-        return Hash32(self._ask(CONSENSUS, "genesis_root()"))
+        """Parent root of the first block; zero in the genesis state."""
+        return Hash32(self._view(CONSENSUS, "genesis_root()"))
 
     @cached_property
     def randomness(self) -> RandomnessState:
         """The lottery's randomness."""
-        epoch, eta, running = _words(self._ask(CONSENSUS, "randomness()"))
+        epoch, eta, running = _words(self._view(CONSENSUS, "randomness()"))
         return RandomnessState(_integer(epoch), Hash32(eta), Hash32(running))
 
     @cached_property
@@ -187,20 +186,20 @@ class ConsensusState:
 
     @cached_property
     def _finality(self) -> tuple[CheckpointState, CheckpointState]:
-        words = _words(self._ask(CONSENSUS, "finality()"))
+        words = _words(self._view(CONSENSUS, "finality()"))
         return _checkpoint(words[:2]), _checkpoint(words[2:])
 
     def snapshot_root(self, epoch: int) -> Hash32:
-        """Return the root of an epoch's snapshot; zero where it is not stored."""
-        return Hash32(self._ask(CONSENSUS, "snapshot_root(uint256)", epoch))
+        """Return the root of an epoch's snapshot; zero if it is not stored."""
+        return Hash32(self._view(CONSENSUS, "snapshot_root(uint256)", epoch))
 
     def prev_randao(self, block_number: int) -> Hash32:
         """Return prevRandao of one of the last 8192 blocks."""
-        return Hash32(self._ask(CONSENSUS, "prev_randao(uint256)", block_number))
+        return Hash32(self._view(CONSENSUS, "prev_randao(uint256)", block_number))
 
     @cached_property
     def open_tallies(self) -> tuple[TallyState, ...]:
-        """What a child in the same epoch may carry votes for, oldest first: this epoch and the last."""
+        """Tallies of the previous and the current epoch, which a child in the same epoch can add to."""
         epoch = self.randomness.epoch
         return tuple(tally for tally in self._tallies(2) if tally.target.epoch >= epoch - 1)
 
@@ -210,10 +209,10 @@ class ConsensusState:
         return self._tallies(self._leak_epochs)
 
     def _tallies(self, number: int) -> tuple[TallyState, ...]:
-        count = _integer(self._ask(CONSENSUS, "ballots()"))
+        count = _integer(self._view(CONSENSUS, "ballots()"))
         newest_first: list[TallyState] = []
         for n in range(count - 1, max(count - number, 0) - 1, -1):
-            # Votes count for the two latest: the target of n + 2 is a block that has all there will be of n.
+            # Only the two latest tallies accept votes, so tally n is complete at the target of tally n + 2.
             closed = (n, newest_first[-2].target.root) if len(newest_first) >= 2 else None
             tally = self._closed.get(closed) if closed else None
             if tally is None:
@@ -224,7 +223,7 @@ class ConsensusState:
         return tuple(reversed(newest_first))
 
     def _tally(self, n: int) -> TallyState:
-        words = _words(self._ask(CONSENSUS, "tally(uint256)", n))
+        words = _words(self._view(CONSENSUS, "tally(uint256)", n))
         return TallyState(
             target=_checkpoint(words[0:2]),
             source=_checkpoint(words[2:4]),
@@ -235,7 +234,7 @@ class ConsensusState:
 
     @cached_property
     def inactive(self) -> int:
-        """Whose weight sleeps (protocol 4.3)."""
+        """Bitfield of the inactive miners (protocol 4.3)."""
         return self._bits("asleep(uint256)", self._set_words)
 
     def sign_of_life_epoch(self, miner: MinerState) -> int:
@@ -249,7 +248,7 @@ class ConsensusState:
         return max([miner.life_epoch, *voted])
 
     def voting_epochs_since(self, miner: MinerState, epoch: int) -> int:
-        """Return in how many epochs after one a miner was in the voting set; ``LEAK`` for who sleeps."""
+        """Count a miner's epochs in the voting set after `epoch`; ``LEAK`` for an inactive miner."""
         bit = 1 << miner.index
         if self.inactive & bit:
             return self._leak_epochs
@@ -257,7 +256,7 @@ class ConsensusState:
 
     @cached_property
     def newly_inactive(self) -> int:
-        """Who has been in the voting set and silent for the last ``LEAK`` epochs and does not sleep yet."""
+        """Bitfield of the active miners that missed their vote in each of the last ``LEAK`` epochs."""
         history = self.voting_history
         if len(history) < self._leak_epochs:
             return 0
@@ -278,7 +277,7 @@ class ConsensusState:
         found = {}
         for first in range(0, self._indices, PAGE):
             number = min(PAGE, self._indices - first)
-            answer = self._ask(MINER_REGISTRY, "rows(uint256,uint256)", first, number)
+            answer = self._view(MINER_REGISTRY, "rows(uint256,uint256)", first, number)
             for index, row in enumerate(_rows(answer, 7), first):
                 if any(row[0]):
                     miner = _miner(index, row)
@@ -287,14 +286,14 @@ class ConsensusState:
 
     @cached_property
     def _indices(self) -> int:
-        return _integer(self._ask(MINER_REGISTRY, "indices()"))
+        return _integer(self._view(MINER_REGISTRY, "indices()"))
 
     @property
     def _set_words(self) -> int:
         return (self._indices + 255) // 256
 
     def index_bits(self, miners: Iterable[Address]) -> int:
-        """Return the set of these miners; who is not registered is left out."""
+        """Return the bitfield of these miners, omitting unregistered ones."""
         found = (self.miners.get(miner) for miner in miners)
         return sum({1 << miner.index for miner in found if miner is not None})
 
@@ -302,43 +301,43 @@ class ConsensusState:
 
     @cached_property
     def floor_price_wei(self) -> int:
-        """The floor price, wei per fuel."""
-        return _integer(self._ask(WORK_LEDGER, "floor_price()"))
+        """The floor price, in wei per fuel."""
+        return _integer(self._view(WORK_LEDGER, "floor_price()"))
 
     def credit_windows(self, miners: Sequence[Address], first: int, last: int) -> list[tuple[int, int]]:
-        """Return miners' cumulative credit before epoch `first` and at the end of epoch `last`, fuel."""
+        """Return miners' cumulative credit before epoch `first` and at the end of epoch `last`, in fuel."""
         found = []
         signature = "windows(address[],uint256,uint256)"
         for at in range(0, len(miners), PAGE):
-            answer = self._ask(WORK_LEDGER, signature, miners[at : at + PAGE], first, last)
+            answer = self._view(WORK_LEDGER, signature, miners[at : at + PAGE], first, last)
             found += [(_integer(lo), _integer(hi)) for lo, hi in _rows(answer, 2)]
         return found
 
     def credits_until(self, miners: Sequence[Address], epochs: Sequence[int]) -> list[int]:
-        """Return miners' cumulative credit at the end of an epoch each, fuel."""
+        """Return each miner's cumulative credit at the end of the corresponding epoch, in fuel."""
         found = []
         signature = "credits_until(address[],uint256[])"
         for at in range(0, len(miners), PAGE):
-            answer = self._ask(WORK_LEDGER, signature, miners[at : at + PAGE], epochs[at : at + PAGE])
+            answer = self._view(WORK_LEDGER, signature, miners[at : at + PAGE], epochs[at : at + PAGE])
             found += [_integer(credit) for [credit] in _rows(answer, 1)]
         return found
 
     def credits(self, miner: Address) -> Sequence[CreditLine]:
-        """Return a miner's ledger, oldest first, read as it is looked at."""
-        return _Ledger(self, miner, _integer(self._ask(WORK_LEDGER, "entry_count(address)", miner)))
+        """Return a miner's ledger, oldest first. Entries load on access."""
+        return _Ledger(self, miner, _integer(self._view(WORK_LEDGER, "entry_count(address)", miner)))
 
     def credit_line(self, miner: Address, line: int) -> CreditLine:
-        """Return a line of a miner's ledger; the lines around it are read with it."""
+        """Return one entry of a miner's ledger, and cache its whole page."""
         lines = self._lines.setdefault(miner, {})
         if line not in lines:
             first = line // PAGE * PAGE
-            answer = self._ask(WORK_LEDGER, "entries(address,uint256,uint256)", miner, first, PAGE)
+            answer = self._view(WORK_LEDGER, "entries(address,uint256,uint256)", miner, first, PAGE)
             for number, (root, epoch, cumulative) in enumerate(_rows(answer, 3), first):
                 lines[number] = CreditLine(Hash32(root), _integer(epoch), _integer(cumulative))
         return lines[line]
 
     def locate(self, miner: Address, position: int) -> LocatedCredit | None:
-        """Return the line that holds a position in a miner's cumulative credit; `None` beyond its end."""
+        """Return the entry that contains a position in a miner's credit; `None` beyond the end."""
         result = self._call(WORK_LEDGER, "locate(address,uint256)", miner, position)
         if result.status != "success":
             return None
@@ -349,7 +348,7 @@ class ConsensusState:
 
     def batch(self, miner: Address, root: Hash32) -> CreditedBatch | None:
         """Return a batch that was credited to a miner."""
-        words = _words(self._ask(WORK_LEDGER, "batch(address,bytes32)", miner, root))
+        words = _words(self._view(WORK_LEDGER, "batch(address,bytes32)", miner, root))
         job, k, first_index, count, fuel, weight, genesis, void, known = map(_integer, words[1:])
         if not known:
             return None
@@ -369,10 +368,10 @@ class ConsensusState:
     # ------------------------------------------------------------ calls
 
     def _bits(self, signature: str, *arguments: int) -> int:
-        words = _rows(self._ask(CONSENSUS, signature, *arguments), 1)
+        words = _rows(self._view(CONSENSUS, signature, *arguments), 1)
         return int.from_bytes(b"".join(word for [word] in reversed(words)), "big")
 
-    def _ask(self, contract: Address, signature: str, *arguments: object) -> bytes:
+    def _view(self, contract: Address, signature: str, *arguments: object) -> bytes:
         result = self._call(contract, signature, *arguments)
         if result.status != "success" or not result.output:
             raise ContractStateError(
@@ -383,7 +382,7 @@ class ConsensusState:
 
     def _call(self, contract: Address, signature: str, *arguments: object) -> CallResult:
         selector, types = _signature(signature)
-        # Thousands of these make up a snapshot: single words need no encoder that knows everything.
+        # A snapshot needs thousands of calls, so single words bypass the slow general ABI encoder.
         plain = all(kind in _PLAIN for kind in types)
         words = _plain_words(arguments) if plain else encode(types, arguments)
         request = b'{"to":"0x%b","data":"0x%b"}' % (
@@ -394,7 +393,7 @@ class ConsensusState:
 
 
 class _Ledger(Sequence[CreditLine]):
-    """A miner's list of credits, a page at a time."""
+    """A miner's credit ledger, loaded one page at a time."""
 
     def __init__(self, state: ConsensusState, miner: Address, length: int) -> None:
         self._state = state
@@ -455,6 +454,6 @@ def _words(answer: bytes) -> list[bytes]:
 
 
 def _rows(answer: bytes, width: int) -> list[list[bytes]]:
-    """Cut an answer of one dynamic array of static rows: offset, count, then the rows' words."""
+    """Split an ABI-encoded dynamic array (offset, count, words) into rows of `width` words."""
     words = _words(answer)[2:]
     return [words[at : at + width] for at in range(0, len(words), width)]

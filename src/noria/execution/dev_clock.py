@@ -1,4 +1,4 @@
-"""What time the next block says it is."""
+"""The clock that sets block timestamps on a development chain."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from typing import Final
 from noria.execution.errors import InvalidTimestamp
 
 TIMESTAMP_MAX: Final = 2**40
-"""Unix seconds; far beyond any use, far below what would overflow somewhere."""
+"""Maximum block time in Unix seconds: beyond any real use, and too small to overflow."""
 
 
 class DevClock:
-    """The wall clock with an offset that a developer may move forward; whole seconds.
+    """The wall clock plus an offset that a developer can increase, in whole seconds.
 
     Parameters
     ----------
     wall
-        Unix seconds.
+        Returns the wall-clock time in Unix seconds.
     """
 
     __slots__ = ("_next", "_offset", "_wall")
@@ -38,12 +38,12 @@ class DevClock:
         return int(self._wall()) + self._offset
 
     def increase(self, seconds: int) -> int:
-        """Move the clock forward and return the whole offset.
+        """Advance the clock and return the total offset in seconds.
 
         Raises
         ------
         InvalidTimestamp
-            ``seconds`` is negative or leads too far.
+            If ``seconds`` is negative or moves the clock past `TIMESTAMP_MAX`.
         """
         if seconds < 0:
             raise InvalidTimestamp(f"cannot go back by {-seconds} s: time on a chain only increases")
@@ -53,32 +53,32 @@ class DevClock:
         return self._offset
 
     def set_next(self, timestamp: int, *, parent: int) -> None:
-        """Fix the time of the next block; the clock goes on from there.
+        """Set the next block's timestamp. The clock continues from there.
 
         Raises
         ------
         InvalidTimestamp
-            It is not later than the parent's time, or too far.
+            If the timestamp is not later than ``parent``, or exceeds `TIMESTAMP_MAX`.
         """
         self._next = _checked(timestamp, parent)
 
     def next_timestamp(self, parent: int, requested: int | None = None) -> int:
-        """Return the time for the block after one with time ``parent``; changes nothing.
+        """Return the timestamp for the child of a block with time ``parent``, without changing the clock.
 
         Raises
         ------
         InvalidTimestamp
-            The requested time is not later than the parent's, or too far.
+            If ``requested`` is not later than ``parent``, or exceeds `TIMESTAMP_MAX`.
         """
         if requested is not None:
             return _checked(requested, parent)
         if self._next is not None and self._next > parent:
             return self._next
-        # Blocks can come faster than one a second; each still has a later time than its parent.
+        # Timestamps must increase even if several blocks are mined within a second.
         return max(self.now(), parent + 1)
 
-    def sealed(self, timestamp: int, *, requested: bool) -> None:
-        """Take note that a block with this time was stored; ``requested``: somebody asked for this time."""
+    def record_block(self, timestamp: int, *, requested: bool) -> None:
+        """Record a stored block's timestamp. ``requested`` means that the caller chose it."""
         if requested or self._next is not None:
             self._offset = timestamp - int(self._wall())
         self._next = None

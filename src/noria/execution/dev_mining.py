@@ -1,4 +1,4 @@
-"""When a development chain makes blocks, and what its proposer decides about them."""
+"""Mining schedules and block attributes of a development chain."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from noria.execution.system_contracts import block_start_calls
 
 RANDAO_TAG: Final = b"noria/randao/1"
 DEV_FEE_RECIPIENT: Final = blake3(b"noria/dev/fee-recipient/1")[:20]
-"""Receives tips on a development chain; nobody holds its key."""
+"""Receives the tips on a development chain. The address has no known key."""
 _PAUSE_FIRST_SECONDS: Final = 0.1
 _PAUSE_LAST_SECONDS: Final = 30.0
 
@@ -23,18 +23,18 @@ _log = structlog.get_logger(__name__)
 def dev_attributes(
     parent: Header, *, timestamp: int, gas_limit: int, fee_recipient: bytes = DEV_FEE_RECIPIENT
 ) -> BlockAttributes:
-    """Return what the only proposer of a development chain decides about the child of ``parent``.
+    """Return the attributes of the child of ``parent`` on a development chain.
 
-    Its prevRandao follows from the parent's, because there is no lottery: ``H("noria/randao/1" ‖ parent's ‖
-    number)`` with BLAKE3 and the number in 8 bytes. The parent beacon block root, which tools expect to be
-    some hash that names the parent, is the BLAKE3 of the parent's hash.
+    There is no lottery, so prevRandao is ``H("noria/randao/1" ‖ parent's prevRandao ‖ number)``, with BLAKE3
+    and an 8-byte number. Tools expect the parent beacon block root to identify the parent, so it is the
+    BLAKE3 hash of the parent's hash.
 
     Parameters
     ----------
     timestamp
-        Unix seconds, later than the parent's.
+        Block time in Unix seconds, later than the parent's.
     gas_limit
-        Of the block.
+        Gas limit of the new block.
     """
     prev_randao = blake3(RANDAO_TAG + parent.prev_randao + (parent.number + 1).to_bytes(8, "big"))
     return BlockAttributes(
@@ -48,15 +48,15 @@ def dev_attributes(
 
 
 class Automine:
-    """Makes a block as soon as there is something to put into it.
+    """Mines a block as soon as a transaction is executable.
 
-    Whatever arrives while a block is being made goes into the next one. A build that achieves nothing is
-    repeated after a pause, which grows, so that a persistent cause does not use up the machine.
+    Transactions that arrive during a build go into the next block. A build without progress is retried with
+    exponential backoff, so a persistent failure does not saturate the machine.
 
     Parameters
     ----------
     produce
-        Makes one block; returns whether it achieved anything. Raises what went wrong.
+        Mines one block and returns whether it made progress. It may raise.
     """
 
     def __init__(self, produce: Callable[[], Awaitable[bool]]) -> None:
@@ -64,11 +64,11 @@ class Automine:
         self._work = asyncio.Event()
 
     def wake(self) -> None:
-        """Tell that there may be transactions to mine."""
+        """Signal that there may be transactions to mine."""
         self._work.set()
 
     async def run(self) -> None:
-        """Make blocks until cancelled."""
+        """Mine blocks until cancelled."""
         pause = 0.0
         while True:
             await self._work.wait()
@@ -87,14 +87,14 @@ class Automine:
 
 
 class IntervalMining:
-    """Makes a block at a fixed pace, empty or not.
+    """Mines blocks at a fixed interval, including empty ones.
 
     Parameters
     ----------
     produce
-        Makes one block. Raises what went wrong.
+        Mines one block. It may raise.
     period_seconds
-        Time from block to block.
+        Interval between blocks; more than 0 and at most one day.
     """
 
     def __init__(self, produce: Callable[[], Awaitable[object]], period_seconds: float) -> None:
@@ -104,10 +104,10 @@ class IntervalMining:
         self._period = period_seconds
 
     def wake(self) -> None:
-        """Do nothing: blocks come when it is time."""
+        """Do nothing, because only the timer triggers blocks."""
 
     async def run(self) -> None:
-        """Make blocks until cancelled."""
+        """Mine blocks until cancelled."""
         loop = asyncio.get_running_loop()
         due = loop.time() + self._period
         while True:
@@ -116,5 +116,5 @@ class IntervalMining:
                 await self._produce()
             except Exception as error:
                 _log.error("block_production_failed", error=str(error), kind=type(error).__name__)
-            # After a long build the next block is due a whole period later, not several at once.
+            # After a long build, skip the missed periods instead of mining a burst of blocks.
             due = max(due + self._period, loop.time())

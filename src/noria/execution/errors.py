@@ -1,18 +1,18 @@
-"""What can go wrong with a chain beside what the engine reports."""
+"""Errors of the execution chain that do not come from the engine."""
 
 from __future__ import annotations
 
 
 class ChainStopped(Exception):
-    """The chain has been stopped, or is about to be."""
+    """The chain has stopped or is stopping."""
 
     def __init__(self) -> None:
         super().__init__("the chain has been stopped")
 
 
 class InvalidTimestamp(ValueError):
-    """A block time that the chain cannot take; the message names it and what is allowed."""
+    """A block timestamp is out of range. The message gives the value and the limit."""
 
 
 class TransactionNotMined(TimeoutError):
-    """A transaction was not mined within the time; the message names both."""
+    """A transaction was not mined in time. The message gives its hash and the timeout."""

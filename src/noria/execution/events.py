@@ -1,7 +1,7 @@
-"""Subscriptions to what happens on the chain.
+"""Subscriptions to events of the execution chain.
 
-What a subscriber dropped for slowness has missed it can read from the chain again, which is cheaper than
-remembering it for everybody.
+The chain drops slow subscribers. They can read missed events from the chain, which is cheaper than buffering
+without a limit.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from noria._core import Header, Transaction
 from noria.primitives.subscriptions import Subscription, Topic
 
 HEADS_CAPACITY = 1_024
-"""Head changes kept for a subscriber that does not read."""
+"""Maximum head changes queued for one subscriber."""
 PENDING_CAPACITY = 4_096
-"""Batches of pending transactions kept for a subscriber that does not read."""
+"""Maximum batches of pending transactions queued for one subscriber."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,13 +39,13 @@ class HeadEvent:
 
 @dataclass(frozen=True, slots=True)
 class PendingEvent:
-    """Transactions that became executable in the mempool, in the order in which they did."""
+    """Transactions in the order in which they became executable."""
 
     transactions: list[Transaction]
 
 
 class Events:
-    """What a chain tells: new heads (with reorganisations) and pending transactions."""
+    """The chain's topics: new heads (including reorganisations) and pending transactions."""
 
     __slots__ = ("heads", "pending")
 

@@ -1,7 +1,7 @@
-"""Which transaction a full mempool gives up first.
+"""The eviction order of a full mempool.
 
-Only the last transaction of a sender can go, so that what stays remains executable. The order is by what the
-sender's run pays at the current base fee; it is built when it is first needed and kept from then on.
+The pool evicts only a sender's last transaction, so the others stay executable. Senders are ordered by
+`run_price` at the current base fee. The order is built on first use and then updated incrementally.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Tail = Callable[[SenderQueue], Entry | None]
 
 
 class EvictionOrder:
-    """Senders' last transactions (``tail`` picks which), cheapest first; among equals the newest first."""
+    """Each sender's last transaction, as chosen by ``tail``: cheapest first, then newest first."""
 
     __slots__ = ("_base_fee", "_heap", "_tail", "_ticket")
 
@@ -27,11 +27,11 @@ class EvictionOrder:
         self._ticket = count()
 
     def forget(self) -> None:
-        """Drop the order, because much has changed; the next use builds it anew."""
+        """Discard the order after a large change. The next use rebuilds it."""
         self._heap = None
 
     def touch(self, queue: SenderQueue) -> None:
-        """Take note that this sender's last transaction or its price may have changed."""
+        """Record that this sender's last transaction or its price may have changed."""
         if self._heap is not None:
             entry = self._tail(queue)
             if entry is not None:
@@ -40,7 +40,7 @@ class EvictionOrder:
     def cheapest(
         self, queues: Mapping[bytes, SenderQueue], base_fee: int
     ) -> tuple[int, SenderQueue, Entry] | None:
-        """Return price (wei per gas, may be negative), sender and entry of the first to go."""
+        """Return the price (wei per gas, may be negative), queue and entry to evict next."""
         heap = self._heap
         if heap is None or base_fee != self._base_fee or len(heap) > 4 * len(queues) + 1_024:
             self._base_fee = base_fee
@@ -66,5 +66,5 @@ class EvictionOrder:
 
 
 def run_price(entry: Entry, base_fee: int) -> int:
-    """Return the least tip (wei per gas) of this entry and those before it; negative below the base fee."""
+    """Return the lowest tip of an entry and its predecessors, in wei per gas; negative below the base fee."""
     return min(entry.run_tip_cap, entry.run_fee_cap - base_fee)

@@ -1,4 +1,4 @@
-"""What a transaction should pay to be taken into a block soon."""
+"""Tip suggestions for prompt inclusion in a block."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final
 from noria._core import Header
 
 DEFAULT_TIP: Final = 1_000_000_000
-"""Tip in wei per gas that is suggested where recent blocks give no hint."""
+"""Suggested tip in wei per gas if recent blocks are empty."""
 TIP_BLOCKS: Final = 20
-"""Recent blocks that are looked at."""
+"""Number of recent blocks to sample."""
 TIP_PERCENTILE: Final = 60.0
-"""Of the tips in each of them."""
+"""Percentile of the tips to sample in each block."""
 
 
 def suggested_tip(history: Sequence[tuple[Header, Sequence[int]]]) -> int:
@@ -21,7 +21,7 @@ def suggested_tip(history: Sequence[tuple[Header, Sequence[int]]]) -> int:
     Parameters
     ----------
     history
-        As `noria._core.Engine.fee_history` returns it for `TIP_PERCENTILE` alone.
+        Result of `noria._core.Engine.fee_history` with `TIP_PERCENTILE` as the only percentile.
     """
     tips = sorted(found[0] for header, found in history if header.gas_used and found)
     return tips[len(tips) // 2] if tips else DEFAULT_TIP

@@ -1,8 +1,8 @@
-"""Who mines from the first block on, and with what work: what a chain specification fills contracts with.
+"""The genesis miners and genesis work of a chain specification.
 
-Genesis cannot name itself: its root covers the state that holds these miners and this work. So what they have
-signed and hashed beforehand carries the chain's *origin*, ``H("noria/origin/1" ‖ rlp(name, chain_id,
-timestamp))``, where anything later carries the genesis root.
+The genesis root covers the state that holds these miners and this work, so their signatures and receipts
+cannot contain it. They contain the chain's *origin* instead:
+``H("noria/origin/1" ‖ rlp(name, chain_id, timestamp))``.
 """
 
 from __future__ import annotations
@@ -52,14 +52,9 @@ _T = TypeVar("_T")
 
 
 def origin_root(name: str, chain_id: int, timestamp: int) -> Hash32:
-    """Return what names a chain before its genesis is known.
+    """Return the origin, which identifies a chain before its genesis root is known.
 
-    Parameters
-    ----------
-    name, chain_id
-        Of the specification.
-    timestamp
-        Of genesis, Unix seconds.
+    The arguments come from the chain specification. `timestamp` is the genesis time in Unix seconds.
     """
     return blake3(
         ORIGIN_TAG + rlp.encode([name.encode(), integer_to_bytes(chain_id), integer_to_bytes(timestamp)])
@@ -67,18 +62,18 @@ def origin_root(name: str, chain_id: int, timestamp: int) -> Hash32:
 
 
 def possession_message(root: bytes, miner: bytes, bls_key: bytes) -> bytes:
-    """Return what a miner's BLS key signs to show that it is the miner's (protocol 5.1).
+    """Return the message that a miner signs to prove possession of its BLS key (protocol 5.1).
 
     ``"noria/pop/1" ‖ root ‖ miner ‖ bls_key``
 
     Parameters
     ----------
     root
-        The genesis root; the origin for a miner of the specification.
+        The genesis root, or the origin for a genesis miner.
     miner
-        Its address.
+        The miner's address, 20 bytes.
     bls_key
-        48 bytes.
+        Its public key, 48 bytes.
     """
     return POSSESSION_TAG + root + miner + bls_key
 
@@ -90,15 +85,15 @@ class GenesisMiner:
     address: Address
     bls_key: BlsPublicKey
     proof_of_possession: BlsSignature
-    """Over `possession_message` with the origin."""
+    """Signature over `possession_message` with the origin as root."""
     peer_id: bytes
     capacity: int
     """Fuel per epoch."""
     ask_price: int
-    """Wei per fuel, at least."""
+    """Minimum price, in wei per fuel."""
     bond: Wei
     grant: int = 0
-    """Genesis weight, fuel (protocol 4.3)."""
+    """Genesis weight, in fuel (protocol 4.3)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,17 +114,11 @@ class GenesisWork:
 
 
 def check_miners(miners: Sequence[GenesisMiner], parameters: ChainParameters, origin: Hash32) -> None:
-    """Refuse what `MinerRegistry` would refuse.
-
-    Raises
-    ------
-    SpecError
-        Where one could not have registered.
-    """
+    """Raise `SpecError` if `MinerRegistry` would reject the registration of any miner."""
     if len(miners) > parameters.miners_max:
         raise SpecError(f"miners: {len(miners)}, at most {parameters.miners_max} are allowed")
-    _check_once("miners", (miner.address for miner in miners))
-    _check_once("miners: bls_key", (miner.bls_key for miner in miners))
+    _check_unique("miners", (miner.address for miner in miners))
+    _check_unique("miners: bls_key", (miner.bls_key for miner in miners))
     for miner in miners:
         check_length("miners: address", miner.address, ADDRESS_BYTES, ADDRESS_BYTES)
         where = f"miners.{format_data(miner.address)}"
@@ -149,7 +138,7 @@ def check_miners(miners: Sequence[GenesisMiner], parameters: ChainParameters, or
                 f" {format_amount(parameters.bond_min_wei)}"
             )
         covered = miner.bond // parameters.bond_per_capacity_wei
-        check_range(f"{where}.capacity", miner.capacity, 0, covered, "the bond covers no more")
+        check_range(f"{where}.capacity", miner.capacity, 0, covered, "raise the bond to cover more")
         message = possession_message(origin, miner.address, miner.bls_key)
         if not _signed(miner.bls_key, message, miner.proof_of_possession):
             raise SpecError(
@@ -159,18 +148,13 @@ def check_miners(miners: Sequence[GenesisMiner], parameters: ChainParameters, or
 
 
 def check_work(work: Sequence[GenesisWork], miners: Sequence[GenesisMiner]) -> None:
-    """Refuse batches that nobody could have committed to.
+    """Raise `SpecError` if a batch could not have been committed.
 
-    Whether the receipts behind a root are true is not for the specification to know: certificates show it, as
-    for all work.
-
-    Raises
-    ------
-    SpecError
-        Where there is one.
+    A specification cannot prove that the receipts behind a root are correct. Work certificates audit them,
+    like all other work.
     """
     known = {miner.address for miner in miners}
-    _check_once("genesis_work: root", (batch.root for batch in work))
+    _check_unique("genesis_work: root", (batch.root for batch in work))
     following: dict[tuple[Address, int, int], int] = {}
     for batch in work:
         check_length("genesis_work: root", batch.root, HASH_BYTES, HASH_BYTES)
@@ -183,7 +167,7 @@ def check_work(work: Sequence[GenesisWork], miners: Sequence[GenesisMiner]) -> N
         check_range(f"{where}.k", batch.k, 0, UINT32_MAX)
         check_range(f"{where}.count", batch.count, 1, BATCH_RECEIPTS_MAX)
         check_range(f"{where}.fuel", batch.fuel, 1, UINT64_MAX)
-        check_range(f"{where}.weight", batch.weight, 1, batch.fuel, "a batch weighs no more than its fuel")
+        check_range(f"{where}.weight", batch.weight, 1, batch.fuel, "weight cannot exceed fuel")
         series = (batch.miner, batch.job, batch.k)
         expected = following.get(series, 0)
         if batch.first_index != expected:
@@ -194,7 +178,7 @@ def check_work(work: Sequence[GenesisWork], miners: Sequence[GenesisMiner]) -> N
         following[series] = expected + batch.count
 
 
-# ---------------------------------------------------------------- the file
+# ---------------------------------------------------------------- file format
 
 
 class _MinerDocument(msgspec.Struct, forbid_unknown_fields=True):
@@ -266,9 +250,10 @@ def read_work(raw: Sequence[object]) -> tuple[GenesisWork, ...]:
 
 
 def read_parameters(raw: dict[str, Any], *, is_stored: bool = False) -> ChainParameters:
-    """Read the parameters of a file: every one, amounts as in ``"4000 NOR"``; raise `SpecError`.
+    """Read all parameters from a specification file; raise `SpecError`.
 
-    With `is_stored` values without effect are accepted: the chain exists, and its genesis root covers them.
+    Amounts can be strings such as ``"4000 NOR"``. `is_stored` accepts values that have no effect, because the
+    genesis root of an existing chain already covers them.
     """
     names = ChainParameters.__slots__
     for name in raw:
@@ -292,13 +277,13 @@ def read_parameters(raw: dict[str, Any], *, is_stored: bool = False) -> ChainPar
 
 
 def file_parameters(parameters: ChainParameters) -> dict[str, Any]:
-    """Return parameters as a file writes them."""
+    """Serialise parameters for a specification file."""
     values: dict[str, Any] = {name: getattr(parameters, name) for name in ChainParameters.__slots__}
     return {name: format_amount(value) if name.endswith("_wei") else value for name, value in values.items()}
 
 
 def file_miner(miner: GenesisMiner) -> dict[str, Any]:
-    """Return a miner as a file writes it."""
+    """Serialise a miner for a specification file."""
     return {
         "address": format_data(miner.address),
         "bls_key": format_data(miner.bls_key),
@@ -312,7 +297,7 @@ def file_miner(miner: GenesisMiner) -> dict[str, Any]:
 
 
 def file_work(work: GenesisWork) -> dict[str, Any]:
-    """Return a batch as a file writes it."""
+    """Serialise a batch for a specification file."""
     return {
         "miner": format_data(work.miner),
         "job": work.job,
@@ -327,15 +312,15 @@ def file_work(work: GenesisWork) -> dict[str, Any]:
 
 @lru_cache(maxsize=1024)
 def _signed(bls_key: bytes, message: bytes, signature: bytes) -> bool:
-    """Remember the answer: equal specifications are made again and again in one process."""
+    """Verify a signature. The result is cached, because a process builds the same specification often."""
     return bls_verify(bls_key, message, signature)
 
 
-def _check_once(where: str, values: Iterable[bytes]) -> None:
+def _check_unique(where: str, values: Iterable[bytes]) -> None:
     seen: set[bytes] = set()
     for value in values:
         if value in seen:
-            raise SpecError(f"{where}: {format_data(value)} stands twice: keep one")
+            raise SpecError(f"{where}: {format_data(value)} appears twice: keep one")
         seen.add(value)
 
 

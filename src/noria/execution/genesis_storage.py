@@ -1,7 +1,7 @@
-"""What the system contracts hold at genesis, word by word, as if the miners had registered and been credited.
+"""The genesis storage of the system contracts, as if the miners had registered and earned their credit.
 
-Where each variable lies is in the artefacts; that the words are exactly those which the contracts write
-themselves is proven by a test that sends the transactions.
+The artefacts give the storage slot of each variable. A test sends the equivalent transactions and checks that
+the contracts write the same words.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ TREE_SIZE: Final = 65_536
 """Leaves of the Fenwick tree in `MinerRegistry`."""
 _KNOWN: Final = 1 << 241
 _MARK_BITS: Final = 128
-"""Of one mark in `WorkLedger`; two stand in a word."""
+"""Width of one mark in `WorkLedger`. A word holds two marks."""
 _LOW_96: Final = 2**96 - 1
 
-# Places of the fields in MinerRegistry's record of a miner.
-_PLACE, _BLS_HEAD, _BLS_TAIL, _BOND = 0, 1, 2, 3
+# Field offsets in MinerRegistry's record of a miner.
+_POSITION, _BLS_HEAD, _BLS_TAIL, _BOND = 0, 1, 2, 3
 _CAPACITY, _ASK_PRICE, _PEER_ID = 6, 7, 12
 
 
 class _Words:
-    """Storage of one contract under construction; words of zero are left out."""
+    """Builds the storage of one contract, omitting zero words."""
 
     def __init__(self, contract: str) -> None:
         self._slots = artifact(contract).storage
         self._words: dict[int, int] = {}
 
     def slot(self, name: str, *keys: bytes | int) -> int:
-        """Return where a variable lies, or what mappings hold under these keys."""
+        """Return the slot of a variable, or of a mapping's entry under these keys."""
         slot = self._slots[name]
         for key in keys:
             word = _word(key) if isinstance(key, int) else key.rjust(WORD_BYTES, b"\0")
@@ -44,7 +44,7 @@ class _Words:
         return slot
 
     def put(self, slot: int, value: int | bytes) -> None:
-        """Write a word; bytes stand on its left."""
+        """Write a word. Bytes are left-aligned."""
         number = value if isinstance(value, int) else int.from_bytes(value.ljust(WORD_BYTES, b"\0"), "big")
         self._words[slot % 2**256] = number
 
@@ -53,17 +53,17 @@ class _Words:
         return self._words.get(slot % 2**256, 0)
 
     def finished(self) -> dict[Hash32, Hash32]:
-        """Return the storage as a genesis account has it."""
+        """Return the storage in the format of a genesis account."""
         return {Hash32(_word(slot)): Hash32(_word(value)) for slot, value in self._words.items() if value}
 
 
 def registry_storage(miners: Sequence[GenesisMiner]) -> Mapping[Hash32, Hash32]:
-    """Return the storage of `MinerRegistry` as if these had registered before epoch 0, in this order."""
+    """Return the storage of `MinerRegistry` as if these miners had registered in order before epoch 0."""
     words = _Words("MinerRegistry")
     for index, miner in enumerate(miners):
-        place = index + 1
+        position = index + 1
         record = words.slot("_miners", miner.address)
-        words.put(record + _PLACE, place)
+        words.put(record + _POSITION, position)
         words.put(record + _BLS_HEAD, miner.bls_key[:32])
         words.put(record + _BLS_TAIL, miner.bls_key[32:])
         words.put(record + _BOND, miner.bond)
@@ -76,9 +76,9 @@ def registry_storage(miners: Sequence[GenesisMiner]) -> Mapping[Hash32, Hash32]:
         words.put(words.slot("key_owner", keccak256(miner.bls_key)), int.from_bytes(miner.address, "big"))
         words.put(words.slot("_at") + index, int.from_bytes(miner.address, "big"))
         tree = words.slot("_tree")
-        while place <= TREE_SIZE:
-            words.put(tree + place, words.get(tree + place) + miner.capacity)
-            place += place & -place
+        while position <= TREE_SIZE:
+            words.put(tree + position, words.get(tree + position) + miner.capacity)
+            position += position & -position
     words.put(words.slot("indices"), len(miners))
     return words.finished()
 
@@ -86,7 +86,7 @@ def registry_storage(miners: Sequence[GenesisMiner]) -> Mapping[Hash32, Hash32]:
 def ledger_storage(parameters: ChainParameters, work: Sequence[GenesisWork]) -> Mapping[Hash32, Hash32]:
     """Return the storage of `WorkLedger` with this work credited in full in epoch 0, in this order.
 
-    It was not priced, so it says nothing about the floor price.
+    Genesis work has no price, so it does not affect the floor price.
     """
     words = _Words("WorkLedger")
     words.put(words.slot("floor_price"), parameters.floor_min_wei)
@@ -116,14 +116,14 @@ def ledger_storage(parameters: ChainParameters, work: Sequence[GenesisWork]) -> 
 
 
 def pool_storage(vault: Wei) -> Mapping[Hash32, Hash32]:
-    """Return the storage of `RewardPool` with this vault, which its balance must hold."""
+    """Return the storage of `RewardPool`. The contract's balance must cover `vault`."""
     words = _Words("RewardPool")
     words.put(words.slot("vault"), vault)
     return words.finished()
 
 
 def program_storage(programs: Sequence[Hash32]) -> Mapping[Hash32, Hash32]:
-    """Return the storage of `ProgramRegistry` with these pinned: they are its own, without royalty."""
+    """Return the storage of `ProgramRegistry`, which owns the pinned programs and charges no royalty."""
     words = _Words("ProgramRegistry")
     for program in programs:
         words.put(words.slot("_programs", program), int.from_bytes(PROGRAM_REGISTRY, "big"))

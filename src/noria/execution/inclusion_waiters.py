@@ -12,7 +12,7 @@ from noria.execution.rejections import Departure, RejectedTransaction
 
 @dataclass(frozen=True, slots=True)
 class TransactionLocation:
-    """Where on the canonical chain a transaction stands."""
+    """The position of a transaction on the canonical chain."""
 
     block_hash: bytes
     block_number: int
@@ -20,7 +20,7 @@ class TransactionLocation:
 
 
 class InclusionWaiters:
-    """Those who wait for transactions; each has a future of its own."""
+    """Callers that wait for transactions to be mined, with one future per caller."""
 
     __slots__ = ("_futures",)
 
@@ -28,11 +28,11 @@ class InclusionWaiters:
         self._futures: dict[bytes, list[asyncio.Future[TransactionLocation]]] = {}
 
     def __len__(self) -> int:
-        """Return the number of transactions waited for."""
+        """Return the number of awaited transactions."""
         return len(self._futures)
 
     def __bool__(self) -> bool:
-        """Return whether anybody waits."""
+        """Return whether any caller is waiting."""
         return bool(self._futures)
 
     async def wait(self, tx_hash: bytes, timeout_seconds: float) -> TransactionLocation:
@@ -54,14 +54,14 @@ class InclusionWaiters:
                     del self._futures[tx_hash]
 
     def mined(self, block_hash: bytes, block_number: int, tx_hashes: Iterable[bytes]) -> None:
-        """Tell those who wait for transactions of this block."""
+        """Resolve the waiters for this block's transactions."""
         for index, tx_hash in enumerate(tx_hashes):
             for future in self._futures.get(tx_hash, ()):
                 if not future.done():
                     future.set_result(TransactionLocation(block_hash, block_number, index))
 
     def departed(self, departure: Callable[[bytes], Departure | None]) -> None:
-        """Tell those whose transaction has left the mempool; ``departure`` looks a hash up."""
+        """Fail the waiters whose transaction left the mempool. ``departure`` looks up the reason by hash."""
         for tx_hash, futures in self._futures.items():
             left = departure(tx_hash)
             if left is not None:
@@ -70,7 +70,7 @@ class InclusionWaiters:
                         future.set_exception(RejectedTransaction(left.kind, left.message))
 
     def failed(self, error: Exception) -> None:
-        """Tell all that no block can be made."""
+        """Fail all waiters, because the chain cannot produce a block."""
         for futures in self._futures.values():
             for future in futures:
                 if not future.done():

@@ -1,6 +1,6 @@
-"""The gas that a transaction must bring before any of its code runs.
+"""Intrinsic gas: the gas that a transaction pays before any code runs.
 
-The engine checks this again when it executes; the mempool checks it so that a sender is told at once.
+The engine checks it again during execution. The mempool checks it so that the sender gets the error at once.
 """
 
 from __future__ import annotations
@@ -13,22 +13,22 @@ CREATION_GAS = 32_000
 INIT_CODE_WORD_GAS = 2
 """EIP-3860, per 32 bytes."""
 INIT_CODE_MAX = 49_152
-"""Bytes, EIP-3860."""
+"""Maximum size of init code in bytes (EIP-3860)."""
 TOKEN_GAS = 4
 """Per calldata token: a zero byte is one token, any other four (EIP-2028, EIP-7623)."""
 TOKEN_FLOOR_GAS = 10
-"""EIP-7623."""
+"""Minimum gas per calldata token (EIP-7623)."""
 ACCESS_ADDRESS_GAS = 2_400
 ACCESS_KEY_GAS = 1_900
 AUTHORIZATION_GAS = 25_000
 
-# No encoding of a transaction can need more intrinsic gas per byte than one made of its dearest items.
+# Upper bounds on intrinsic gas by transaction type, assuming that every byte encodes the costliest item.
 _CREATION_MARGIN = TRANSACTION_GAS + CREATION_GAS + INIT_CODE_WORD_GAS
 _GAS_PER_BYTE_MAX = {0: 41, 1: 120, 2: 120, 4: 300}
 
 
 def check_intrinsic_gas(transaction: Transaction, *, gas_limit: int, size: int, floor: bool) -> None:
-    """Check that the gas limit covers what is charged before execution.
+    """Check that the gas limit covers the intrinsic gas.
 
     Parameters
     ----------
@@ -73,14 +73,15 @@ def check_intrinsic_gas(transaction: Transaction, *, gas_limit: int, size: int, 
 
 
 def _variable_parts(raw: bytes, kind: int) -> tuple[bytes, int, int, int]:
-    """Calldata, and the numbers of listed addresses, storage keys and authorisations, of an encoding."""
+    """Return the calldata and the numbers of access-list addresses, storage keys and authorisations."""
     try:
         fields = rlp_decode(raw if kind == 0 else raw[1:])
     except InvalidEncoding as error:
         raise RejectedTransaction("encoding", f"invalid transaction encoding: {error}") from error
     if kind == 0:
         return fields[5], 0, 0, 0
-    # 2930: chain, nonce, price, gas, to, value, data, list; 1559 and 7702 have two prices, 7702 a list more.
+    # EIP-2930 fields: chain, nonce, price, gas, to, value, data, access list. EIP-1559 and EIP-7702 have two
+    # prices, and EIP-7702 appends the authorisation list.
     at = 6 if kind == 1 else 7
     access = fields[at + 1]
     keys = sum(len(item[1]) for item in access)

@@ -1,12 +1,11 @@
-"""Transactions that wait to be mined.
+"""The pool of pending transactions.
 
-Within a sender they are ordered by nonce, across senders by what they pay. The pool is pure: it is told the
-accounts, the base fee and the time, does no input or output, and is not safe to use from several threads.
+The pool orders a sender's transactions by nonce, and different senders by tip. It does no I/O: the caller
+supplies accounts, base fee and time. It is not thread-safe.
 
-Two classes of transactions wait: *executable* ones, which follow the account's nonce without a gap, and
-*gapped* ones. Gapped transactions cost their sender nothing for as long as the gap stays open, so they have a
-small limit of their own, they give way to every executable transaction when the pool is full, they never push
-an executable one out, and they expire.
+A transaction is *executable* if it follows the account's nonce without a gap, and *gapped* otherwise. A
+gapped transaction costs its sender nothing while the gap is open. Gapped transactions therefore have their
+own small limit, are evicted first, never evict an executable transaction, and expire.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ class Mempool:
     Parameters
     ----------
     limits
-        What is accepted.
+        Size limits and admission rules of the pool.
 
     Examples
     --------
@@ -75,7 +74,7 @@ class Mempool:
         return len(self._by_hash)
 
     def __contains__(self, tx_hash: bytes) -> bool:
-        """Return whether a transaction waits here."""
+        """Return whether a transaction is in the pool."""
         return tx_hash in self._by_hash
 
     @property
@@ -89,16 +88,16 @@ class Mempool:
         return self._gapped
 
     def get(self, tx_hash: bytes) -> Transaction | None:
-        """Return a waiting transaction by its hash."""
+        """Return a pending transaction by its hash."""
         entry = self._by_hash.get(tx_hash)
         return None if entry is None else entry.transaction
 
     def departure(self, tx_hash: bytes) -> Departure | None:
-        """Return why a transaction left without being mined, if that was not too long ago."""
+        """Return the reason why a transaction recently left the pool without being mined."""
         return self._departed.get(tx_hash)
 
     def senders(self) -> list[bytes]:
-        """Return every sender with a waiting transaction."""
+        """Return every sender with a pending transaction."""
         return list(self._senders)
 
     def by_sender(self, sender: bytes) -> list[Transaction]:
@@ -109,7 +108,7 @@ class Mempool:
         return [queue.entries[nonce].transaction for nonce in sorted(queue.entries)]
 
     def is_first(self, tx_hash: bytes) -> bool:
-        """Return whether a transaction waits here with its account's nonce: nothing comes before it."""
+        """Return whether a transaction is in the pool and has its account's next nonce."""
         entry = self._by_hash.get(tx_hash)
         return entry is not None and entry.nonce == self._senders[entry.transaction.sender].nonce
 
@@ -131,7 +130,7 @@ class Mempool:
             return state_nonce
         if queue.nonce <= state_nonce <= queue.next:
             return queue.next
-        # The state that the caller read is ahead of, or behind, the one that this pool was told.
+        # The caller's state is newer or older than the pool's view of the account.
         nonce = state_nonce
         while nonce in queue.entries:
             nonce += 1
@@ -143,15 +142,15 @@ class Mempool:
         Parameters
         ----------
         base_fee
-            Of the block to be built, in wei per gas. A transaction whose fee cap is below it, and those
-            behind it, are left out.
+            Base fee of the new block, in wei per gas. The result omits transactions with a lower fee cap, and
+            their successors.
         limit
-            At most so many, because no more can fit.
+            Maximum number of transactions; ``None`` for all.
 
         Returns
         -------
         list of Transaction
-            By effective tip, then by arrival, each sender's in the order of nonces.
+            Ordered by effective tip, then by arrival. Each sender's transactions are in nonce order.
         """
         heads: list[tuple[int, int, Entry, SenderQueue]] = []
         for queue in self._senders.values():
@@ -181,29 +180,28 @@ class Mempool:
     # ------------------------------------------------------------ adding
 
     def add(self, transaction: Transaction, *, account: tuple[int, int], base_fee: int, now: float) -> int:
-        """Accept a transaction.
+        """Add a transaction to the pool.
 
         Parameters
         ----------
         transaction
-            Decoded, with a valid signature.
+            A decoded transaction with a valid signature.
         account
             Nonce and balance (wei) of its sender at the head.
         base_fee
-            Of the next block, in wei per gas; decides what a full pool gives up.
+            Base fee of the next block, in wei per gas. It determines the eviction order.
         now
-            Unix seconds.
+            Current time in Unix seconds.
 
         Returns
         -------
         int
-            How many of the sender's transactions have become executable: 0 where it waits behind a gap, more
-            than 1 where it closed a gap.
+            Number of transactions that became executable: 0 behind a gap, more than 1 if it closed a gap.
 
         Raises
         ------
         RejectedTransaction
-            It was not accepted; the pool is as before.
+            If the pool rejects the transaction. The pool is then unchanged.
         """
         tx_hash = transaction.hash
         if tx_hash in self._by_hash:
@@ -220,7 +218,7 @@ class Mempool:
         if queue is None:
             queue = SenderQueue(sender, state_nonce, balance)
         elif queue.nonce != state_nonce or queue.balance > balance:
-            self._settle(queue, state_nonce, balance)
+            self._update_account(queue, state_nonce, balance)
         else:
             queue.balance = balance
         old = queue.entries.get(nonce)
@@ -238,7 +236,7 @@ class Mempool:
                 self._restore(queue, farthest)
             raise
         if farthest is not None:
-            self._record(farthest.hash, "evicted", f"gave way to nonce {nonce} of the same sender")
+            self._record(farthest.hash, "evicted", f"evicted for nonce {nonce} of the same sender")
 
         gapped = queue.gapped
         promoted = queue.put(entry)
@@ -262,9 +260,9 @@ class Mempool:
     # ------------------------------------------------------------ limits
 
     def _make_account_room(self, queue: SenderQueue, nonce: int) -> Entry | None:
-        """Check the sender's own limits.
+        """Enforce the per-sender limits.
 
-        A lower nonce takes the place of the sender's farthest transaction behind a gap, which is returned.
+        At the limit, a lower nonce evicts the sender's highest gapped transaction, which this method returns.
         """
         limits = self.limits
         gapped = nonce > queue.next
@@ -281,7 +279,7 @@ class Mempool:
         return farthest
 
     def _make_room(self, queue: SenderQueue, entry: Entry, old: Entry | None, base_fee: int) -> None:
-        """Evict what is worth less until the entry fits, or raise and leave everything as it was."""
+        """Evict cheaper transactions until the entry fits, or raise and leave the pool unchanged."""
         limits = self.limits
         count = limits.count - (1 if old is None else 0)
         size = limits.size_bytes - entry.size + (0 if old is None else old.size)
@@ -313,9 +311,9 @@ class Mempool:
             self._remove(cheapest[1], cheapest[2])
             evicted.append((cheapest[1], cheapest[2]))
         for _, victim in evicted:
-            self._record(victim.hash, "evicted", "txpool is full and better paying transactions came")
+            self._record(victim.hash, "evicted", "txpool is full and higher-paying transactions arrived")
 
-    # ------------------------------------------------------------ leaving
+    # ------------------------------------------------------------ removing
 
     def on_head(
         self,
@@ -326,22 +324,22 @@ class Mempool:
         base_fee: int,
         now: float,
     ) -> None:
-        """Follow a change of the head.
+        """Update the pool after a head change.
 
         Parameters
         ----------
         accounts
-            Nonce and balance (wei) at the new head of every sender that the change touched: at least the
-            senders of all transactions in blocks added and removed.
+            Nonce and balance (wei) at the new head of every affected sender. This must include the senders of
+            all transactions in the added and removed blocks.
         included
             Hashes of the transactions in the added blocks.
         reinstated
-            Transactions of the removed blocks, oldest first. Those that are still valid wait again, without
-            regard to the price of admission; their senders must be among ``accounts``.
+            Transactions of the removed blocks, oldest first. Valid ones return to the pool without having to
+            outbid others.
         base_fee
-            Of the next block, in wei per gas.
+            Base fee of the next block, in wei per gas.
         now
-            Unix seconds.
+            Current time in Unix seconds.
         """
         for transaction in reinstated:
             tx_hash = transaction.hash
@@ -350,16 +348,16 @@ class Mempool:
         for sender, (nonce, balance) in accounts.items():
             queue = self._senders.get(sender)
             if queue is not None:
-                self._settle(queue, nonce, balance, included)
+                self._update_account(queue, nonce, balance, included)
         self._run_order.forget()
         self._gapped_order.forget()
         self._base_fee = base_fee
         self._enforce(base_fee)
 
     def drop(self, tx_hash: bytes, kind: str, message: str) -> Transaction | None:
-        """Remove a transaction that can never be mined, for example because a block build refused it.
+        """Remove a transaction that can never be mined, for example one that a block build rejected.
 
-        Those of its sender with higher nonces stay, behind the gap that it leaves.
+        The sender's transactions with higher nonces stay and become gapped.
         """
         entry = self._by_hash.get(tx_hash)
         if entry is None:
@@ -386,7 +384,7 @@ class Mempool:
                     self._record(
                         entry.hash,
                         "expired",
-                        f"expired after {lifetime:g} s behind a nonce gap: nonce {queue.next} never came",
+                        f"expired after {lifetime:g} s behind a nonce gap: nonce {queue.next} never arrived",
                     )
                     expired.append(entry.transaction)
         return expired
@@ -397,7 +395,7 @@ class Mempool:
         sender = transaction.sender
         queue = self._senders.get(sender)
         if transaction.nonce < account[0]:
-            # Another transaction took its nonce on the new branch.
+            # Another transaction used its nonce on the new branch.
             self._record(
                 tx_hash, "superseded", f"superseded: nonce {transaction.nonce} is used on the new branch"
             )
@@ -411,7 +409,7 @@ class Mempool:
             queue = self._senders[sender] = SenderQueue(sender, *account)
         old = queue.entries.get(entry.nonce)
         if old is not None:
-            # It was mined once and is no worse than what waits in its place.
+            # Prefer the transaction that was already mined once to a pending one with the same nonce.
             self._remove(queue, old)
             self._senders[sender] = queue
             self._record(old.hash, "replaced", f"replaced by {_hex(tx_hash)} of a removed block")
@@ -421,9 +419,11 @@ class Mempool:
         self._by_hash[tx_hash] = entry
         self._size += entry.size
 
-    def _settle(self, queue: SenderQueue, nonce: int, balance: int, included: Collection[bytes] = ()) -> None:
+    def _update_account(
+        self, queue: SenderQueue, nonce: int, balance: int, included: Collection[bytes] = ()
+    ) -> None:
         gapped = queue.gapped
-        used, unfunded = queue.settle(nonce, balance)
+        used, unfunded = queue.update_account(nonce, balance)
         self._gapped += queue.gapped - gapped
         by_hash = self._by_hash
         for entry in used:

@@ -1,4 +1,4 @@
-"""What the mempool accepts: its limits, and the checks of one transaction on its own."""
+"""Mempool limits and the stateless checks of a single transaction."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NONCE_MAX = 2**64 - 2
 
 
 class MempoolLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a mempool accepts.
+    """The size limits and admission rules of a mempool.
 
     Attributes
     ----------
@@ -27,21 +27,21 @@ class MempoolLimits(msgspec.Struct, frozen=True, kw_only=True):
     calldata_floor
         Whether the calldata floor of EIP-7623 applies (Prague and later).
     transaction_bytes
-        Encoded size of one transaction.
+        Maximum encoded size of one transaction.
     min_tip
-        Least tip cap in wei per gas.
+        Minimum tip cap in wei per gas.
     replacement_percent
-        By how much a replacement must exceed both the fee cap and the tip cap of what it replaces.
+        Minimum increase of both the fee cap and the tip cap in a replacement.
     account_slots, account_gapped
-        Transactions of one sender: all, and those behind a gap.
+        Maximum transactions per sender: in total, and gapped.
     count, size_bytes
-        Transactions in the pool and the sum of their encoded sizes.
+        Maximum number and total encoded size of the transactions in the pool.
     gapped
-        Transactions behind gaps in the pool.
+        Maximum gapped transactions in the pool.
     gapped_lifetime_seconds
         How long a transaction may wait behind a gap.
     departures
-        How many transactions that left without being mined are remembered with their reasons.
+        Number of dropped transactions whose reason the pool remembers.
     """
 
     chain_id: int
@@ -70,7 +70,7 @@ class MempoolLimits(msgspec.Struct, frozen=True, kw_only=True):
 def checked_entry(
     limits: MempoolLimits, transaction: Transaction, tx_hash: bytes, *, sequence: int, now: float
 ) -> Entry:
-    """Make the entry of a transaction after the checks that need neither the account nor the pool.
+    """Run the checks that need neither the account nor the pool, and return the transaction's entry.
 
     Raises
     ------
@@ -132,7 +132,7 @@ def checked_entry(
 
 
 def check_replacement(limits: MempoolLimits, old: Entry, new: Entry) -> None:
-    """Check that ``new`` pays enough more than ``old``; raise ``"replacement-underpriced"``."""
+    """Raise ``"replacement-underpriced"`` unless ``new`` outbids ``old`` by the required margin."""
     percent = 100 + limits.replacement_percent
     fee_needed = max(old.fee_cap * percent // 100, old.fee_cap + 1)
     tip_needed = max(old.tip_cap * percent // 100, old.tip_cap + 1)
@@ -145,7 +145,7 @@ def check_replacement(limits: MempoolLimits, old: Entry, new: Entry) -> None:
 
 
 def insufficient_funds(balance: int, queued: int, cost: int) -> RejectedTransaction:
-    """Return the rejection of a transaction that its sender cannot pay beside those already queued (wei)."""
+    """Return the rejection for a balance that does not cover `queued` plus `cost`, all in wei."""
     queued_part = f"queued cost {queued}, " if queued else ""
     return RejectedTransaction(
         "insufficient-funds",

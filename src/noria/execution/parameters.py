@@ -1,4 +1,4 @@
-"""The numbers that a network chooses (protocol 9), checked before anything is built on them."""
+"""Chain parameters, their bounds and their presets (protocol 9)."""
 
 from __future__ import annotations
 
@@ -9,81 +9,81 @@ from noria.primitives.amounts import format_amount
 from noria.primitives.types import FUEL_MAX, NOR, UINT256_MAX
 
 BASIS_POINTS: Final = 10_000
-"""Shares are integers of a ten-thousandth."""
+"""Basis points in a whole."""
 WHOLE_PERCENT: Final = 100
 EPOCH_SLOTS_MIN: Final = 8
-"""Fewer leave no room for the quarter after which votes are cast and the eighth that voters wait."""
+"""Miners vote after a quarter of an epoch and may wait another eighth. Both must be at least one slot."""
 FLOOR_MIN_LEAST_WEI: Final = 8
-"""The floor price moves by an eighth of itself; below this that would be nothing and it could never rise."""
+"""The floor price moves by an eighth, rounded down, so a lower price could never rise."""
 
 
 class InvalidParameters(ValueError):
-    """Parameters that no chain can have: one line with the name, the value and what to do."""
+    """A parameter is invalid. The one-line message gives its name, its value and the remedy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainParameters:
-    """What a network chooses, the same on each of its nodes (protocol 9).
+    """The parameters that all nodes of a network share (protocol 9).
 
     Raises
     ------
     InvalidParameters
-        Where a value is out of its bounds or contradicts another one.
+        If a value is out of its bounds or contradicts another one.
     """
 
     slot_seconds: int
-    """``SLOT``."""
+    """``SLOT``: length of a slot."""
     win_numerator: int
     """``F_NUM``: expected winners per slot are `win_numerator` / `win_denominator`."""
     win_denominator: int
-    """``F_DEN``."""
+    """``F_DEN``: see `win_numerator`."""
     epoch_slots: int
-    """``EPOCH``."""
+    """``EPOCH``: length of an epoch."""
     window_epochs: int
-    """``WINDOW``: how many epochs work counts."""
+    """``WINDOW``: time for which credit counts as weight."""
     leak_epochs: int
-    """``LEAK``: silence after which weight sleeps; also the weak-subjectivity period."""
+    """``LEAK``: the inactivity window; also the weak-subjectivity period."""
     grant_epochs: int
-    """``GRANT_EPOCHS``: grants are constant that long and then fall; 0 if they never do."""
+    """``GRANT_EPOCHS``: time before grants start to fall; 0 if they never fall."""
     unit_fuel_max: int
-    """``U_MAX``, fuel."""
+    """``U_MAX``: highest fuel limit of a unit with weight."""
     input_bytes_max: int
-    """``INPUT_MAX``."""
+    """``INPUT_MAX``: longest input of a unit with weight."""
     verify_share_percent: int
-    """``VERIFY_SHARE`` of one core for checking certificates."""
+    """``VERIFY_SHARE``: share of one core for checking certificates."""
     memory_bytes_max: int
     stack_max: int
     table_max: int
     program_bytes_max: int
     output_bytes_max: int
     challenge_blocks: int
-    """``T_CHALLENGE``."""
+    """``T_CHALLENGE``: time from a batch's commit to ``finalize`` and ``credit``."""
     data_blocks: int
-    """``T_DATA``."""
+    """``T_DATA`` (planned): time to answer a demand."""
     audit_blocks: int
-    """``T_AUDIT``."""
+    """``T_AUDIT`` (planned): time for an audit."""
     close_blocks: int
-    """``T_CLOSE``."""
+    """``T_CLOSE``: time from a job's ``close`` to its ``refund``."""
     court_blocks: int
-    """``T_COURT``."""
+    """``T_COURT`` (planned): time per court case."""
     cases_max: int
-    """``CASES``."""
+    """``CASES`` (planned): length of the court's queue."""
     jail_epochs: int
-    """``JAIL``."""
+    """``JAIL``: time in jail after a full slash."""
     fee_basis_points: int
-    """``FEE``: the protocol's part of every price."""
+    """``FEE``: the protocol's share of every price."""
     pool_rate: int
-    """``POOL_RATE``: a block's proposer gets one part in this many of the reward pool."""
+    """``POOL_RATE``: each block earns the reward pool divided by this number."""
     bond_min_wei: int
-    """``BOND_MIN``."""
+    """``BOND_MIN``: minimum bond of a miner."""
     bond_per_weight_wei: int
     """``BOND_PER_WEIGHT``: wei of bond that cover one fuel of weight."""
     bond_per_capacity_wei: int
     """``BOND_PER_CAPACITY``: wei of bond that cover one fuel of capacity per epoch."""
     floor_min_wei: int
-    """``FLOOR_MIN``: least price of a fuel in wei for which fees are counted as paid."""
+    """``FLOOR_MIN``: lowest floor price, in wei per fuel."""
     miners_max: int
-    """``MAX_MINERS``."""
+    """``MAX_MINERS``: maximum number of registered miners."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -96,29 +96,28 @@ class ChainParameters:
         if self.leak_epochs > self.window_epochs:
             raise InvalidParameters(
                 f"leak_epochs: {self.leak_epochs} is above window_epochs {self.window_epochs}: a bond would"
-                " be"
-                " free before its owner's votes stop counting"
+                " be free before its owner's votes stop counting"
             )
 
     @property
     def unbonding_epochs(self) -> int:
-        """Epochs that a bond stays slashable after its owner has asked for it (protocol 4.3)."""
+        """Epochs for which a bond stays locked and slashable after ``unbond`` (protocol 5.1)."""
         return self.window_epochs + 4
 
     def numbers(self) -> tuple[int, ...]:
-        """Return all values in the order of their declaration, which is the order of the genesis hash."""
+        """Return all values in declaration order, which the genesis hash also uses."""
         return tuple(asdict(self).values())
 
 
 def mainnet_parameters(
     *, bond_min_wei: int, bond_per_weight_wei: int, bond_per_capacity_wei: int, floor_min_wei: int
 ) -> ChainParameters:
-    """Return the main network's parameters; what protocol 9 leaves to the specification is asked for.
+    """Return the main network's parameters, given the values that its specification sets (protocol 9).
 
     Raises
     ------
     InvalidParameters
-        Where one is out of its bounds.
+        If a value is out of bounds.
     """
     return ChainParameters(
         slot_seconds=2,
@@ -206,17 +205,11 @@ _WITHOUT_EFFECT: Final[dict[str, tuple[tuple[int, ...], str]]] = {
     "court_blocks": ((16, 600), _COURT),
     "cases_max": ((4, 8), _COURT),
 }
-"""Parameters that no rule reads: the values of the development and the main network, and the reason."""
+"""Parameters that no rule reads, each with its allowed values (devnet and mainnet) and the reason."""
 
 
 def check_effects(parameters: ChainParameters) -> None:
-    """Refuse values that a network cannot choose yet, because nothing would follow them.
-
-    Raises
-    ------
-    InvalidParameters
-        If there is one.
-    """
+    """Raise `InvalidParameters` if a parameter that no rule reads has a non-standard value."""
     for name, (allowed, reason) in _WITHOUT_EFFECT.items():
         value = getattr(parameters, name)
         if value not in allowed:
@@ -226,7 +219,7 @@ def check_effects(parameters: ChainParameters) -> None:
 
 def _require_range(name: str, value: object, least: int, most: int) -> None:
     if type(value) is not int:
-        raise InvalidParameters(f"{name}: {value!r} is no integer")
+        raise InvalidParameters(f"{name}: {value!r} is not an integer")
     if not least <= value <= most:
         shown = (
             f"{value} ({format_amount(value)})"
@@ -237,7 +230,7 @@ def _require_range(name: str, value: object, least: int, most: int) -> None:
 
 
 DEVNET_GRANT_FUEL: Final = 2 * 10**11
-"""Grant of each miner of a development network, fuel."""
+"""Grant of each miner of a development network, in fuel."""
 
 DEVNET: Final = ChainParameters(
     slot_seconds=1,
@@ -247,7 +240,7 @@ DEVNET: Final = ChainParameters(
     window_epochs=64,
     leak_epochs=64,
     grant_epochs=0,
-    # 0.1 to 0.2 s of plain Python (`docs/benchmarks.md`): people's units are that long.
+    # 0.1 to 0.2 s of plain Python (`docs/benchmarks.md`), the length of a typical unit.
     unit_fuel_max=4 * 10**9,
     input_bytes_max=256 << 10,
     verify_share_percent=5,
@@ -259,7 +252,7 @@ DEVNET: Final = ChainParameters(
     cases_max=4,
     jail_epochs=32,
     pool_rate=64,
-    # A bond covers 0.4 of a grant, so that no miner of four passes a third: 1.4 / 4.4.
+    # The minimum bond covers 0.4 of a grant, so none of four miners exceeds a third: 1.4 / 4.4.
     bond_min_wei=4_000 * NOR,
     bond_per_weight_wei=4_000 * NOR * 10 // (4 * DEVNET_GRANT_FUEL),
     bond_per_capacity_wei=10**10,

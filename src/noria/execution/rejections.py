@@ -1,4 +1,4 @@
-"""Why a transaction is not accepted, in the words that Ethereum tools know."""
+"""Transaction rejections, with the messages that Ethereum tools expect."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from dataclasses import dataclass
 
 
 class RejectedTransaction(Exception):
-    """A transaction that was not accepted, or that left the mempool without being mined.
+    """The mempool rejected a transaction, or dropped it before it was mined.
 
     Attributes
     ----------
     kind
-        A stable word. Those of `noria._core.InvalidTransaction` and: ``"already-known"``,
-        ``"replacement-underpriced"``, ``"underpriced"``, ``"pool-full"``, ``"account-limit"``,
-        ``"oversized"``; for a transaction that had been accepted also ``"replaced"``, ``"evicted"``,
-        ``"expired"``, ``"superseded"``.
+        A stable identifier: a kind of `noria._core.InvalidTransaction`, or ``"already-known"``,
+        ``"replacement-underpriced"``, ``"underpriced"``, ``"pool-full"``, ``"account-limit"`` or
+        ``"oversized"``. A dropped transaction can also be ``"replaced"``, ``"evicted"``, ``"expired"`` or
+        ``"superseded"``.
     message
-        One line that begins with geth's words for the same case and names the values.
+        One line that starts with geth's message for the same case and gives the values.
     """
 
     def __init__(self, kind: str, message: str) -> None:
@@ -31,7 +31,7 @@ class RejectedTransaction(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """A transaction that left the mempool without being mined, and why (kinds: `RejectedTransaction`)."""
+    """The reason why the mempool dropped a transaction. `RejectedTransaction` lists the kinds."""
 
     hash: bytes
     kind: str

@@ -1,4 +1,4 @@
-"""What a contract says when it refuses a call, in words."""
+"""Decoding of a contract's revert reason."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PANIC_REASONS: Final = {
 
 
 def revert_reason(output: bytes) -> str | None:
-    """Return the words of ``Error(string)`` or ``Panic(uint256)``; ``None`` for any other output."""
+    """Return the text of ``Error(string)`` or ``Panic(uint256)``; ``None`` for any other output."""
     selector, body = output[:4], output[4:]
     if selector == _PANIC and len(body) >= 32:
         code = int.from_bytes(body[:32], "big")
@@ -32,6 +32,6 @@ def revert_reason(output: bytes) -> str | None:
             return None
         length = int.from_bytes(body[offset : offset + 32], "big")
         text = body[offset + 32 : offset + 32 + length]
-        # A contract chooses these bytes: a length past the end is no string, odd bytes are shown as U+FFFD.
+        # The contract controls these bytes. Reject a length past the end, and show invalid UTF-8 as U+FFFD.
         return text.decode("utf-8", "replace") if len(text) == length else None
     return None

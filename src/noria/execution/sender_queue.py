@@ -1,4 +1,4 @@
-"""The waiting transactions of one sender, in the order of their nonces."""
+"""The pending transactions of one sender, in nonce order."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from noria._core import Transaction
 
 
 class Entry(msgspec.Struct, gc=False, eq=False):
-    """A transaction in the mempool with what ordering needs, read once.
+    """A mempool transaction with cached copies of the fields that ordering needs.
 
     Attributes
     ----------
     fee_cap, tip_cap
-        Wei per gas.
+        Maximum fee and maximum tip, in wei per gas.
     cost
-        The most it can take from its sender, in wei.
+        Maximum cost to the sender, in wei.
     size
         Encoded size in bytes.
     sequence
-        Order of arrival.
+        Counter that gives the order of arrival.
     added
         Time of arrival in Unix seconds.
     run_fee_cap, run_tip_cap
-        Least fee cap and tip among this and the sender's transactions that must be mined before it: a high
-        price behind a low one is worth only the low one. Behind a gap they are the transaction's own.
+        Lowest caps among this transaction and its predecessors, which must be mined first. For a gapped
+        transaction they equal its own caps.
     """
 
     transaction: Transaction
@@ -43,12 +43,12 @@ class Entry(msgspec.Struct, gc=False, eq=False):
 
 
 class SenderQueue:
-    """Transactions of one sender: a run without gaps from the account's nonce, and others behind gaps.
+    """One sender's transactions: a run of consecutive nonces from the account's nonce, and gapped ones.
 
     Attributes
     ----------
     nonce, balance
-        Of the account in the state of the head; the run starts at this nonce.
+        The account's nonce and balance (wei) at the head. The run starts at this nonce.
     next
         First nonce at or after ``nonce`` for which no transaction waits: the pending nonce.
     cost
@@ -69,12 +69,12 @@ class SenderQueue:
         self.entries: dict[int, Entry] = {}
 
     def put(self, entry: Entry) -> int:
-        """Insert an entry, or put it in the place of the one with its nonce.
+        """Insert an entry, replacing any entry with the same nonce.
 
         Returns
         -------
         int
-            How many entries have become executable: 0 behind a gap, more than 1 where it closed one.
+            Number of entries that became executable: 0 behind a gap, more than 1 if it closed a gap.
         """
         nonce = entry.nonce
         old = self.entries.get(nonce)
@@ -90,13 +90,13 @@ class SenderQueue:
         return 1 if nonce < before else self.next - before
 
     def put_back(self, entry: Entry) -> None:
-        """Insert an entry of a block that is no longer canonical; `settle` must follow."""
+        """Insert an entry from a removed block. Call `update_account` afterwards."""
         self.entries[entry.nonce] = entry
         self.cost += entry.cost
-        self.gapped += 1  # until settled: where it stands is not known yet
+        self.gapped += 1  # provisional: `update_account` recounts
 
     def take(self, entry: Entry) -> None:
-        """Remove an entry; those behind it are then behind a gap."""
+        """Remove an entry. Entries with higher nonces become gapped."""
         nonce = entry.nonce
         entries = self.entries
         del entries[nonce]
@@ -109,14 +109,14 @@ class SenderQueue:
             self.next = nonce
         self.gapped = len(entries) - (self.next - self.nonce)
 
-    def settle(self, nonce: int, balance: int) -> tuple[list[Entry], list[Entry]]:
-        """Take over the account's new nonce and balance.
+    def update_account(self, nonce: int, balance: int) -> tuple[list[Entry], list[Entry]]:
+        """Apply the account's new nonce and balance.
 
         Returns
         -------
         tuple
-            Entries removed because their nonce is used up, and entries removed because the balance does not
-            cover them beside those before them.
+            The entries removed because their nonce is used, and those removed because the balance does not
+            cover them in addition to their predecessors.
         """
         entries = self.entries
         self.balance = balance
@@ -164,7 +164,7 @@ class SenderQueue:
         return self.entries[max(self.entries)] if self.gapped else None
 
     def _link(self, start: int) -> None:
-        """Renew the running minima and the end of the run from this nonce on."""
+        """Recompute the running minima and the end of the run, starting at this nonce."""
         entries = self.entries
         at = start
         entry = entries.get(at)

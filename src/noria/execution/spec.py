@@ -1,7 +1,7 @@
-"""The chain specification: one JSON file that says which chain this is and how it begins.
+"""The chain specification: a JSON file that defines a chain and its genesis state.
 
-The file is described in ``docs/chain-specification.md``. Everything in it is checked before anything is built
-on it; the first thing that is wrong is named in a `SpecError`.
+``docs/chain-specification.md`` describes the format. This module validates the whole file before use and
+raises a `SpecError` for the first invalid field.
 """
 
 import itertools
@@ -61,10 +61,10 @@ __all__ = ["ChainSpec", "GenesisAccount", "SpecError", "dev_spec"]
 
 MAX_SPEC_BYTES: Final = 16 * 1024 * 1024
 MAX_DEPTH: Final = 8
-"""Nesting of objects and arrays; a specification needs four."""
+"""Maximum nesting of objects and arrays. A specification needs four levels."""
 MAX_GENESIS_ACCOUNTS: Final = 100_000
 MAX_CODE_BYTES: Final = 24_576
-"""EIP-170."""
+"""Maximum size of contract code (EIP-170)."""
 MAX_EXTRA_DATA_BYTES: Final = 32
 MIN_GAS_LIMIT: Final = 1_000_000
 MAX_GAS_LIMIT: Final = 2**63 - 1
@@ -73,8 +73,7 @@ MAX_CHAIN_ID: Final = 2**63 - 37
 MAX_TIMESTAMP_SECONDS: Final = 2**40
 
 HARDFORKS: Final = ("cancun", "prague", "osaka")
-"""Rules that a chain can follow, in the order of history. Older ones know no parent beacon block root, which
-every block here carries."""
+"""Supported hardforks, oldest first. Earlier ones lack the parent beacon block root that all blocks need."""
 
 DEV_CHAIN_ID: Final = 5_132_114
 DEV_GAS_LIMIT: Final = 36_000_000
@@ -112,32 +111,32 @@ class ChainSpec:
     """
 
     name: str
-    """For people: lower-case letters, digits and hyphens."""
+    """Human-readable name: lower-case letters, digits and hyphens."""
     chain_id: int
     """EIP-155 id, in every transaction's signature."""
     hardforks: tuple[tuple[str, int], ...]
-    """(name, activation time in Unix seconds), in the order of history."""
+    """(name, activation time in Unix seconds), oldest first."""
     timestamp: int
-    """Of the genesis block, Unix seconds."""
+    """Time of the genesis block, in Unix seconds."""
     gas_limit: int
-    """Of the genesis block, and what proposers keep to."""
+    """Gas limit of the genesis block. Proposers keep the same limit."""
     base_fee_per_gas: int
-    """Of the genesis block, wei."""
+    """Base fee of the genesis block, in wei."""
     extra_data: bytes = b""
     prev_randao: Hash32 = ZERO_HASH
     fee_recipient: Address = ZERO_ADDRESS
     alloc: Mapping[Address, GenesisAccount] = field(default_factory=dict)
-    """Accounts at genesis, without the system contracts: those are added by `engine_json`."""
+    """Accounts at genesis. `engine_json` adds the system contracts."""
     parameters: ChainParameters = DEVNET
-    """What the network chooses (protocol 9)."""
+    """The network's parameters (protocol 9)."""
     programs: tuple[Hash32, ...] = ()
     """Ids of the pinned programs, whose units carry weight (protocol 3)."""
     miners: tuple[GenesisMiner, ...] = ()
-    """Miners at genesis; none on a development chain, whose blocks are not drawn."""
+    """Miners at genesis. Empty on a development chain, which has no lottery."""
     genesis_work: tuple[GenesisWork, ...] = ()
-    """Work that is credited at genesis, per miner in the order of its list."""
+    """Batches credited at genesis, in ledger order for each miner."""
     reward_vault: Wei = _NOTHING
-    """From which blocks are subsidised as long as it lasts (protocol 7)."""
+    """Funds that subsidise block rewards until they run out (protocol 7)."""
 
     def __post_init__(self) -> None:
         """Check every bound, and freeze ``alloc``."""
@@ -160,23 +159,23 @@ class ChainSpec:
         object.__setattr__(self, "alloc", MappingProxyType(dict(sorted(self.alloc.items()))))
 
     def __hash__(self) -> int:
-        """Hash by what tells chains apart in practice; equality compares everything."""
+        """Hash the fields that distinguish chains in practice. Equality compares all fields."""
         return hash((self.name, self.chain_id, self.timestamp, len(self.alloc)))
 
     @property
     def origin(self) -> Hash32:
-        """What genesis miners and genesis work carry where later messages carry the genesis root."""
+        """The hash that replaces the genesis root for genesis miners and genesis work."""
         return origin_root(self.name, self.chain_id, self.timestamp)
 
     @property
     def supply(self) -> int:
-        """All wei at genesis. Nothing is added to it later."""
+        """Total wei at genesis. The supply never grows."""
         balances = sum(account.balance for account in self.alloc.values())
         return balances + sum(miner.bond for miner in self.miners) + self.reward_vault
 
     @property
     def grants(self) -> dict[Address, int]:
-        """Genesis weights by miner, fuel (protocol 4.3)."""
+        """Genesis weights by miner, in fuel (protocol 4.3)."""
         return {miner.address: miner.grant for miner in self.miners if miner.grant}
 
     @classmethod
@@ -185,16 +184,14 @@ class ChainSpec:
 
         Parameters
         ----------
-        path
-            The file.
         is_stored
-            Whether it is that of a chain which is already stored here. Such a file may hold parameters that
-            have no effect and that a new chain could not choose.
+            Whether the file belongs to a chain that this node already stores. Such a file may contain
+            parameter values that have no effect and are rejected for a new chain.
 
         Raises
         ------
         SpecError
-            The file cannot be read, is too large, or is no valid specification. The message names the file.
+            If the file is unreadable, too large or invalid. The message names the file.
         """
         try:
             with path.open("rb") as file:
@@ -235,7 +232,7 @@ class ChainSpec:
         )
 
     def to_json(self) -> bytes:
-        """Return the specification file; `from_json` of it is equal to this specification."""
+        """Serialise the specification. `from_json` restores an equal one."""
         alloc = {format_data(address): _file_account(account) for address, account in self.alloc.items()}
         return _pretty(
             {
@@ -277,7 +274,7 @@ class ChainSpec:
         )
 
     def _genesis(self) -> dict[str, Any]:
-        """Return the fields that the file and the engine write alike."""
+        """Return the fields that the file format and the engine's format share."""
         return {
             "chain_id": self.chain_id,
             "timestamp": self.timestamp,
@@ -297,7 +294,7 @@ def dev_spec(accounts: Sequence[bytes], genesis_timestamp: int) -> ChainSpec:
     accounts
         Addresses that get `DEV_BALANCE` each.
     genesis_timestamp
-        Unix seconds; the same value and accounts make the same genesis block.
+        Genesis time in Unix seconds. The same time and accounts give the same genesis block.
     """
     return ChainSpec(
         name="noria-dev",
@@ -311,7 +308,7 @@ def dev_spec(accounts: Sequence[bytes], genesis_timestamp: int) -> ChainSpec:
     )
 
 
-# ---------------------------------------------------------------- the file
+# ---------------------------------------------------------------- file format
 
 
 class _Document(msgspec.Struct, forbid_unknown_fields=True):
@@ -341,7 +338,7 @@ class _AccountDocument(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _check_depth(text: str) -> None:
-    """Refuse deep nesting beforehand: the parser recurses, as deep as the process's limit lets it."""
+    """Reject deep nesting before parsing, because the parser recurses up to the process's limit."""
     depth = 0
     for match in _STRING_OR_BRACKET.finditer(text):
         token = match[0]
@@ -357,17 +354,17 @@ def _parse(data: bytes) -> object:
     if len(data) > MAX_SPEC_BYTES:
         raise SpecError(f"larger than {MAX_SPEC_BYTES} bytes")
 
-    # The standard parser, for it alone can tell that a name stands twice in an object.
+    # Only the standard library's parser can detect duplicate keys.
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         result = dict(pairs)
         if len(result) != len(pairs):
             names = [name for name, _ in pairs]
             twice = next(name for name in names if names.count(name) > 1)
-            raise SpecError(f"{quote(twice)} stands twice in the same object: keep one")
+            raise SpecError(f"{quote(twice)} appears twice in the same object: keep one")
         return result
 
     def constant(text: str) -> None:
-        raise SpecError(f"{text} is not a number that JSON knows")
+        raise SpecError(f"{text} is not a valid JSON number")
 
     try:
         text = data.decode("utf-8")
@@ -387,7 +384,7 @@ def _accounts(raw: Mapping[str, Any]) -> dict[Address, GenesisAccount]:
         address = read_address("alloc", key)
         where = f"alloc.{format_data(address)}"
         if address in accounts:
-            raise SpecError(f"{where}: stands twice: keep one")
+            raise SpecError(f"{where}: appears twice: keep one")
         try:
             account = msgspec.convert(value, type=_AccountDocument)
         except msgspec.ValidationError as error:
@@ -396,7 +393,7 @@ def _accounts(raw: Mapping[str, Any]) -> dict[Address, GenesisAccount]:
         for slot_text, value_text in account.storage.items():
             slot = Hash32(read_bytes(f"{where}.storage", slot_text, 32))
             if slot in storage:
-                raise SpecError(f"{where}.storage: {format_data(slot)} stands twice: keep one")
+                raise SpecError(f"{where}.storage: {format_data(slot)} appears twice: keep one")
             storage[slot] = Hash32(read_bytes(f"{where}.storage.{format_data(slot)}", value_text, 32))
         accounts[address] = GenesisAccount(
             balance=read_amount(f"{where}.balance", account.balance),
@@ -442,14 +439,14 @@ def _check_hardforks(hardforks: Sequence[tuple[str, int]], genesis_timestamp: in
         check_range(f"hardforks.{name}", time, 0, MAX_TIMESTAMP_SECONDS, "it is in seconds")
     for (earlier, earlier_time), (later, later_time) in itertools.pairwise(hardforks):
         if HARDFORKS.index(earlier) >= HARDFORKS.index(later):
-            raise SpecError(f"hardforks: {later} must stand before {earlier}, once")
+            raise SpecError(f"hardforks: {later} must appear once, before {earlier}")
         if earlier_time > later_time:
             raise SpecError(f"hardforks: {later} at {later_time} is earlier than {earlier} at {earlier_time}")
     first, first_time = hardforks[0]
     if first_time > genesis_timestamp:
         raise SpecError(
             f"hardforks: {first} at {first_time} comes after genesis at {genesis_timestamp}:"
-            " name what holds at genesis"
+            " list a hardfork that is active at genesis"
         )
 
 
@@ -471,4 +468,4 @@ def _check_programs(programs: Sequence[Hash32]) -> None:
     for program in programs:
         check_length("programs", program, 32, 32)
     if len(set(programs)) != len(programs):
-        raise SpecError("programs: an id stands twice: keep one")
+        raise SpecError("programs: an id appears twice: keep one")

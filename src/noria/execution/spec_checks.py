@@ -1,4 +1,4 @@
-"""How values of a chain specification are read and bounded; the first that is wrong is named."""
+"""Parsers and range checks for the values of a chain specification."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from noria.primitives.types import Address, Wei
 
 
 class SpecError(Exception):
-    """A chain specification that cannot be used; one line: which field, what is wrong with it, what to do."""
+    """A chain specification is invalid. The one-line message gives the field, the reason and the remedy."""
 
 
 def quote(text: str) -> str:
-    """Show text from outside: escaped, and never longer than a line."""
+    """Escape untrusted text for a message and truncate it to 80 characters."""
     return ascii(text if len(text) <= 80 else text[:77] + "...")
 
 
@@ -50,14 +50,14 @@ def read_amount(where: str, text: str) -> Wei:
 
 
 def check_range(where: str, value: int, least: int, most: int, hint: str = "") -> None:
-    """Refuse a number outside its bounds."""
+    """Raise `SpecError` if a number is out of bounds."""
     if not least <= value <= most:
         shown = str(value) if abs(value) < 10**30 else "the number"
         raise SpecError(f"{where}: {shown} is not within {least} and {most}" + (f": {hint}" if hint else ""))
 
 
 def check_length(where: str, value: bytes, least: int, most: int) -> None:
-    """Refuse bytes that are too short or too long."""
+    """Raise `SpecError` if a byte string is too short or too long."""
     if not least <= len(value) <= most:
         allowed = f"{least}" if least == most else f"{least} to {most}"
         raise SpecError(f"{where}: has {len(value)} bytes, {allowed} are allowed")

@@ -1,7 +1,7 @@
-"""The contracts that are part of the protocol: where they live, their code, and the call that begins a block.
+"""The system contracts: their addresses, their code, and the call that starts a development block.
 
-Those of the protocol are written in Vyper (``contracts/``) and shipped compiled; the contracts of EIP-4788
-and EIP-2935 are taken over byte for byte, so that whatever reads them on Ethereum reads them here.
+Noria's contracts are written in Vyper (``contracts/``) and ship compiled. The contracts of EIP-4788 and
+EIP-2935 have Ethereum's exact bytecode, so existing callers work unchanged.
 """
 
 from dataclasses import dataclass
@@ -15,13 +15,13 @@ from noria.execution.parameters import ChainParameters
 from noria.primitives.types import Address
 
 _NAMESPACE: Final = b"Noria" + bytes(13)
-"""First 18 bytes of every address that the protocol sets aside for itself; the last two are a number."""
+"""First 18 bytes of every reserved address. The last two bytes are a number."""
 
 BURNED: Final = Address(_NAMESPACE + b"\x00\x00")
-"""Where contracts send wei that nobody shall have again. It has no key, and no code can come there."""
+"""The burn address. It has no key and can never have code."""
 
 CONSENSUS: Final = Address(_NAMESPACE + b"\x00\x01")
-"""What block validity depends on."""
+"""The state that block validity depends on."""
 
 MINER_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x02")
 """Miners, their bonds and capacities."""
@@ -33,16 +33,16 @@ JOB_MARKET: Final = Address(_NAMESPACE + b"\x00\x04")
 """Jobs and their money."""
 
 SETTLEMENT: Final = Address(_NAMESPACE + b"\x00\x05")
-"""Batches of receipts; who credits work and pays fees."""
+"""Pays and credits batches of receipts, and forwards the protocol fees."""
 
 COURT: Final = Address(_NAMESPACE + b"\x00\x06")
-"""Reserved for challenges; who voids batches and penalises."""
+"""Reserved for the court, which will decide challenges, void batches and penalise miners."""
 
 PROGRAM_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x07")
 """Published programs and their royalties."""
 
 REWARD_POOL: Final = Address(_NAMESPACE + b"\x00\x08")
-"""What blocks earn."""
+"""Funds and pays block rewards."""
 
 OWN_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
@@ -53,7 +53,7 @@ OWN_CONTRACTS: Final = {
     "ProgramRegistry": PROGRAM_REGISTRY,
     "RewardPool": REWARD_POOL,
 }
-"""By the name of their source."""
+"""Addresses of Noria's contracts, by the name of their source file."""
 
 BEACON_ROOTS: Final = Address(bytes.fromhex("000f3df6d732807ef1319fb7b8bb8522d0beac02"))
 """EIP-4788: parent beacon block roots by timestamp."""
@@ -68,10 +68,10 @@ BLS_VERIFY_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x02")
 """Verify ``public key (48) ‖ signature (96) ‖ message``; 120,000 gas + 6 per message word."""
 
 SYSTEM_CALLER: Final = Address(bytes.fromhex("fffffffffffffffffffffffffffffffffffffffe"))
-"""Sender of the protocol's own calls. Nobody holds its key."""
+"""Sender of system calls. The address has no known key."""
 
 PREV_RANDAO_HISTORY: Final = 8192
-"""Blocks whose prevRandao `Consensus` answers, the current one included."""
+"""Number of blocks whose prevRandao `Consensus` stores, including the current one."""
 
 _BEACON_ROOTS_CODE: Final = bytes.fromhex(
     "3373fffffffffffffffffffffffffffffffffffffffe14604d57602036146024575f5ffd5b5f35801560495762001fff"
@@ -92,9 +92,9 @@ class Artifact(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     runtime_bytecode: str
     """Hexadecimal with ``0x``."""
     immutables: list[str]
-    """Names, in the order in which their words follow the code."""
+    """Names of the immutables, in the order in which their values follow the code."""
     storage: dict[str, int]
-    """Slots of the variables."""
+    """Storage slot of each variable."""
     compiler: str
     settings: dict[str, str]
     source_sha256: str
@@ -120,7 +120,7 @@ def artifact(name: str) -> Artifact:
 
 @dataclass(frozen=True, slots=True)
 class SystemContract:
-    """A contract that stands at a fixed address from genesis on."""
+    """A contract that exists at a fixed address from genesis on."""
 
     name: str
     address: Address
@@ -128,14 +128,14 @@ class SystemContract:
 
 
 def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tuple[SystemContract, ...]:
-    """Return the contracts that every genesis carries, each with nonce 1.
+    """Return the contracts of every genesis state. Each has nonce 1.
 
     Parameters
     ----------
     parameters
-        The chain's; what a contract needs of them is part of its code.
+        Chain parameters. Each contract embeds the ones that it needs as immutables.
     genesis_seconds
-        When slot 0 starts, Unix seconds.
+        Start of slot 0, in Unix seconds.
     """
     epoch_seconds = parameters.slot_seconds * parameters.epoch_slots
     values = {
@@ -169,7 +169,7 @@ def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tupl
 
 
 def is_reserved(address: bytes) -> bool:
-    """Whether only the protocol may decide what stands at ``address``."""
+    """Return whether ``address`` is reserved for the protocol."""
     return address.startswith(_NAMESPACE) or address in (BEACON_ROOTS, BLOCK_HASHES, SYSTEM_CALLER)
 
 
@@ -189,6 +189,6 @@ def begin_block_calldata(prev_randao: bytes) -> bytes:
 def block_start_calls(prev_randao: bytes) -> tuple[tuple[Address, bytes], ...]:
     """Return the (contract, input) calls that start a block of a development chain, in order.
 
-    Those of EIP-4788 and EIP-2935 come before them and are made by the engine itself.
+    The engine itself makes the calls of EIP-4788 and EIP-2935 before these.
     """
     return ((CONSENSUS, begin_block_calldata(prev_randao)),)

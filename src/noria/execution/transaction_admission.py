@@ -1,7 +1,7 @@
-"""The way of raw transactions into the mempool: many callers, one batch at a time.
+"""Batched admission of raw transactions to the mempool.
 
-Whatever arrives while a batch is being checked makes up the next batch. So signatures are recovered on all
-cores and accounts are read together however the transactions came, one by one or thousands at once.
+Transactions that arrive during the check of one batch form the next batch. Signature recovery therefore uses
+all cores and account reads are combined, even if callers submit transactions one by one.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from noria.execution.mempool import Mempool
 from noria.execution.rejections import RejectedTransaction
 
 BATCH: Final = 512
-"""Transactions that are checked together. Bounds how long the loop is held: about 5 microseconds each."""
+"""Maximum transactions per batch. Each blocks the event loop for about 5 microseconds."""
 INLINE: Final = 4
-"""Batches of at most so many are decoded on the loop: a thread would cost more than it saves."""
+"""Batches up to this size run on the event loop, because a thread would cost more than it saves."""
 WAITING_MAX: Final = 65_536
-"""Transactions that may wait to be checked."""
+"""Maximum transactions in the admission queue."""
 WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Their encoded sizes together."""
+"""Maximum total encoded size of the admission queue."""
 _CACHE_MAX: Final = 65_536
 
 Outcome = bytes | RejectedTransaction
-"""The hash of an accepted transaction, or why it was not accepted."""
+"""The hash of an accepted transaction, or the reason for its rejection."""
 
 T = TypeVar("T")
 
@@ -40,18 +40,18 @@ _log = structlog.get_logger(__name__)
 
 
 class ChainView(Protocol):
-    """What admission needs of the chain."""
+    """The part of the execution chain that admission uses."""
 
     engine: Engine
     mempool: Mempool
 
     @property
     def pool_head(self) -> Header:
-        """The head that the mempool has followed."""
+        """The head that the mempool reflects."""
         ...
 
     def admitted(self, executable: list[Transaction]) -> None:
-        """Take note of a checked batch and of the transactions that it made executable."""
+        """Receive the transactions that a checked batch made executable."""
         ...
 
 
@@ -70,11 +70,11 @@ class TransactionAdmission:
     Parameters
     ----------
     chain
-        Where to.
+        The chain whose mempool receives the transactions.
     executor
         Threads for decoding and for reading accounts.
     now
-        Unix seconds.
+        Returns the current time in Unix seconds.
     """
 
     def __init__(self, chain: ChainView, executor: Executor, now: Callable[[], float]) -> None:
@@ -89,7 +89,7 @@ class TransactionAdmission:
         self._stopped = False
 
     def forget_accounts(self) -> None:
-        """Drop what is known of accounts, because the head has changed."""
+        """Clear the account cache after a head change."""
         self._accounts = {}
 
     async def submit(
@@ -98,7 +98,7 @@ class TransactionAdmission:
         raws: Sequence[bytes] | None = None,
         decoded: Sequence[Transaction | InvalidTransaction] | None = None,
     ) -> list[Outcome]:
-        """Check transactions, encoded or decoded; one outcome each, in order."""
+        """Admit raw or decoded transactions and return one outcome for each, in order."""
         items: Sequence[object] = raws if raws is not None else decoded or ()
         count = len(items)
         if count == 0:
@@ -133,21 +133,21 @@ class TransactionAdmission:
         return outcomes
 
     async def run(self) -> None:
-        """Check what is submitted, until cancelled."""
+        """Process the queue until cancelled."""
         try:
             while True:
                 while not self._jobs:
                     self._wake.clear()
                     await self._wake.wait()
-                jobs = self._take()
+                jobs = self._next_batch()
                 try:
                     await self._check(jobs)
                 except Exception as error:
-                    # The store cannot be read, for example: who asked is told, and the next may succeed.
+                    # For example, a store read failed. Fail this batch only: the next may succeed.
                     _log.error("admission_failed", error=repr(error))
                     _fail(jobs, error)
                 finally:
-                    _fail(jobs, ChainStopped())  # those without an answer: this task was cancelled
+                    _fail(jobs, ChainStopped())  # unfinished only if this task was cancelled
                     self._waiting -= sum(job.count for job in jobs)
                     self._waiting_bytes -= sum(job.size for job in jobs)
         finally:
@@ -155,7 +155,7 @@ class TransactionAdmission:
             _fail(self._jobs, ChainStopped())
             self._jobs.clear()
 
-    def _take(self) -> list[_Job]:
+    def _next_batch(self) -> list[_Job]:
         jobs = [self._jobs.popleft()]
         count = jobs[0].count
         while self._jobs and count + self._jobs[0].count <= BATCH:
@@ -177,8 +177,8 @@ class TransactionAdmission:
             elif job.decoded is not None:
                 batch += job.decoded
         senders = {item.sender for item in batch if not isinstance(item, InvalidTransaction)}
-        await self._know(senders)
-        # No await from here on: the accounts are those of the head.
+        await self._load_accounts(senders)
+        # No await may follow, so that the cached accounts still match the head.
         outcomes = self._add(batch)
         at = 0
         for job in jobs:
@@ -186,8 +186,8 @@ class TransactionAdmission:
                 job.done.set_result(outcomes[at : at + job.count])
             at += job.count
 
-    async def _know(self, senders: set[bytes]) -> None:
-        """Read the accounts that are not known yet, all at one head."""
+    async def _load_accounts(self, senders: set[bytes]) -> None:
+        """Load the senders' uncached accounts, all at the same head."""
         while True:
             accounts = self._accounts
             if len(accounts) > _CACHE_MAX:
@@ -198,7 +198,7 @@ class TransactionAdmission:
             found = await self._run(
                 len(unknown), self._chain.engine.nonces, self._chain.pool_head.hash, unknown
             )
-            # Had the head changed meanwhile, `forget_accounts` would have put a new dictionary in its place.
+            # If the head changed meanwhile, this fills a discarded dictionary and the loop reads again.
             accounts.update(zip(unknown, found, strict=True))
 
     def _add(self, batch: list[Transaction | InvalidTransaction]) -> list[Outcome]:
@@ -226,18 +226,18 @@ class TransactionAdmission:
         return outcomes
 
     async def _run(self, count: int, function: Callable[..., T], *arguments: Any) -> T:
-        """Call the engine for so many transactions: at once for a few, in a thread for many."""
+        """Call the engine for `count` transactions: directly up to `INLINE`, otherwise in a thread."""
         if count <= INLINE:
             return function(*arguments)
         return await asyncio.get_running_loop().run_in_executor(self._executor, function, *arguments)
 
 
 def _fail(jobs: Iterable[_Job], error: Exception) -> None:
-    """Give an error to those who still wait for an outcome."""
+    """Fail the jobs that have no outcome yet."""
     for job in jobs:
         if not job.done.done():
             job.done.set_exception(error)
-            job.done.exception()  # a caller that has gone away is no reason to complain
+            job.done.exception()  # avoids asyncio's warning if the caller was cancelled
 
 
 def _rejection(error: InvalidTransaction) -> RejectedTransaction:

@@ -1,4 +1,4 @@
-"""What runs in the one thread that writes: engine calls, and what the mempool must know afterwards."""
+"""Operations of the writer thread: engine calls, and the data that the mempool needs afterwards."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Final
 from noria._core import BlockAttributes, Engine, ExecutedBlock, Header, Transaction, UnknownBlock
 
 BUILD_SECONDS_MAX: Final = 10.0
-"""Execution of one block's candidates stops after this time; the rest waits for the next block."""
+"""Time limit for executing a block's candidates. The remaining ones wait for the next block."""
 REINSTATED_MAX: Final = 32_768
-"""Transactions of removed blocks that come back to the mempool; those of the newest blocks first."""
+"""Maximum transactions of removed blocks that return to the mempool. The newest blocks have priority."""
 
 
 class Extend(Enum):
-    """Say that a block becomes the head if it extends the present one, however long other branches are."""
+    """Marker: make a block the head only if it extends the current head, regardless of other branches."""
 
     EXTEND = "extend"
 
@@ -26,7 +26,7 @@ EXTEND: Final = Extend.EXTEND
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredHeadChange:
-    """A change of the head that is stored.
+    """A head change that the engine has stored.
 
     Attributes
     ----------
@@ -39,7 +39,7 @@ class StoredHeadChange:
     reinstated
         Transactions of the removed blocks, oldest first.
     accounts
-        Nonce and balance (wei) at the new head of the senders that the change concerns.
+        Nonce and balance (wei) at the new head of the affected senders.
     """
 
     head: Header
@@ -51,16 +51,16 @@ class StoredHeadChange:
 
 @dataclass(frozen=True, slots=True)
 class Built:
-    """The outcome of making a block.
+    """The outcome of building a block.
 
     Attributes
     ----------
     change
-        ``None`` if no block was stored, because it would have been empty.
+        The head change; ``None`` if the block was empty and therefore not stored.
     accounts
-        Nonce and balance (wei) of the senders of refused transactions, where no block was stored.
+        Nonce and balance (wei) of the senders of rejected transactions, if no block was stored.
     rejected
-        (hash, kind, message) of the candidates that were refused.
+        (hash, kind, message) of each rejected candidate.
     """
 
     change: StoredHeadChange | None
@@ -69,9 +69,9 @@ class Built:
 
 
 class ChainWriter:
-    """Changes to the stored chain, one call each. Not for several threads at once.
+    """Changes the stored chain. Not thread-safe.
 
-    A failed call leaves the chain as it was.
+    A failed call leaves the chain unchanged.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -85,14 +85,14 @@ class ChainWriter:
         others: Collection[bytes],
         empty: bool,
     ) -> Built:
-        """Make a child of the head from these candidates, store it and make it the head.
+        """Build a child of the head from these candidates, store it and make it the head.
 
         Parameters
         ----------
         others
-            Senders whose accounts are to be reported beside those of the transactions concerned.
+            Additional senders whose accounts the result must include.
         empty
-            Whether a block without transactions is stored too.
+            Whether to store the block even if it has no transactions.
         """
         block = self._engine.build(parent.hash, attributes, candidates, deadline_seconds=BUILD_SECONDS_MAX)
         hashes = block.transaction_hashes
@@ -121,7 +121,7 @@ class ChainWriter:
         Parameters
         ----------
         senders
-            Senders whose accounts are to be reported beside those of the transactions concerned.
+            Additional senders whose accounts the result must include.
         """
         head = self._engine.head
         block = self._engine.execute(rlp, system_calls)
@@ -146,12 +146,12 @@ class ChainWriter:
         candidates: Sequence[Transaction],
         deadline_seconds: float,
     ) -> tuple[ExecutedBlock, dict[bytes, tuple[int, int]]]:
-        """Make a child of a block without storing it.
+        """Build a child of a block without storing it.
 
         Returns
         -------
         (block, accounts)
-            And the accounts, after the parent, of those who sent what was refused.
+            The block, and the accounts of the senders of rejected transactions at the parent.
         """
         block = self._engine.build(
             parent.hash, attributes, candidates, deadline_seconds=min(deadline_seconds, BUILD_SECONDS_MAX)
@@ -161,7 +161,7 @@ class ChainWriter:
         return block, self._accounts(parent.hash, senders)
 
     def store(self, block: ExecutedBlock, senders: Collection[bytes]) -> StoredHeadChange | None:
-        """Store a block that was made here; if it extends the head, it becomes the head."""
+        """Store a locally built block. It becomes the head if it extends the current head."""
         header = block.header
         extends = header.parent_hash == self._engine.head.hash
         if self._engine.header(header.hash) is None:
@@ -169,11 +169,11 @@ class ChainWriter:
         return self._change(header, [], [header.hash], senders) if extends else None
 
     def switch_to(self, block_hash: bytes, senders: Collection[bytes]) -> StoredHeadChange:
-        """Make a stored block the head; the transactions of removed blocks come back."""
+        """Make a stored block the head and reinstate the transactions of removed blocks."""
         return self._set_head(block_hash, senders, reinstate=True)
 
     def set_head(self, block_hash: bytes, senders: Collection[bytes]) -> StoredHeadChange:
-        """Make a stored block the head; the transactions of removed blocks do not come back."""
+        """Make a stored block the head and discard the transactions of removed blocks."""
         return self._set_head(block_hash, senders, reinstate=False)
 
     def _set_head(
