@@ -1,4 +1,4 @@
-"""Running the ``noria`` command as a user does: a process of its own."""
+"""Helpers that run the ``noria`` command, usually in a subprocess."""
 
 import json
 import os
@@ -41,7 +41,7 @@ def noria(
 def noria_here(
     capsys: pytest.CaptureFixture[str], *arguments: str | Path
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command in this process, which takes a second less than one of its own."""
+    """Run a command in this process, which saves about a second."""
     capsys.readouterr()
     code = _run([str(argument) for argument in arguments])
     out, err = capsys.readouterr()
@@ -49,7 +49,7 @@ def noria_here(
 
 
 def assert_one_line_error(outcome: subprocess.CompletedProcess[str], code: int, *words: str) -> None:
-    """The command failed with this exit code and one line ``error: …``, its last, that has the words."""
+    """Assert the exit code, and that a single final ``error: …`` line contains the words."""
     assert outcome.returncode == code, outcome
     lines = outcome.stderr.strip().splitlines()
     assert lines, outcome
@@ -70,7 +70,7 @@ class DevProcess:
     lines: list[str] = field(default_factory=list)
 
     def stop(self, with_signal: signal.Signals = signal.SIGTERM) -> tuple[int, str, str]:
-        """Send a signal; return the exit code, what it still printed, and its standard error."""
+        """Send a signal. Return the exit code, the remaining output and standard error."""
         self.process.send_signal(with_signal)
         out, err = self.process.communicate(timeout=LIMIT_SECONDS)
         return self.process.returncode, out, err
@@ -78,7 +78,7 @@ class DevProcess:
 
 @contextmanager
 def noria_dev(*arguments: str | Path, port: int = 0) -> Iterator[DevProcess]:
-    """Run ``noria dev`` until the context ends; it listens when the context begins."""
+    """Start ``noria dev``, wait until it listens, and stop it on exit."""
     process = subprocess.Popen(
         [*NORIA, "dev", "--port", str(port), *map(str, arguments)],
         stdin=subprocess.DEVNULL,
@@ -100,7 +100,7 @@ def noria_dev(*arguments: str | Path, port: int = 0) -> Iterator[DevProcess]:
 
 def _lines_until_ready(process: subprocess.Popen[str]) -> Iterator[str]:
     assert process.stdout is not None
-    # Reading waits without a limit of its own; a process that hangs is ended, which ends the reading.
+    # The read has no timeout. Killing a hung process unblocks it.
     watchdog = threading.Timer(LIMIT_SECONDS, process.kill)
     watchdog.start()
     try:

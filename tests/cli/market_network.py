@@ -12,17 +12,17 @@ from noria.node.devnet.processes import Nursery, stop_nodes
 
 NODES = 2
 EPOCH_SLOTS = 8
-"""Terms change once an epoch: nobody waits longer than needed."""
+"""Terms can change only once per epoch, so short epochs keep the tests fast."""
 
 
 @dataclass(frozen=True)
 class User:
-    """Somebody on the machine of a network, who has a wallet and a journal of his own.
+    """A user of a local network, with a separate wallet and job journal.
 
     Attributes
     ----------
     network
-        The network.
+        The running local network.
     home
         The user's folder.
     """
@@ -32,7 +32,7 @@ class User:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a command needs in order to be this user's."""
+        """Environment variables that run a command as this user."""
         return {
             "NORIA_NODE": str(self.network.folder),
             "NORIA_WALLET": str(self.home / "wallet"),

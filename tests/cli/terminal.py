@@ -18,7 +18,7 @@ def on_a_terminal(
     Returns
     -------
     tuple
-        Exit code, and what the terminal got.
+        The exit code and the text written to the terminal.
     """
     master, slave = pty.openpty()
     pieces: list[bytes] = []

@@ -1,4 +1,4 @@
-"""``noria account``: key files made, listed, imported, refused."""
+"""``noria account``: creating, listing and importing key files."""
 
 import json
 from pathlib import Path
@@ -71,7 +71,7 @@ def test_a_key_file_of_a_wallet_is_imported_with_its_own_password(
         ("{" * 70_000, ["larger"]),
     ],
 )
-def test_what_is_no_key_is_refused(
+def test_an_invalid_key_is_refused(
     keystore: Path, password_file: Path, tmp_path: Path, content: str, words: list[str]
 ) -> None:
     file = file_with(tmp_path / "key.txt", content)

@@ -1,4 +1,4 @@
-"""``noria dev``: what it prints, serves and keeps, how it stops, and what keeps it from starting."""
+"""``noria dev``: output, storage, shutdown and start-up errors."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ def test_it_prints_accounts_endpoints_and_one_ready_line() -> None:
         assert addresses == [account.address for account in dev_accounts(3)]
         assert keys == [account.private_key for account in dev_accounts(3)]
         text = "\n".join(node.lines)
-        assert "Everybody knows them" in text
+        assert "never send real funds" in text
         assert "5132114" in text
         assert f"ws://127.0.0.1:{node.port}" in text
         assert sum(READY.search(line) is not None for line in node.lines) == 1
@@ -54,7 +54,7 @@ def test_it_logs_blocks_and_transactions() -> None:
         assert "block" in errors
 
 
-def test_a_chain_in_a_data_dir_goes_on_and_a_temporary_one_is_removed(tmp_path: Path) -> None:
+def test_a_chain_in_a_data_dir_resumes_and_a_temporary_one_is_removed(tmp_path: Path) -> None:
     folder = tmp_path / "chain"
     with noria_dev("--data-dir", folder) as node:
         account = rpc(node.url, "eth_accounts")[0]
@@ -66,7 +66,7 @@ def test_a_chain_in_a_data_dir_goes_on_and_a_temporary_one_is_removed(tmp_path: 
         assert rpc(node.url, "eth_getBlockByNumber", "latest", False) == head
 
 
-def test_a_killed_node_comes_back_with_every_block_it_told_of(tmp_path: Path) -> None:
+def test_a_killed_node_comes_back_with_every_block_it_reported(tmp_path: Path) -> None:
     folder = tmp_path / "chain"
     with noria_dev("--data-dir", folder) as node:
         account = rpc(node.url, "eth_accounts")[0]
@@ -129,5 +129,5 @@ def test_blocks_come_at_the_pace_that_was_asked_for() -> None:
         (["--host", "203.0.113.7"], ["203.0.113.7", "no such address"]),
     ],
 )
-def test_what_it_cannot_start_with_is_one_line(arguments: list[str], words: list[str]) -> None:
+def test_a_startup_error_is_one_line(arguments: list[str], words: list[str]) -> None:
     assert_one_line_error(noria("dev", "--quiet", "--port", "0", *arguments), 1, *words)

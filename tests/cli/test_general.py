@@ -1,4 +1,4 @@
-"""What holds for every command: help, version, and errors of one line."""
+"""Behaviour shared by all commands: help, version and one-line errors."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""``noria job`` over a journal: what is told of jobs, and that bad input is one line. No node runs here."""
+"""``noria job`` with a journal but no node: output and errors."""
 
 import json
 import os
@@ -23,7 +23,7 @@ from tests.work.modules import ECHO
 
 CHAIN = Hash32(b"\x11" * 32)
 OWNER, MINER = (PrivateKey(number.to_bytes(32, "big")) for number in (7, 8))
-NOBODY = "http://127.0.0.1:1"
+UNREACHABLE = "http://127.0.0.1:1"
 Run = Callable[..., subprocess.CompletedProcess[str]]
 
 
@@ -43,7 +43,7 @@ def run(
 ) -> Run:
     monkeypatch.setenv("NORIA_JOBS", str(path))
     monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "wallet"))
-    monkeypatch.setenv("NORIA_NODE", NOBODY)
+    monkeypatch.setenv("NORIA_NODE", UNREACHABLE)
     return lambda *arguments: noria_here(capsys, "job", *arguments)
 
 
@@ -78,7 +78,7 @@ def view(**changes: object) -> JobView:
 
 def add(journal: JobJournal, number: int | None, state: str, found: JobView | None, *, pid: int = 0) -> int:
     row = journal.create(
-        CHAIN, OWNER.address, b"\x05" * 32, title=f"title {number}\x1b[2J", node=NOBODY, budget=2 * NOR
+        CHAIN, OWNER.address, b"\x05" * 32, title=f"title {number}\x1b[2J", node=UNREACHABLE, budget=2 * NOR
     )
     data = b"" if found is None else msgspec.json.encode(found)
     if found is None:
@@ -86,7 +86,7 @@ def add(journal: JobJournal, number: int | None, state: str, found: JobView | No
     else:
         journal.update(row, number=number, state=state, view=data)
     if pid != os.getpid():
-        # Of a process that is gone.
+        # A wrong start time makes the process appear dead.
         journal._do("update jobs set pid = ?, process_start = 1 where id = ?", (pid, row))
     return row
 
@@ -98,7 +98,7 @@ def test_jobs_are_listed_the_latest_first(journal: JobJournal, run: Run) -> None
     add(journal, None, "opening", None)
     done = run("list")
     assert done.returncode == 0
-    assert "comes back with the next job, or with `noria job cancel JOB`" in done.stderr
+    assert "recovered by your next job, or by `noria job cancel JOB`" in done.stderr
     lines = done.stdout.splitlines()
     assert [line.split()[:2] for line in lines[1:]] == [
         ["-", "left"],
@@ -130,13 +130,13 @@ def test_a_job_is_shown_without_a_chain_too(
     assert done.returncode == 1
     assert_one_line_error(done, 1, "no node answers")
     add(journal, 7, "running", view(problem="all is lost"))
-    # The job's own node is asked then, which is not there either.
+    # The command falls back to the job's own node, which is also unreachable.
     monkeypatch.delenv("NORIA_NODE")
     shown = run("show")
     assert shown.returncode == 0, shown
     assert "state:      left, all is lost" in shown.stdout
     assert f"{checksum_address(MINER.address)} 3 units, 0.1 NOR earned; ready" in shown.stdout
-    assert "the chain was not asked" in shown.stderr
+    assert "on-chain state unavailable" in shown.stderr
     assert json.loads(run("show", "7", "--json").stdout)["chain"] is None
 
 
@@ -173,10 +173,12 @@ def test_a_job_that_an_earlier_release_has_noted_is_shown(
     [
         (view(state="new", balance=str(NOR), units=0), "send it money"),
         (view(state="assigning", problem="nobody"), "No miner was drawn that asks for at most"),
-        (view(assignments=()), "raise max_price"),
+        (view(places=()), "raise max_price"),
     ],
 )
-def test_what_holds_a_job_up_is_said(journal: JobJournal, run: Run, found: JobView, words: str) -> None:
+def test_the_reason_for_waiting_is_reported(
+    journal: JobJournal, run: Run, found: JobView, words: str
+) -> None:
     add(journal, 5, found.state, found, pid=os.getpid())
     done = run("explain")
     assert done.returncode == 0, done
@@ -185,32 +187,32 @@ def test_what_holds_a_job_up_is_said(journal: JobJournal, run: Run, found: JobVi
     assert any(words in reason["message"] for reason in answer["reasons"])
 
 
-def test_a_job_that_was_left_is_said_to_be(journal: JobJournal, run: Run) -> None:
+def test_an_orphaned_job_is_explained(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "running", view())
     done = run("explain", "5")
     assert done.returncode == 0, done
     assert "Its program is gone" in done.stdout
 
 
-def test_an_opening_that_was_left_may_still_come(journal: JobJournal, run: Run) -> None:
-    opening = view(state="opening", opened_block=0, assignments=(), units=1, done=0)
+def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run) -> None:
+    opening = view(state="opening", opened_block=0, places=(), units=1, done=0)
     row = add(journal, None, "opening", opening)
     journal.note_opening(row, nonce=3, block=9)
     done = run("explain")
     assert done.returncode == 0, done
     assert "it may still come" in done.stdout
     assert "it may still come" in summary(opening)
-    assert "nothing was spent" in summary(view(state="closed", assignments=(), units=1, done=0))
+    assert "nothing was spent" in summary(view(state="closed", places=(), units=1, done=0))
 
 
 def test_a_job_is_cancelled_by_the_process_that_works_on_it(journal: JobJournal, path: Path) -> None:
     row = add(journal, 5, "running", view(), pid=os.getpid())
-    environment = {**os.environ, "NORIA_JOBS": str(path), "NORIA_NODE": NOBODY}
+    environment = {**os.environ, "NORIA_JOBS": str(path), "NORIA_NODE": UNREACHABLE}
     process = subprocess.Popen(
         [*NORIA, "job", "cancel"], env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )
     try:
-        # As a session does with every snapshot, until it hears that it shall end.
+        # Save snapshots, as a job thread does, until the close request arrives.
         while not journal.update(row, number=5, state="running", view=msgspec.json.encode(view())):
             assert process.poll() is None, process.communicate()
         journal.update(row, number=5, state="closed", view=msgspec.json.encode(view(state="closed")))
@@ -227,7 +229,7 @@ def test_a_job_that_is_over_is_not_cancelled_again(journal: JobJournal, run: Run
     assert (done.returncode, json.loads(done.stdout)["text"]) == (0, "job 5 is closed already")
 
 
-def test_a_job_that_was_left_needs_its_wallet(journal: JobJournal, run: Run) -> None:
+def test_an_orphaned_job_needs_its_wallet(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "running", view())
     assert_one_line_error(run("cancel"), 1, "there is no wallet")
 
@@ -270,7 +272,7 @@ def test_receipts_and_logs(journal: JobJournal, run: Run) -> None:
     assert_one_line_error(run("receipts", "--unit", "xyz"), 2, "hexadecimal digits")
 
 
-def test_a_receipt_of_somebody_else_in_the_journal_is_named(journal: JobJournal, run: Run) -> None:
+def test_a_receipt_with_a_wrong_signature_in_the_journal_is_named(journal: JobJournal, run: Run) -> None:
     row = add(journal, 5, "closed", view(state="closed"))
     journal.add_receipts(row, [(signed(0, b"\x01", signer=OWNER), b"")])
     assert_one_line_error(run("receipts"), 1, "is not signed by its miner")
@@ -278,7 +280,7 @@ def test_a_receipt_of_somebody_else_in_the_journal_is_named(journal: JobJournal,
 
 @pytest.mark.parametrize("command", ["show", "explain", "cancel", "logs", "receipts"])
 def test_without_jobs(run: Run, command: str) -> None:
-    assert_one_line_error(run(command), 2, "you have no job: `noria job run")
+    assert_one_line_error(run(command), 2, "no jobs yet: start one with `noria job run")
 
 
 def test_unknown_and_impossible_numbers(journal: JobJournal, run: Run) -> None:
@@ -288,7 +290,7 @@ def test_unknown_and_impossible_numbers(journal: JobJournal, run: Run) -> None:
     assert_one_line_error(run("show", "five"), 2, "JOB")
 
 
-def test_a_journal_that_is_none(path: Path, run: Run) -> None:
+def test_a_corrupt_journal(path: Path, run: Run) -> None:
     path.write_bytes(b"no database" * 1000)
     assert_one_line_error(run("list"), 1, str(path), "cannot be opened")
 
@@ -301,18 +303,18 @@ def test_a_journal_that_is_none(path: Path, run: Run) -> None:
     [
         (["--map", "one"], 2, "--map is for Python scripts"),
         (["--function", "f"], 2, "--function is for Python scripts"),
-        (["-i", "one", "-i", "two"], 2, "name a folder with --output-dir"),
-        (["-i", "-", "-i", "-", "--output-dir", "."], 2, "there once"),
-        (["-i", "one", "-o", "out", "--output-dir", "results"], 2, "leave out one of them"),
+        (["-i", "one", "-i", "two"], 2, "pass --output-dir FOLDER"),
+        (["-i", "-", "-i", "-", "--output-dir", "."], 2, "read only once"),
+        (["-i", "one", "-o", "out", "--output-dir", "results"], 2, "pass only one"),
         (["-i", "one", "-i", "./one", "--output-dir", "results"], 2, "one.out: rename an input"),
         (["-i", "one", "-i", "one.out", "--output-dir", "."], 2, "one.out is an input"),
-        (["--output-dir", "results"], 2, "name some with --input"),
+        (["--output-dir", "results"], 2, "needs at least one --input"),
         (["-i", "missing"], 1, "missing: No such file"),
         (["-i", "one", "-o", "nowhere/out"], 1, "nowhere/out cannot be written"),
         (["-i", "one"], 1, "no node answers"),
     ],
 )
-def test_what_no_program_can_be_given(
+def test_invalid_program_options(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: list[str], code: int, words: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -322,7 +324,7 @@ def test_what_no_program_can_be_given(
     assert_one_line_error(run("run", "program.wasm", *arguments), code, words)
 
 
-def test_what_is_no_program(run: Run, tmp_path: Path) -> None:
+def test_an_invalid_program(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "program.wasm"
     path.write_bytes(ECHO[:-7])
     assert_one_line_error(run("run", path), 1, "invalid module")

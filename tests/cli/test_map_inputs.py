@@ -1,4 +1,4 @@
-"""The inputs of a map as people have them: JSON, and tables as spreadsheets and databases write them."""
+"""Map inputs: JSON, and tables exported by spreadsheets and databases."""
 
 import io
 import json
@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cli.errors import CommandError
-from noria.cli.inputs.parameters import Parameters, read_parameters
-from noria.cli.inputs.problems import MalformedLine
-from noria.cli.inputs.reading import Reading, open_inputs
+from noria.cli.inputs.errors import MalformedLine
+from noria.cli.inputs.parameters import FunctionParameters, read_parameters
+from noria.cli.inputs.reading import InputFormat, open_inputs
 
 FUNCTION = "def main(x, power=2, *, name=None): ..."
 ANY = "def main(**row): ..."
@@ -25,7 +25,7 @@ LINES = '3\n[3, 3]\n{"x": 2, "name": "Zoë"}\n\n"text"\n'
 CALLS = [(1, [3], {}), (2, [3, 3], {}), (3, [], {"x": 2, "name": "Zoë"}), (5, ["text"], {})]
 
 
-def parameters_of(source: str, folder: Path) -> Parameters | None:
+def parameters_of(source: str, folder: Path) -> FunctionParameters | None:
     (folder / "script.py").write_text(source)
     return read_parameters(folder / "script.py", "main")
 
@@ -33,10 +33,10 @@ def parameters_of(source: str, folder: Path) -> Parameters | None:
 def calls(
     folder: Path, data: str | bytes, name: str = "inputs.csv", source: str = FUNCTION, **reading: Any
 ) -> list[tuple[int, list[Any], dict[str, Any]]]:
-    """Read a file with these contents; what is wrong with a line stands for its arguments."""
+    """Read a file with these contents. A malformed line's error replaces its arguments."""
     path = folder / name
     path.write_bytes(data if isinstance(data, bytes) else data.encode())
-    with open_inputs(str(path), parameters_of(source, folder), Reading(**reading)) as inputs:
+    with open_inputs(str(path), parameters_of(source, folder), InputFormat(**reading)) as inputs:
         return [
             (number, [str(found)], {}) if isinstance(found, MalformedLine) else (number, *found)
             for number, found in inputs.calls
@@ -50,7 +50,7 @@ def rows(folder: Path, data: str | bytes, **options: Any) -> list[tuple[int, dic
 
 
 def values(folder: Path, cells: str, **options: Any) -> list[Any]:
-    """Read the cells of one column of a table with two."""
+    """Read the cells as the first column of a two-column table."""
     table = "x;n\n" + "".join(f"{cell};0\n" for cell in cells.split("|"))
     return [row["x"] for _, row in rows(folder, table, source=ANY, **options)]
 
@@ -91,7 +91,7 @@ def test_one_line_with_an_array_is_one_call_unless_it_cannot_be(tmp_path: Path) 
 
 
 def test_an_array_that_may_be_one_call_or_several_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(CommandError, match=r"may be one call or a call for each element: name it \.jsonl"):
+    with pytest.raises(CommandError, match=r"one call or one call per element: rename it to \.jsonl"):
         calls(tmp_path, "[3, 2]", "a.json")
     assert calls(tmp_path, "[3, 2]", "a.json", "def main(x): ...") == [(1, [3], {}), (2, [2], {})]
     assert calls(tmp_path, "[\n3,\n2\n]", "a.json") == [(1, [3], {}), (2, [2], {})]
@@ -117,7 +117,7 @@ def test_elements_longer_than_a_read_are_whole(tmp_path: Path) -> None:
         ('[1, {"x": 1, "x": 2}]', "element 2 is not JSON: 'x' stands in it twice"),
         ("[1, NaN]", "NaN is no number"),
         ("[1, 2", "missing after element 2"),
-        ("[\n1\n]\n[\n2\n]\n", "has more after its array"),
+        ("[\n1\n]\n[\n2\n]\n", "has extra data after its array"),
         ("[" + "[" * 100_000, "nested too deeply"),
     ],
 )
@@ -173,7 +173,7 @@ def test_a_table_is_the_same_calls_however_it_is_saved(
     "title", ["Berlin report\n\n", "Berlin report,,\n,,\n", "# Exported: 2024\n# by: me\n"]
 )
 @pytest.mark.parametrize("source", [FUNCTION, ANY])
-def test_a_title_above_the_header_is_no_data(tmp_path: Path, title: str, source: str) -> None:
+def test_a_title_above_the_header_is_skipped(tmp_path: Path, title: str, source: str) -> None:
     above = title.count("\n")
     assert rows(tmp_path, title + TABLE, source=source) == [(number + above, row) for number, row in ROWS]
 
@@ -229,7 +229,7 @@ def test_all_cells_of_a_column_decide_what_they_are(tmp_path: Path, cells: str, 
         ("1,5|2.5", ["'1,5' in row 2", "'2.5' in row 3", "--decimal"]),
     ],
 )
-def test_what_may_be_text_or_a_number_is_told_once(tmp_path: Path, cells: str, words: list[str]) -> None:
+def test_an_ambiguous_column_is_reported_once(tmp_path: Path, cells: str, words: list[str]) -> None:
     with pytest.raises(CommandError) as caught:
         values(tmp_path, cells)
     assert all(word in str(caught.value) for word in words), caught.value
@@ -246,19 +246,19 @@ def test_the_user_can_name_the_decimal_mark(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("table", "words"),
     [
-        ("3,2\n4,5\n", "row 1 has no names: write those of the arguments of main(x, power, name)"),
+        ("3,2\n4,5\n", "row 1 is not a header: add a row that names the arguments of main(x, power, name)"),
         (
             "x,other\n1,2\n",
-            "column 'other' is no argument of main(x, power, name), and 'power' has no column",
+            "column 'other' is not an argument of main(x, power, name), and 'power' has no column",
         ),
         ("x,X\n1,2\n", "row 1 names 'x' twice"),
         ("power\n3\n", "has no column 'x'"),
-        ("x,power\n1\n", "row 2: the number of its cells is 1, of columns 2"),
-        ("x,power\n1,2\n1,5,2\n", "row 3: the number of its cells is 3, of columns 2"),
+        ("x,power\n1\n", "row 2: expected 2 cells, found 1"),
+        ("x,power\n1,2\n1,5,2\n", "row 3: expected 2 cells, found 3"),
         ("x,,power\n1,2,3\n", "row 2: '2' is in a column without a name"),
         ('x,name\n1,"a\n2,b\n', "row 2 cannot be read"),
         ('x,name\n1,"a"b\n', "row 2 cannot be read"),
-        ("x,power\n" + "1,2\n" * 15 + "1", "ends within row 17"),
+        ("x,power\n" + "1,2\n" * 15 + "1", "is truncated in row 17"),
     ],
 )
 def test_a_table_that_does_not_fit_is_refused_before_any_call(tmp_path: Path, table: str, words: str) -> None:
@@ -284,7 +284,7 @@ def test_excel_leaves_out_empty_last_columns(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a", "a.json"])
-def test_another_code_page_is_told_once_with_what_it_may_be(tmp_path: Path, name: str) -> None:
+def test_another_code_page_is_reported_once_with_what_it_may_be(tmp_path: Path, name: str) -> None:
     text = {"a.csv": TABLE, "a.json": '[\n"Zoë"\n]\n'}.get(name, LINES)
     with pytest.raises(CommandError) as caught:
         calls(tmp_path, text.encode("cp1252"), name)
@@ -303,10 +303,10 @@ def test_another_code_page_is_told_once_with_what_it_may_be(tmp_path: Path, name
         (b"x\n1\n", {"encoding": "klingon"}, "--encoding klingon"),
         (b"x\n1\n", {"encoding": "hex"}, "--encoding hex"),
         (b"x\n1\n", {"texts": ["y"]}, "--text y"),
-        (b"3\n", {"texts": ["y"]}, "leave it out"),
+        (b"3\n", {"texts": ["y"]}, "remove the option"),
     ],
 )
-def test_what_is_no_input_is_refused_with_a_remedy(
+def test_an_invalid_input_is_refused_with_a_remedy(
     tmp_path: Path, data: bytes, reading: dict[str, Any], words: str
 ) -> None:
     with pytest.raises(CommandError) as caught:
@@ -314,7 +314,7 @@ def test_what_is_no_input_is_refused_with_a_remedy(
     assert words in str(caught.value)
 
 
-def test_nothing_is_no_call(tmp_path: Path) -> None:
+def test_empty_input_gives_no_calls(tmp_path: Path) -> None:
     assert [calls(tmp_path, text) for text in ("", "\n\n", "x,power\n", "\ufeff")] == [[]] * 4
 
 
@@ -345,7 +345,7 @@ def test_a_column_is_named_like_the_argument_if_that_is_known(
         max_size=20,
     )
 )
-def test_what_python_writes_comes_back(tmp_path_factory: pytest.TempPathFactory, table: list[Any]) -> None:
+def test_csv_round_trips(tmp_path_factory: pytest.TempPathFactory, table: list[Any]) -> None:
     import csv
 
     text = io.StringIO()
@@ -363,7 +363,7 @@ def test_json_lines_of_a_pipe_are_read_as_they_come(monkeypatch: pytest.MonkeyPa
     with os.fdopen(reading, "rb") as source, os.fdopen(writing, "wb", buffering=0) as writer:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(source))
         writer.write(b"1\n")
-        with open_inputs("-", None, Reading()) as inputs:
+        with open_inputs("-", None, InputFormat()) as inputs:
             for number in range(1, 50):
                 assert next(inputs.calls) == (number, ([number], {}))
                 writer.write(b"%d\n" % (number + 1))
@@ -381,7 +381,7 @@ def test_a_table_may_come_through_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_pa
     thread.start()
     with os.fdopen(reading, "rb") as source:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(source))
-        with open_inputs("-", parameters_of(FUNCTION, tmp_path), Reading()) as inputs:
+        with open_inputs("-", parameters_of(FUNCTION, tmp_path), InputFormat()) as inputs:
             found = list(inputs.calls)
     thread.join()
     assert (len(found), inputs.total) == (50_001, 50_001)

@@ -1,4 +1,4 @@
-"""The results file of a map: what stands in it is finished, wherever its writer was killed."""
+"""A map's results file can be resumed after a kill at any point."""
 
 import json
 import os
@@ -31,20 +31,20 @@ def lines_of(path: Path) -> list[int]:
 def test_results_are_found_again_by_line_and_unit(tmp_path: Path) -> None:
     path = tmp_path / "out"
     with FileResults(path) as results:
-        assert results.found(2, "b") is None
+        assert results.lookup(2, "b") is None
         results.add({"line": 2, "result": None, "unit": "b"})
         results.add({"line": 1, "error": {"type": "E", "message": "m"}, "unit": "a"})
         results.add({"line": 3, "error": {"type": "E", "message": "m"}})
     with FileResults(path) as results:
-        assert (results.found(1, "a"), results.found(2, "b"), results.found(3, "")) == (
+        assert (results.lookup(1, "a"), results.lookup(2, "b"), results.lookup(3, "")) == (
             "error",
             "result",
             "error",
         )
-        assert results.found(4, "") is None
+        assert results.lookup(4, "") is None
         for line, unit in [(1, "b"), (2, ""), (3, "c")]:
-            with pytest.raises(CommandError, match=f"line {line}, but of another script"):
-                results.found(line, unit)
+            with pytest.raises(CommandError, match=f"line {line} from a different script"):
+                results.lookup(line, unit)
 
 
 @given(lines=st.permutations(range(1, 8)), cut=st.integers(0, 10_000), data=st.data())
@@ -57,7 +57,7 @@ def test_wherever_it_was_cut_the_rest_completes_it(lines: list[int], cut: int, d
         os.truncate(path, size)
         kept = path.read_bytes().count(b"\n")
         with FileResults(path) as results:
-            there = [line for line in sorted(lines) if results.found(line, f"{line:064x}")]
+            there = [line for line in sorted(lines) if results.lookup(line, f"{line:064x}")]
             assert there == sorted(lines[:kept])
             rest = data.draw(st.permutations([line for line in lines if line not in there]))
             for line in rest:
@@ -70,21 +70,21 @@ def test_finished_results_stand_in_the_order_of_the_input(tmp_path: Path) -> Non
     path = tmp_path / "out"
     with FileResults(path) as results:
         for line in (3, 1, 2):
-            results.found(line, "")
+            results.lookup(line, "")
             results.add(record(line))
         assert lines_of(path) == [3, 1, 2]
-        results.found(3, f"{3:064x}")
+        results.lookup(3, f"{3:064x}")
         results.finish()
     assert lines_of(path) == [1, 2, 3]
     assert [entry.name for entry in tmp_path.iterdir()] == ["out"]
 
 
-def test_results_of_lines_that_are_no_more_are_told(tmp_path: Path) -> None:
+def test_results_of_removed_lines_are_reported(tmp_path: Path) -> None:
     path = tmp_path / "out"
     fill(path, [1, 2, 3])
     with FileResults(path) as results:
-        results.found(2, f"{2:064x}")
-        with pytest.raises(CommandError, match="line 3, which the input has no more"):
+        results.lookup(2, f"{2:064x}")
+        with pytest.raises(CommandError, match="line 3, which is no longer in the input"):
             results.finish()
     assert lines_of(path) == [1, 2, 3]
 
@@ -110,7 +110,7 @@ def test_results_of_lines_that_are_no_more_are_told(tmp_path: Path) -> None:
 def test_a_file_with_something_else_is_left_alone(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "out"
     path.write_bytes(content)
-    with pytest.raises(BadArgument, match="is no result of this command"):
+    with pytest.raises(BadArgument, match="is not a result record"):
         FileResults(path)
     assert path.read_bytes() == content
 
@@ -120,14 +120,14 @@ def test_only_one_writer_at_a_time(tmp_path: Path) -> None:
     with FileResults(path), pytest.raises(CommandError, match="written by another process"):
         FileResults(path)
     with FileResults(path) as results:
-        assert results.found(1, "") is None
+        assert results.lookup(1, "") is None
 
 
-def test_what_cannot_be_written_is_told(tmp_path: Path) -> None:
+def test_an_unwritable_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(CommandError, match="cannot be written"):
         FileResults(tmp_path / "missing" / "out")
     with pytest.raises(CommandError, match="cannot be written"):
         FileResults(tmp_path)
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(BadArgument, match="no regular file"):
+    with pytest.raises(BadArgument, match="not a regular file"):
         FileResults(tmp_path / "pipe")

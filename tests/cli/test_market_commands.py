@@ -1,4 +1,4 @@
-"""The market's commands over a small network of real processes, as people use them."""
+"""The market commands on a small network of real node processes."""
 
 import hashlib
 import json
@@ -64,7 +64,7 @@ def has_block(url: str) -> bool:
 
 @pytest.fixture
 def run(user: User, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Runs commands of the user in this process, and keeps what they would change of it."""
+    """Run the user's commands in this process without changing its logging or warning filters."""
     monkeypatch.setattr("noria.node.logs.configure_logging", lambda *_, **__: None)
     for name, value in user.environment.items():
         monkeypatch.setenv(name, value)
@@ -77,16 +77,16 @@ def run(user: User, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixtu
     return run_here
 
 
-def told(done: subprocess.CompletedProcess[str]) -> Any:
+def json_of(done: subprocess.CompletedProcess[str]) -> Any:
     assert done.returncode == 0, done
     return json.loads(done.stdout)
 
 
 def test_a_wallet_is_made_filled_and_never_overwritten(run: Run) -> None:
-    made = told(run("wallet", "address", "--json"))
-    assert told(run("wallet", "balance", "--json"))["address"] == made["address"]
-    before = int(told(run("wallet", "balance", "--json"))["wei"])
-    given = told(run("wallet", "faucet", "--amount", "5 NOR", "--json"))
+    made = json_of(run("wallet", "address", "--json"))
+    assert json_of(run("wallet", "balance", "--json"))["address"] == made["address"]
+    before = int(json_of(run("wallet", "balance", "--json"))["wei"])
+    given = json_of(run("wallet", "faucet", "--amount", "5 NOR", "--json"))
     assert int(given["wei"]) == before + 5 * 10**18
     assert run("wallet", "address").stdout.strip() == made["address"]
     assert_one_line_error(run("wallet", "new"), 1, "has a wallet already", made["address"])
@@ -96,7 +96,7 @@ def test_a_wallet_is_made_filled_and_never_overwritten(run: Run) -> None:
 
 
 def test_prices_are_the_registrys_and_the_miners_own(run: Run) -> None:
-    found = told(run("price", "--json", "--fuel", "1e12", "--replicas", "2"))
+    found = json_of(run("price", "--json", "--fuel", "1e12", "--replicas", "2"))
     assert [miner["wei_per_fuel"] for miner in found["miners"]] == [found["floor"]["wei_per_fuel"]] * 2
     assert [(miner["workers"], miner["problem"]) for miner in found["miners"]] == [(1, "")] * 2
     assert found["cost"]["wei"] == str(2 * 10**12 * int(found["median"]["wei_per_fuel"]))
@@ -112,11 +112,11 @@ def test_programs_are_published_and_listed(run: Run, tmp_path: Path, monkeypatch
         bytes.fromhex("0061736d0100000001040160000003020100070a01065f737461727400000a040102000b")
     )
     run("wallet", "faucet", "--amount", "1 NOR")
-    made = told(run("program", "publish", module, "--royalty", "7 wei", "--note", "mine\x1b[2J", "--json"))
+    made = json_of(run("program", "publish", module, "--royalty", "7 wei", "--note", "mine\x1b[2J", "--json"))
     assert (made["royalty_wei"], made["action"]) == ("7", "published")
-    again = told(run("program", "publish", module, "--royalty", "8 wei", "--json"))
+    again = json_of(run("program", "publish", module, "--royalty", "8 wei", "--json"))
     assert again["action"] == "has a new royalty"
-    rows = {row["program"]: row for row in told(run("program", "list", "--json"))["programs"]}
+    rows = {row["program"]: row for row in json_of(run("program", "list", "--json"))["programs"]}
     assert rows[made["program"]]["royalty_wei"] == "8"
     assert sum(row["pinned"] for row in rows.values()) == 2
     listed = run("program", "list").stdout
@@ -135,7 +135,7 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     script = file_with(tmp_path / "script.py", SCRIPT)
     lines = file_with(tmp_path / "in.jsonl", '1\n2\nno json\n[3]\n{"x": 4}\n"bad"\n')
     out, kept = tmp_path / "out.jsonl", tmp_path / "receipts"
-    # In a process of its own: `job cancel` asks those that live to end their jobs themselves.
+    # Use a subprocess: `job cancel` would ask a live process to close the job itself.
     arguments: list[str | Path] = ["--map", lines, "--output", out, "--receipts", kept]
     done = noria("job", "run", script, *arguments, environment=user.environment)
     assert_one_line_error(done, 1, "2 of 6 lines failed")
@@ -149,7 +149,7 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
         {name: row.get(name) for name in ("line", "result", "error", "unit", "log")} for row in own
     ]
     assert all(len(row["miners"]) == 2 and int(row["cost_wei"]) > 0 for row in rows if "fuel" in row)
-    # It goes on where it stopped: nothing is left to do, and no job is opened.
+    # The resumed run has nothing to do and opens no job.
     again = run("job", "run", script, "--map", lines, "--output", out)
     assert "no job was opened" in again.stderr
     assert "6 done before" in again.stderr
@@ -158,12 +158,12 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     assert len(receipts) == 5
     checked = run("receipt", "verify", *receipts)
     assert checked.returncode == 0, checked
-    assert checked.stdout.count(": holds") == 5
+    assert checked.stdout.count(": valid") == 5
 
-    [job] = told(run("job", "list", "--json"))["jobs"]
+    [job] = json_of(run("job", "list", "--json"))["jobs"]
     assert (job["job"], job["units"], job["done"]) == (1, 5, 5)
     assert job["state"] in ("closing", "closed")
-    shown = told(run("job", "show", "1", "--json"))
+    shown = json_of(run("job", "show", "1", "--json"))
     assert shown["chain"]["state"] in ("closing", "ended")
     assert sum(assignment["units"] for assignment in shown["places"]) == 10
     assert "saw bad" in run("job", "logs").stdout
@@ -171,15 +171,15 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     assert "Job 1 is" in run("job", "explain").stdout
     ended = run("job", "cancel")
     assert ended.returncode == 0, ended
-    assert told(run("job", "show", "--json"))["chain"]["state"] == "ended"
+    assert json_of(run("job", "show", "--json"))["chain"]["state"] == "ended"
 
 
 def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path: Path) -> None:
     program = tmp_path / "echo.wasm"
     program.write_bytes(ECHO)
     one, two = file_with(tmp_path / "one", "to be"), file_with(tmp_path / "two", "or not to be")
-    told(run("program", "publish", program, "--royalty", "5000 wei", "--json"))
-    priced = told(run("price", "--no-ask", "--json", "--fuel", "1e12", "--program", program))
+    json_of(run("program", "publish", program, "--royalty", "5000 wei", "--json"))
+    priced = json_of(run("price", "--no-ask", "--json", "--fuel", "1e12", "--program", program))
     assert priced["royalty_wei"] == "5000"
     assert int(priced["cost"]["wei"]) == 2 * 10**12 * (5000 + int(priced["median"]["wei_per_fuel"]))
     results, kept = tmp_path / "results", tmp_path / "kept"
@@ -188,13 +188,13 @@ def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path
     assert done.returncode == 0, done
     assert "does not pin program echo.wasm" in done.stderr
     rows = [json.loads(line) for line in done.stdout.splitlines()]
-    here = told(run("run", program, "--input", one, "--fuel", str(DEVNET.unit_fuel_max), "--json"))
+    here = json_of(run("run", program, "--input", one, "--fuel", str(DEVNET.unit_fuel_max), "--json"))
     shared = ("status", "ending", "fuel", "unit", "output_id", "log")
     assert [rows[0][name] for name in shared] == [here[name] for name in shared]
     assert [(results / f"{name}.out").read_text() for name in ("one", "two")] == ["to be", "or not to be"]
     price = 5000 + int(priced["median"]["wei_per_fuel"])
     assert [int(row["cost_wei"]) for row in rows] == [2 * row["fuel"] * price for row in rows]
-    assert run("receipt", "verify", *sorted(kept.iterdir())).stdout.count(": holds") == 2
+    assert run("receipt", "verify", *sorted(kept.iterdir())).stdout.count(": valid") == 2
     program.write_bytes(ECHO[:-7])
     assert_one_line_error(run("job", "run", program, "-i", one), 1, "invalid module")
 
@@ -204,14 +204,14 @@ def test_the_path_tracer_renders_on_miners(
 ) -> None:
     path = tmp_path / "small.png"
     options = ["--width", "64", "--height", "36", "--samples", "4", "--output", str(path)]
-    # Its program is pinned: no warning, whose kinds are errors here.
+    # The program is pinned, so there is no warning. A warning would fail the test.
     render.main(options)
     assert f"{SMALL_FUEL:,} fuel" in capsys.readouterr().out
     with Image.open(path) as image:
         assert hashlib.sha256(image.tobytes()).hexdigest() == SMALL_SHA256
 
 
-def test_a_job_that_nobody_takes_is_explained_and_ended(user: User, run: Run, tmp_path: Path) -> None:
+def test_a_job_without_miners_is_explained_and_ended(user: User, run: Run, tmp_path: Path) -> None:
     script = file_with(tmp_path / "script.py", SCRIPT)
     lines = file_with(tmp_path / "in.jsonl", "1\n")
     with command(user, "job", "run", script, "--map", lines, "--max-price", "1 wei") as process:
@@ -220,14 +220,14 @@ def test_a_job_that_nobody_takes_is_explained_and_ended(user: User, run: Run, tm
         while "no-miner" not in reasons:
             assert time.monotonic() < end, reasons
             time.sleep(POLL_SECONDS)
-            # There is no job at all until the command has opened its own.
+            # The job does not exist until the command opens it.
             explained = run("job", "explain", "--json")
-            reasons = [] if explained.returncode else [each["name"] for each in told(explained)["reasons"]]
+            reasons = [] if explained.returncode else [each["name"] for each in json_of(explained)["reasons"]]
         process.send_signal(signal.SIGINT)
         out, err = process.communicate(timeout=LIMIT_SECONDS)
     assert process.returncode == 130, (out, err)
     assert "interrupted: 0 lines done" in err
-    assert told(run("job", "list", "--json"))["jobs"][0]["state"] == "closed"
+    assert json_of(run("job", "list", "--json"))["jobs"][0]["state"] == "closed"
 
 
 @pytest.mark.parametrize(
@@ -240,9 +240,7 @@ def test_a_job_that_nobody_takes_is_explained_and_ended(user: User, run: Run, tm
         (["--node", "/nowhere"], 1, "neither a URL"),
     ],
 )
-def test_what_cannot_be_ordered(
-    run: Run, tmp_path: Path, arguments: list[str], code: int, words: str
-) -> None:
+def test_jobs_that_cannot_run(run: Run, tmp_path: Path, arguments: list[str], code: int, words: str) -> None:
     script = file_with(tmp_path / "script.py", SCRIPT)
     lines = file_with(tmp_path / "in.jsonl", "1\n2\n")
     assert_one_line_error(run("job", "run", script, "--map", lines, *arguments), code, words)
@@ -258,23 +256,23 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         assert [event["event"] for event in events] == [
             "miner", "network", "node", *waits(events), "synced", "faucet", "sending", "registered",
         ]  # fmt: skip
-        assert_one_line_error(run("mine", *options), 1, "is mined in by process")
-        ledger = told(run("miner", "earnings", "--dir", folder, "--json"))
+        assert_one_line_error(run("mine", *options), 1, "is in use by process")
+        ledger = json_of(run("miner", "earnings", "--dir", folder, "--json"))
         assert (ledger["totals"]["paidWei"], ledger["jobs"]) == ("0", [])
         assert address in run("price", "--no-ask").stdout
         process.send_signal(signal.SIGINT)
         rest, err = process.communicate(timeout=LIMIT_SECONDS)
     assert process.returncode == 0, err
     assert json.loads(rest.splitlines()[-1])["event"] == "ended"
-    assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner runs in")
+    assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner is running in")
 
-    # Without saying which network: the folder knows, though none is in sight.
+    # Without --network or a discoverable local network, the miner uses its saved settings.
     with command(user, "mine", "--dir", folder, "--ask", "2 gwei", "--json") as process:
-        # Terms change once an epoch, and perhaps it has registered in this one.
+        # Terms change once per epoch, and the miner may have registered in this one.
         events = events_until(process, "terms")
         assert (events[0]["address"], events[0]["new"]) == (address, False)
         assert events[-1]["ask_price_wei"] == str(2 * 10**9)
-        # No job pays that, and it says so.
+        # No job pays this price, so the miner warns.
         price = events_until(process, "price")[-1]
         floor = DEVNET.floor_min_wei
         assert (price["ask_price_wei"], price["others_wei"]) == (str(2 * 10**9), str(floor))
@@ -282,7 +280,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         names = [event["event"] for event in events]
         assert "registered" in names or events_until(process, "registered")
         assert "faucet" not in names
-        left = told(run("miner", "exit", "--dir", folder, "--json"))
+        left = json_of(run("miner", "exit", "--dir", folder, "--json"))
         assert (left["address"], left["paid_out"]) == (address, False)
         assert left["unbonding_wei"] == str(DEVNET.bond_min_wei)
         assert "can be withdrawn from epoch" in left["text"]
@@ -298,10 +296,10 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         (["--fuel", "-1"], 2, "--fuel"),
         (["--max-price", "1"], 2, "--max-price"),
         (["--function", "nothing"], 1, "no function 'nothing'"),
-        (["--confidence", "0.9", "--replicas", "2"], 2, "leave out --replicas"),
+        (["--confidence", "0.9", "--replicas", "2"], 2, "remove --replicas"),
     ],
 )
-def test_what_is_no_job(run: Run, tmp_path: Path, arguments: list[str], code: int, words: str) -> None:
+def test_an_invalid_job(run: Run, tmp_path: Path, arguments: list[str], code: int, words: str) -> None:
     script = file_with(tmp_path / "script.py", SCRIPT)
     assert_one_line_error(run("job", "run", script, *arguments), code, words)
 
@@ -313,20 +311,20 @@ def test_what_is_no_job(run: Run, tmp_path: Path, arguments: list[str], code: in
         (["--capacity", "much"], 2, "--capacity"),
         (["--capacity", "8e28"], 2, "from 1 to 79228162514264337593543950335"),
         (["--listen", "here"], 2, "--listen"),
-        (["--bootstrap", "/ip4/127.0.0.1/tcp/1"], 2, "leave out --spec and --bootstrap"),
+        (["--bootstrap", "/ip4/127.0.0.1/tcp/1"], 2, "remove --spec and --bootstrap"),
     ],
 )
-def test_what_no_miner_can_be(
+def test_invalid_mining_options(
     user: User, run: Run, tmp_path: Path, arguments: list[str], code: int, words: str
 ) -> None:
     done = run("mine", "--dir", tmp_path / "miner", "--network", user.network.folder, *arguments)
     assert_one_line_error(done, code, words)
 
 
-def test_what_a_bond_does_not_cover(user: User, tmp_path: Path) -> None:
-    cases = [(["--capacity", "1e18"], "needs a bond of"), (["--bond", "1 NOR"], "below this chain's least")]
+def test_an_insufficient_bond(user: User, tmp_path: Path) -> None:
+    cases = [(["--capacity", "1e18"], "needs a bond of"), (["--bond", "1 NOR"], "below the chain's minimum")]
     with ExitStack() as stack:
-        # Each has a node to start: both at once.
+        # Each case starts a node, so run them in parallel.
         processes = [
             stack.enter_context(
                 command(user, "mine", "--dir", tmp_path / words, "--network", user.network.folder, *arguments)
@@ -339,20 +337,18 @@ def test_what_a_bond_does_not_cover(user: User, tmp_path: Path) -> None:
             assert_one_line_error(done, 2, words)
 
 
-def test_where_there_is_no_network_that_is_said(
-    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_missing_network_is_reported(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    assert_one_line_error(run("mine", "--dir", tmp_path / "m"), 1, "no network runs on this machine")
+    assert_one_line_error(run("mine", "--dir", tmp_path / "m"), 1, "no local network found")
     assert_one_line_error(run("mine", "--dir", tmp_path / "m", "--network", tmp_path), 1, "holds no network")
-    assert_one_line_error(run("miner", "exit", "--dir", tmp_path / "none"), 2, "holds no miner")
+    assert_one_line_error(run("miner", "exit", "--dir", tmp_path / "none"), 2, "contains no miner")
 
 
 # ---------------------------------------------------------------- processes
 
 
 def waits(events: list[dict[str, Any]]) -> list[str]:
-    """What was waited for before the node was where its peers are; that depends on the moment."""
+    """Return the waiting events before the node synced. They depend on timing."""
     return [event["event"] for event in events if event["event"] in ("genesis", "peers", "sync")]
 
 
@@ -375,7 +371,7 @@ def command(user: User, *arguments: str | Path) -> Iterator[subprocess.Popen[str
 
 def events_until(process: subprocess.Popen[str], last: str) -> list[dict[str, Any]]:
     assert process.stdout is not None
-    # Reading waits without a limit of its own; a process that hangs is ended, which ends the reading.
+    # The read has no timeout. Killing a hung process unblocks it.
     watchdog = threading.Timer(WAIT_SECONDS, process.kill)
     watchdog.start()
     events: list[dict[str, Any]] = []

@@ -1,4 +1,4 @@
-"""The folder of `noria mine`: one identity for ever, for its owner alone, and nothing of others touched."""
+"""The folder of `noria mine` keeps one private identity and never touches unrelated files."""
 
 import stat
 from pathlib import Path
@@ -39,7 +39,7 @@ def test_no_key_is_in_the_clear(tmp_path: Path) -> None:
         assert all(secret not in data and secret.hex().encode() not in data for data in files)
 
 
-def test_what_a_killed_start_left_is_completed(tmp_path: Path) -> None:
+def test_an_interrupted_setup_is_completed(tmp_path: Path) -> None:
     with MineFolder(tmp_path / "miner") as folder:
         first = folder.identity()
     (tmp_path / "miner" / KEY).unlink()
@@ -53,7 +53,7 @@ def test_what_a_killed_start_left_is_completed(tmp_path: Path) -> None:
 def test_one_process_mines_in_it(tmp_path: Path) -> None:
     with (
         MineFolder(tmp_path / "miner"),
-        pytest.raises(CommandError, match=r"is mined in by process \d+: end it"),
+        pytest.raises(CommandError, match=r"is in use by process \d+: stop it"),
     ):
         MineFolder(tmp_path / "miner")
     MineFolder(tmp_path / "miner").__exit__()
@@ -61,7 +61,7 @@ def test_one_process_mines_in_it(tmp_path: Path) -> None:
 
 def test_a_folder_of_other_things_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "letters").write_text("dear")
-    with pytest.raises(BadArgument, match="holds letters and no miner"):
+    with pytest.raises(BadArgument, match="contains letters but no miner"):
         MineFolder(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["letters"]
     with pytest.raises(CommandError, match="cannot be used: Not a directory"):
@@ -82,12 +82,12 @@ def test_without_its_password_nothing_is_made_anew(tmp_path: Path) -> None:
         folder.identity()
 
 
-def test_where_there_is_no_miner_that_is_said(tmp_path: Path) -> None:
-    with pytest.raises(BadArgument, match="holds no miner"):
+def test_a_missing_miner_is_reported(tmp_path: Path) -> None:
+    with pytest.raises(BadArgument, match="contains no miner"):
         read_account(tmp_path)
     (tmp_path / ACCOUNT).mkdir()
     (tmp_path / PASSWORD).write_text("secret\n")
-    with pytest.raises(BadArgument, match="holds no account"):
+    with pytest.raises(BadArgument, match="contains no account"):
         read_account(tmp_path)
 
 

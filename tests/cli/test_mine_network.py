@@ -1,4 +1,4 @@
-"""Where `noria mine` listens: on this machine alone, unless it joins a network elsewhere."""
+"""`noria mine` listens only on loopback unless it joins a remote network."""
 
 from pathlib import Path
 
@@ -7,7 +7,7 @@ import pytest
 from noria.cli.mine import LOCAL_LISTEN, _config
 from noria.cli.mine_folder import MineFolder, Settings
 from noria.cli.mine_network import SPEC, find_target
-from noria.cli.mine_steps import Options
+from noria.cli.mine_steps import MiningOptions
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec import dev_spec
 from noria.node.config import NodeConfig
@@ -17,7 +17,7 @@ ELSEWHERE = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooWB"
 
 
 def listens(home: MineFolder, listen: list[str] | None = None) -> tuple[str, ...]:
-    options = Options(ask=None, capacity=None, cores=1, bond=None)
+    options = MiningOptions(ask=None, capacity=None, cores=1, bond=None)
     target = find_target(home, None, None, None)
     assert target.local is None
     return _config(home, target, home.identity(), options, listen, None, 0, "info").listen
@@ -35,7 +35,7 @@ def listens(home: MineFolder, listen: list[str] | None = None) -> tuple[str, ...
 def test_a_miner_that_comes_back_listens_where_its_network_is(
     peers: list[str], expected: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No network is in sight: what it knows of the last time decides."""
+    """Without a local network, the saved settings decide."""
     monkeypatch.chdir(tmp_path)
     with MineFolder(tmp_path / "miner") as home:
         home.node.mkdir()

@@ -1,4 +1,4 @@
-"""What `noria mine` tells: each thing once, nothing that has not happened, amounts that can be read."""
+"""`noria mine` reports each real event once, with readable amounts."""
 
 import json
 from dataclasses import replace
@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.mine_report import Standing, Teller, changes, count_of, per_core_hour, short_money
+from noria.cli.formatting import count_of, per_core_hour, short_amount
+from noria.cli.mine_report import EventReporter, MinerSnapshot, changes
 from noria.market.miner.earnings import AssignmentEarnings, Totals
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import NOR, Wei
@@ -30,42 +31,42 @@ ASSIGNMENT = AssignmentEarnings(
 TOTALS = Totals(jobs=1, fuel=0, earned=Wei(0), paid=Wei(0), credited=0, gas=Wei(0))
 
 
-def standing(*assignments: AssignmentEarnings, blocks: int = 0) -> Standing:
-    return Standing(
+def snapshot(*assignments: AssignmentEarnings, blocks: int = 0) -> MinerSnapshot:
+    return MinerSnapshot(
         {(assignment.job, assignment.k): assignment for assignment in assignments}, TOTALS, blocks, 0
     )
 
 
-def names(before: Standing, after: Standing) -> list[str]:
+def names(before: MinerSnapshot, after: MinerSnapshot) -> list[str]:
     return [event for event, _, _ in changes(before, after)]
 
 
-def test_the_life_of_a_job_is_told_step_by_step() -> None:
-    nothing, drawn = standing(), standing(ASSIGNMENT)
+def test_the_life_of_a_job_is_reported_step_by_step() -> None:
+    nothing, drawn = snapshot(), snapshot(ASSIGNMENT)
     worked = replace(
         ASSIGNMENT, receipts=3, fuel=10**9, earned=Wei(NOR), committed=Wei(NOR), paid=Wei(NOR // 2)
     )
     paid = replace(worked, paid=Wei(NOR), credited=5)
     over = replace(paid, state="ended")
     assert names(nothing, drawn) == ["job"]
-    assert names(drawn, standing(worked)) == ["committed", "paid"]
-    assert names(standing(worked), standing(paid)) == ["paid", "credited"]
-    assert names(standing(paid), standing(over, blocks=2)) == ["ended", "block"]
-    assert names(standing(over, blocks=2), standing(over, blocks=2)) == []
-    [(_, text, values)] = changes(standing(worked), standing(replace(worked, paid=Wei(NOR))))
-    assert (text, values) == ("job 7 has paid 0.5 NOR", {"job": 7, "k": 2, "wei": str(NOR // 2)})
+    assert names(drawn, snapshot(worked)) == ["committed", "paid"]
+    assert names(snapshot(worked), snapshot(paid)) == ["paid", "credited"]
+    assert names(snapshot(paid), snapshot(over, blocks=2)) == ["ended", "block"]
+    assert names(snapshot(over, blocks=2), snapshot(over, blocks=2)) == []
+    [(_, text, values)] = changes(snapshot(worked), snapshot(replace(worked, paid=Wei(NOR))))
+    assert (text, values) == ("job 7 paid 0.5 NOR", {"job": 7, "k": 2, "wei": str(NOR // 2)})
 
 
-def test_what_a_reorganisation_takes_back_is_not_told_as_earned() -> None:
+def test_reorganised_work_is_not_reported_as_earned() -> None:
     before = replace(ASSIGNMENT, committed=Wei(NOR), paid=Wei(NOR))
     after = replace(ASSIGNMENT, committed=Wei(0), paid=Wei(0), state="gone")
-    assert names(standing(before), standing(after)) == ["gone"]
-    assert names(standing(before), standing()) == []
+    assert names(snapshot(before), snapshot(after)) == ["gone"]
+    assert names(snapshot(before), snapshot()) == []
 
 
 @given(st.integers(0, 2**96))
 def test_short_amounts_are_right_in_four_digits(wei: int) -> None:
-    text = short_money(wei)
+    text = short_amount(wei)
     assert abs(int(parse_amount(text)) - wei) * 2000 <= wei
     digits = text.split()[0].replace(".", "").strip("0")
     assert len(digits) <= 5
@@ -77,10 +78,10 @@ def test_prices_and_counts() -> None:
 
 
 def test_events_for_programs_and_for_people(capsys: pytest.CaptureFixture[str]) -> None:
-    Teller(as_json=True).say("paid", "job 7 has paid", wei="5")
+    EventReporter(as_json=True).report("paid", "job 7 paid", wei="5")
     found = json.loads(capsys.readouterr().out)
     assert (found["event"], found["wei"]) == ("paid", "5")
-    people = Teller(as_json=False)
+    people = EventReporter(as_json=False)
     people.wait("sync", "catching\x1b[2J up")
     people.wait("sync", "catching\x1b[2J up")
     people.warn("a\nb")

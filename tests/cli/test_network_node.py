@@ -1,4 +1,4 @@
-"""Nodes of one machine are forks of a process that has read in their modules."""
+"""Local nodes are forked from a process that has imported their modules."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def network(folder: Path, *names: str) -> Network:
     return Network(folder, nodes)
 
 
-def test_what_a_node_reads_in_starts_no_thread() -> None:
+def test_node_imports_start_no_thread() -> None:
     found = subprocess.run(
         [sys.executable, "-W", "error", "-c", IMPORT], capture_output=True, text=True, timeout=120
     )
@@ -38,7 +38,7 @@ def test_what_a_node_reads_in_starts_no_thread() -> None:
 def test_each_node_gets_its_own_log_and_pid_file(tmp_path: Path) -> None:
     made = network(tmp_path, "node-1", "node-2")
     start_nodes(made, made.nodes)
-    # Neither has a configuration: each says so, in its log, and ends.
+    # Neither node has a configuration, so each logs an error and exits.
     pids = {int(made.pid_file(node).read_text().split()[0]) for node in made.nodes}
     assert len(pids) == 2
     for node in made.nodes:
@@ -60,7 +60,7 @@ def test_a_nursery_that_starts_nothing_leaves_nothing(tmp_path: Path) -> None:
     assert not made.pid_file(made.nodes[0]).exists()
 
 
-def test_why_nodes_cannot_be_started_is_said(tmp_path: Path) -> None:
+def test_why_nodes_cannot_be_started_is_reported(tmp_path: Path) -> None:
     made = network(tmp_path / "gone", "node-1")
     with pytest.raises(NetworkError, match="cannot be started"):
         start_nodes(made, made.nodes)

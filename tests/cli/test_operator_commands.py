@@ -1,4 +1,4 @@
-"""What an operator types: a miner's key, its registration and its bond, and the settings of a node."""
+"""Operator commands: a miner's key, registration and bond, and a node's settings."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NEW, LEFT = 6, 7
 """Accounts of a miner that registers, and of one that has left."""
 BOND = PARAMETERS.bond_min_wei
 SLOTS = 56
-"""Age of a chain: more than an unbonding lasts where work counts for one epoch."""
+"""Age of the chain. It exceeds the unbonding period if work counts for one epoch."""
 
 Run = Callable[..., CompletedProcess[str]]
 
@@ -83,7 +83,7 @@ def registry_transaction(number: int, nonce: int, call: bytes, value: int = 0) -
 
 
 def chain_with_one_that_left(folder: Path) -> Path:
-    """A node's folder, whose chain is as old as its clock says: a miner has left, and may be paid out."""
+    """Build a node's folder with an up-to-date chain on which one miner has finished unbonding."""
     parameters = dataclasses.replace(PARAMETERS, epoch_slots=8, window_epochs=1, leak_epochs=1)
 
     async def story() -> Path:
@@ -125,7 +125,7 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
             await asyncio.to_thread(commands, url)
 
     def commands(url: str) -> None:
-        def told(*arguments: str | Path) -> Any:
+        def json_of(*arguments: str | Path) -> Any:
             outcome = noria("miner", *arguments, "--rpc", url)
             assert outcome.returncode == 0, outcome
             return json.loads(outcome.stdout)
@@ -133,12 +133,12 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         def signing(number: int) -> list[str | Path]:
             return ["--from", shown(number), "--keystore", accounts, "--password-file", password]
 
-        own = told("status")
+        own = json_of("status")
         assert own["address"] == shown(0).lower()
         assert own["node"].keys() >= {"blocks", "votes"}
         assert_one_line_error(noria("miner", "status", shown(NEW), "--rpc", url), 1, "is not registered")
 
-        # Nothing pays this price, which is said beside what is registered now.
+        # No job pays this price, so the command warns as well as printing the new terms.
         dear = noria("miner", "update", *signing(0), "--ask-price", "2 gwei", "--rpc", url)
         assert dear.returncode == 0, dear
         assert json.loads(dear.stdout)["address"] == shown(0).lower()
@@ -156,16 +156,16 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
             "--peer-id",
             "a peer",
         ]
-        found = told("register", *signing(NEW), *terms, "--bond", f"{bond} wei")
+        found = json_of("register", *signing(NEW), *terms, "--bond", f"{bond} wei")
         assert found["blsKey"] == "0x" + key(NEW).public_key.hex()
         assert (found["address"], found["bondWei"]) == (shown(NEW).lower(), str(bond))
         assert "node" not in found
-        assert told("unbond", "--amount", "7 NOR", *signing(NEW))["bondWei"] == str(BOND)
-        assert told("unbond", "--all", *signing(NEW))["bondWei"] == "0"
+        assert json_of("unbond", "--amount", "7 NOR", *signing(NEW))["bondWei"] == str(BOND)
+        assert json_of("unbond", "--all", *signing(NEW))["bondWei"] == "0"
         early = noria("miner", "withdraw", *signing(NEW), "--rpc", url)
         assert_one_line_error(early, 1, "still bound")
 
-        # Who left long enough ago is paid out: all but the gas is back.
+        # After the unbonding period, the miner recovers the whole bond less gas.
         before = int(rpc(url, "eth_getBalance", shown(LEFT), "latest"), 16)
         paid = noria("miner", "withdraw", *signing(LEFT), "--rpc", url)
         assert (paid.returncode, paid.stdout) == (0, f"paid out to {shown(LEFT)}\n"), paid
@@ -178,11 +178,11 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("how", [(), ("--all", "--amount", "1 NOR")])
-def test_how_much_is_unbonded_must_be_said(run: Run, how: tuple[str, ...]) -> None:
+def test_how_much_is_unbonded_must_be_given(run: Run, how: tuple[str, ...]) -> None:
     assert_one_line_error(run("miner", "unbond", "--from", shown(NEW), *how), 2)
 
 
-def test_what_an_update_changes_must_be_said(run: Run) -> None:
+def test_a_value_to_update_must_be_given(run: Run) -> None:
     assert_one_line_error(run("miner", "update", "--from", shown(NEW)), 2, "--ask-price")
 
 

@@ -1,4 +1,4 @@
-"""``noria program inspect``: what a module is, and why one is refused."""
+"""``noria program inspect``: module details and reasons for refusal."""
 
 import json
 from pathlib import Path
@@ -24,8 +24,8 @@ def test_a_program_is_described(echo: Path) -> None:
     rows = dict(line.split(":", 1) for line in done.stdout.splitlines())
     assert rows["program"].strip() == program_id(ECHO).hex()
     assert rows["imports"].strip() == "fd_read, fd_write"
-    assert "131,072 bytes at the start, 1 GiB at most" in rows["memory"]
-    assert "`noria run` runs it" in rows["profile"]
+    assert "131,072 bytes initially, 1 GiB at most" in rows["memory"]
+    assert "ready for `noria run`" in rows["profile"]
 
 
 def test_json_has_the_same_and_more() -> None:
@@ -57,7 +57,7 @@ LIBRARY = (
         (command(b"", pages=20_000), "every run ends with status 3"),
     ],
 )
-def test_what_is_special_is_told(tmp_path: Path, module: bytes, words: str) -> None:
+def test_a_special_case_is_reported(tmp_path: Path, module: bytes, words: str) -> None:
     (tmp_path / "special.wasm").write_bytes(module)
     done = noria("program", "inspect", tmp_path / "special.wasm")
     assert done.returncode == 0
@@ -82,7 +82,7 @@ FOREIGN = (
         (ECHO.replace(b"\x06_start", b"\x06__nori"), None, "not a command"),
     ],
 )
-def test_a_refused_module_is_told_with_reason_and_remedy(
+def test_a_refused_module_is_reported_with_reason_and_remedy(
     tmp_path: Path, module: bytes, kind: str | None, words: str
 ) -> None:
     (tmp_path / "odd.wasm").write_bytes(module)
@@ -99,6 +99,6 @@ def test_a_refused_module_is_told_with_reason_and_remedy(
             assert 0 < found["refusal"]["offset"] <= len(module)
 
 
-def test_a_file_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_a_file_that_is_not_there_is_reported(tmp_path: Path) -> None:
     assert_one_line_error(noria("program", "inspect", tmp_path / "missing.wasm"), 1, "No such file")
     assert_one_line_error(noria("program", "inspect", tmp_path), 1, "directory")

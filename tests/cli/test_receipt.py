@@ -1,4 +1,4 @@
-"""``noria receipt verify``: what holds is told, what does not is refused by name, and no node is asked."""
+"""``noria receipt verify`` accepts valid receipts and explains invalid ones, without a node."""
 
 import json
 from pathlib import Path
@@ -60,11 +60,11 @@ def receipt(tmp_path: Path) -> Path:
     return path
 
 
-def test_what_holds_is_told(receipt: Path) -> None:
+def test_a_valid_receipt_is_described(receipt: Path) -> None:
     done = noria("receipt", "verify", receipt, environment={"NORIA_NODE": "http://127.0.0.1:1"})
     assert (done.returncode, done.stderr) == (0, "")
     lines = done.stdout.splitlines()
-    assert lines[0] == f"{receipt}: holds"
+    assert lines[0] == f"{receipt}: valid"
     assert "job 7" in lines[1]
     for miner in MINERS:
         assert f"{checksum_address(miner.address)} signed receipt" in done.stdout
@@ -84,7 +84,7 @@ def test_for_programs(receipt: Path) -> None:
     assert first["miners"][0]["price_wei"] == "1000"
 
 
-def test_lies_are_found(receipt: Path) -> None:
+def test_tampering_is_detected(receipt: Path) -> None:
     true = json.loads(receipt.read_text())
     first, second = true["replicas"]
     lies = [
@@ -99,7 +99,7 @@ def test_lies_are_found(receipt: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["{}", "\x1b[2J", "[" * 100_000])
-def test_what_is_no_receipt(tmp_path: Path, content: str) -> None:
+def test_an_invalid_receipt(tmp_path: Path, content: str) -> None:
     (tmp_path / "a").write_text(content)
     done = noria("receipt", "verify", tmp_path / "a")
     assert_one_line_error(done, 1, "does not hold")

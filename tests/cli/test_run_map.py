@@ -1,4 +1,4 @@
-"""``noria run script.py --map``: one call for each line, and nothing lost or done twice when it is killed."""
+"""``noria run script.py --map``: one call per line, with no lost or repeated results after a kill."""
 
 import json
 import signal
@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
+from noria.cli.inputs.errors import MalformedLine
 from noria.cli.inputs.json_values import parse_arguments
-from noria.cli.inputs.problems import MalformedLine
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
 from tests.cli.terminal import on_a_terminal
-from tests.client.runtime import python_runtime
 
 SCRIPT = """
 def main(x, power=2, *, plus=0):
@@ -40,9 +39,7 @@ def busy(n):
 """
 
 
-@pytest.fixture(scope="module", autouse=True)
-def runtime() -> None:
-    python_runtime()
+pytestmark = pytest.mark.usefixtures("runtime")
 
 
 @pytest.fixture
@@ -189,7 +186,11 @@ def test_results_of_something_else_are_never_mixed_in(script: Path, tmp_path: Pa
         lines.write_text("0\n3\n2\n" if change == "input" else "0\n1\n")
     else:
         command += ["--fuel", "1e11"] if change == "fuel" else ["--function", "endless"]
-    words = "no more" if change == "shorter" else "of another script, function, input, fuel limit or runtime"
+    words = (
+        "no longer in the input"
+        if change == "shorter"
+        else "a different script, function, input, fuel limit or runtime"
+    )
     assert_one_line_error(noria(*command), 1, words, "--output")
     assert output.read_bytes() == before
 
@@ -202,7 +203,7 @@ def long_run(script: Path, tmp_path: Path) -> tuple[list[str], Path]:
 
 
 def interrupt(command: list[str], output: Path, results: int, with_signal: signal.Signals) -> tuple[int, str]:
-    """Start a run, and send it a signal when it has written so many results."""
+    """Start a run and send it a signal once it has written `results` results."""
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
         deadline = time.monotonic() + LIMIT_SECONDS
         while not output.exists() or output.read_bytes().count(b"\n") < results:
@@ -214,19 +215,19 @@ def interrupt(command: list[str], output: Path, results: int, with_signal: signa
 
 
 @pytest.mark.slow
-def test_a_killed_run_goes_on_where_it_stopped(long_run: tuple[list[str], Path], tmp_path: Path) -> None:
+def test_a_killed_run_resumes_where_it_stopped(long_run: tuple[list[str], Path], tmp_path: Path) -> None:
     command, output = long_run
     finished: list[bytes] = []
     for results in (3, 10, 20):
         code, _ = interrupt(command, output, results, signal.SIGKILL)
         assert code == -signal.SIGKILL
         now = output.read_bytes()
-        # What was finished stays, byte for byte, before what has been added.
+        # Earlier results stay unchanged at the start of the file.
         assert now.startswith(b"".join(finished))
         whole = now[: now.rfind(b"\n") + 1]
         assert whole.count(b"\n") >= results
         finished = [whole]
-    # As a kill in the middle of writing would leave it.
+    # Simulate a kill in the middle of a write.
     with output.open("ab") as stream:
         stream.write(b'{"line": 9, "resu')
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS)
@@ -239,13 +240,13 @@ def test_a_killed_run_goes_on_where_it_stopped(long_run: tuple[list[str], Path],
 
 
 @pytest.mark.slow
-def test_an_interrupted_run_says_how_to_go_on(long_run: tuple[list[str], Path]) -> None:
+def test_an_interrupted_run_explains_how_to_resume(long_run: tuple[list[str], Path]) -> None:
     command, output = long_run
     code, err = interrupt(command, output, 2, signal.SIGINT)
     assert code == 130
     assert "Traceback" not in err
     assert "interrupted: " in err
-    assert "run the same command again to go on" in err
+    assert "run the same command again to resume" in err
     there = len(rows(output.read_text()))
     assert 2 <= there < 40
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS)
@@ -276,17 +277,17 @@ def test_two_runs_do_not_write_one_file(long_run: tuple[list[str], Path]) -> Non
         (["--map", "."], 2, ["folder"]),
         (["--map", "in", "--function", "nothing"], 1, ["no function 'nothing'", "--function"]),
         (["--map", "in", "--output", "in"], 2, ["both in"]),
-        (["--map", "in", "--output", "notes"], 2, ["notes", "no result of this command"]),
+        (["--map", "in", "--output", "notes"], 2, ["notes", "not a result record"]),
         (["--map", "in", "--output", "missing/out"], 1, ["missing/out", "cannot be written"]),
-        (["--map", "in", "--output", "/dev/null"], 2, ["no regular file"]),
+        (["--map", "in", "--output", "/dev/null"], 2, ["not a regular file"]),
         (["--map", "in", "--input", "in"], 2, ["--input is for WebAssembly"]),
-        (["--map", "in", "--json"], 2, ["leave out --json"]),
+        (["--map", "in", "--json"], 2, ["remove --json"]),
         (["--text", "x"], 2, ["--text", "add --map"]),
-        (["--map", "in", "--decimal", ";"], 2, ["--decimal ;", "give . or ,"]),
+        (["--map", "in", "--decimal", ";"], 2, ["--decimal ;", "pass '.' or ','"]),
         (["--map", "in", "--text", "x"], 2, ["--text is for tables"]),
     ],
 )
-def test_mistakes_on_the_command_line_are_told(
+def test_mistakes_on_the_command_line_are_reported(
     script: Path, tmp_path: Path, arguments: list[str], code: int, words: list[str]
 ) -> None:
     (tmp_path / "in").write_text("1\n")
@@ -303,7 +304,7 @@ def test_mistakes_on_the_command_line_are_told(
     assert (tmp_path / "notes").read_text() == "my notes\n"
 
 
-def test_a_runtime_that_is_not_installed_is_told(script: Path, tmp_path: Path) -> None:
+def test_a_runtime_that_is_not_installed_is_reported(script: Path, tmp_path: Path) -> None:
     lines = file_with(tmp_path / "in", "1\n")
     done = noria("run", script, "--map", lines, environment={"NORIA_CACHE": str(tmp_path / "empty")})
     assert_one_line_error(done, 1, "noria runtime install python")
@@ -329,7 +330,7 @@ def test_malformed_lines_have_a_reason(data: bytes, words: str) -> None:
         parse_arguments(data)
 
 
-def test_a_disk_without_room_loses_nothing(script: Path, tmp_path: Path) -> None:
+def test_a_full_disk_loses_nothing(script: Path, tmp_path: Path) -> None:
     lines = file_with(tmp_path / "in", "".join(f"{n}\n" for n in range(20)))
     output = tmp_path / "out"
     limited = f"ulimit -f 1; exec {' '.join(NORIA)} run {script} --map {lines} --output {output}"

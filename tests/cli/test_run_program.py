@@ -1,4 +1,4 @@
-"""``noria run PROGRAM.wasm``: output, log, summary, exit code; and every way in which it cannot be done."""
+"""``noria run PROGRAM.wasm``: output, log, summary, exit codes and errors."""
 
 import json
 import os
@@ -116,14 +116,14 @@ def test_the_log_of_a_program_that_fails_is_shown(folder: Path, environment: Map
     assert done.stderr.startswith("my last words\n")
 
 
-def test_a_memory_bomb_costs_its_fuel_and_nobody_else(folder: Path, environment: Mapping[str, str]) -> None:
+def test_a_memory_bomb_costs_only_its_own_fuel(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria("run", folder / "bomb.wasm", environment=environment)
     assert done.returncode == 0
     done = noria("run", folder / "bomb.wasm", "--fuel", "1000", environment=environment)
     assert_one_line_error(done, 12, "out of fuel")
 
 
-def test_json_tells_all(folder: Path, environment: Mapping[str, str]) -> None:
+def test_json_has_a_full_report(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria(
         "run",
         folder / "echo.wasm",
@@ -164,7 +164,7 @@ def test_json_of_a_failure_has_the_exit_code_too(folder: Path, environment: Mapp
         ("threads.wasm", b"\0asm\x01\0\0\0\x05\x04\x01\x03\x01\x02", "shared memories"),
     ],
 )
-def test_what_is_no_program_is_refused(
+def test_an_invalid_program_is_refused(
     tmp_path: Path, environment: Mapping[str, str], name: str, content: bytes, words: str
 ) -> None:
     (tmp_path / name).write_bytes(content)
@@ -183,7 +183,7 @@ def test_a_huge_file_is_refused_without_being_read(tmp_path: Path, environment: 
     [
         (["missing.wasm"], 1, ["missing.wasm", "No such file"]),
         (["."], 2, ["folder"]),
-        (["/dev/null"], 2, ["no regular file"]),
+        (["/dev/null"], 2, ["not a regular file"]),
         (["data.bin"], 2, ["data.bin", "neither"]),
         (["module.wat"], 2, ["wat2wasm"]),
         (["nothing.wasm", "--input", "missing"], 1, ["missing", "No such file"]),
@@ -199,7 +199,7 @@ def test_a_huge_file_is_refused_without_being_read(tmp_path: Path, environment: 
         ([], 2, ["FILE"]),
     ],
 )
-def test_mistakes_on_the_command_line_are_told(
+def test_mistakes_on_the_command_line_are_reported(
     tmp_path: Path, environment: Mapping[str, str], arguments: list[str], code: int, words: list[str]
 ) -> None:
     (tmp_path / "data.bin").write_bytes(b"\x89PNG")
@@ -223,7 +223,7 @@ def test_fuel_may_be_written_as_people_do(folder: Path, environment: Mapping[str
         assert json.loads(done.stdout)["fuel"] == fuel
 
 
-def test_a_disk_without_room_is_told(folder: Path, environment: Mapping[str, str]) -> None:
+def test_a_full_disk_is_reported(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria(
         "run", folder / "echo.wasm", "-i", "-", "-o", "/dev/full", stdin="data", environment=environment
     )
@@ -275,7 +275,7 @@ def test_an_interruption_ends_the_program_and_its_worker(
     assert not any(Path(f"/proc/{pid}").exists() for pid in workers)
 
 
-def test_a_terminal_shows_progress_and_is_not_steered(
+def test_a_terminal_shows_progress_and_escapes_control_characters(
     folder: Path, tmp_path: Path, environment: Mapping[str, str]
 ) -> None:
     given = tmp_path / "given"

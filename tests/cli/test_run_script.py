@@ -1,4 +1,4 @@
-"""``noria run script.py``: its function runs in the sandbox; mistakes are told in one line."""
+"""``noria run script.py``: sandboxed execution and one-line errors."""
 
 import json
 from pathlib import Path
@@ -6,12 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.command import assert_one_line_error, file_with, noria
-from tests.client.runtime import python_runtime
 
-
-@pytest.fixture(scope="module", autouse=True)
-def runtime() -> None:
-    python_runtime()
+pytestmark = pytest.mark.usefixtures("runtime")
 
 
 def script(folder: Path, text: str) -> Path:
@@ -41,7 +37,7 @@ def test_output_goes_to_a_file(tmp_path: Path) -> None:
     assert (tmp_path / "out").read_text() == "[1]\n"
 
 
-def test_json_tells_all(tmp_path: Path) -> None:
+def test_json_has_a_full_report(tmp_path: Path) -> None:
     path = script(tmp_path, "def main():\n    print('log')\n    return None\n")
     report = json.loads(noria("run", path, "--json").stdout)
     assert (report["result"], report["log"]) == (None, "log\n")
@@ -111,7 +107,7 @@ def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
         ("def main(): return 1\n", ["--output", "/missing/out"], 1, ["/missing/out"]),
     ],
 )
-def test_failures_are_told_in_one_line(
+def test_failures_are_reported_in_one_line(
     tmp_path: Path, text: str, arguments: list[str], code: int, words: list[str]
 ) -> None:
     done = noria("run", script(tmp_path, text), *arguments)
@@ -121,7 +117,7 @@ def test_failures_are_told_in_one_line(
     assert lines[-1].startswith("error: ")
     for word in words:
         assert word in lines[-1]
-    # A traceback is of the script's own lines, never of ours.
+    # A traceback shows only the script's frames, never Noria's.
     assert "/noria/" not in done.stderr
     assert "exec(" not in done.stderr
 
@@ -132,7 +128,7 @@ def test_the_log_is_bounded(tmp_path: Path) -> None:
     assert 60_000 < len(done.stderr) < 70_000
 
 
-def test_a_script_that_cannot_be_read_is_told(tmp_path: Path) -> None:
+def test_a_script_that_cannot_be_read_is_reported(tmp_path: Path) -> None:
     assert_one_line_error(noria("run", tmp_path / "missing.py"), 1, "missing.py", "No such file")
     (tmp_path / "folder.py").mkdir()
     assert_one_line_error(noria("run", tmp_path / "folder.py"), 2, "folder")

@@ -1,4 +1,4 @@
-"""``noria runtime``: what there is, and what is in the way of it."""
+"""``noria runtime``: listing, and installation and verification errors."""
 
 import json
 from pathlib import Path
@@ -15,7 +15,7 @@ def nowhere(tmp_path: Path) -> dict[str, str]:
     return {"NORIA_CACHE": str(tmp_path / "cache"), "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(tmp_path)}
 
 
-def test_the_list_tells_what_there_is(nowhere: dict[str, str]) -> None:
+def test_the_list_shows_each_runtime(nowhere: dict[str, str]) -> None:
     done = noria("runtime", "list", environment=nowhere)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("python: not installed\n")
@@ -24,7 +24,7 @@ def test_the_list_tells_what_there_is(nowhere: dict[str, str]) -> None:
     assert rows[0]["program_id"] == f"0x{pinned('python').program_id.hex()}"
 
 
-def test_a_damaged_runtime_is_told(nowhere: dict[str, str]) -> None:
+def test_a_damaged_runtime_is_reported(nowhere: dict[str, str]) -> None:
     folder = Path(nowhere["NORIA_CACHE"]) / "runtimes"
     folder.mkdir(parents=True)
     (folder / f"python-{pinned('python').program_id.hex()[:16]}.wasm").write_bytes(b"\0asm\1\0\0\0")
@@ -43,7 +43,7 @@ def test_a_damaged_runtime_is_told(nowhere: dict[str, str]) -> None:
         (("install", "--wheel", "/no/such/file"), 2, "does not exist"),
     ],
 )
-def test_what_is_in_the_way_is_one_line(
+def test_a_runtime_error_is_one_line(
     nowhere: dict[str, str], arguments: tuple[str, ...], code: int, words: str
 ) -> None:
     assert_one_line_error(noria("runtime", *arguments, environment=nowhere), code, words)

@@ -1,4 +1,4 @@
-"""``noria send`` against a real node: paid from three kinds of keys, and refused with one line."""
+"""``noria send`` against a real node: the three key sources, and one-line errors."""
 
 import json
 import socket
@@ -128,12 +128,12 @@ def test_a_sender_is_needed() -> None:
     assert_one_line_error(noria("send", "--to", RECEIVER, "--value", "1 wei"), 2, "--from")
 
 
-def test_an_account_that_nobody_here_holds(node: DevProcess, empty_keystore: list[str]) -> None:
+def test_an_account_without_a_key(node: DevProcess, empty_keystore: list[str]) -> None:
     outcome = noria("send", "--to", RECEIVER, "--from", NOBODY, "--rpc", node.url, *empty_keystore)
     assert_one_line_error(outcome, 1, NOBODY)
 
 
-def test_what_the_node_refuses_is_told(node: DevProcess, key_file: Path) -> None:
+def test_a_refused_transaction_is_reported(node: DevProcess, key_file: Path) -> None:
     outcome = noria(
         *("send", "--to", RECEIVER, "--value", "1000000 NOR", "--private-key-file", key_file),
         *("--rpc", node.url),
@@ -152,7 +152,7 @@ def test_a_node_that_is_not_there(key_file: Path) -> None:
 @pytest.mark.parametrize(
     "url", ["ftp://127.0.0.1", "127.0.0.1:8545", "http://", "http://[", "http://a:99999"]
 )
-def test_what_is_no_url_is_refused(key_file: Path, url: str) -> None:
+def test_an_invalid_url_is_refused(key_file: Path, url: str) -> None:
     outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
     assert_one_line_error(outcome, 2, "--rpc")
 

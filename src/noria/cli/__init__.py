@@ -1,1 +1,4 @@
-"""The ``noria`` command: one file per command group, heavy imports inside the commands."""
+"""The ``noria`` command, with one module per command group.
+
+Commands import their heavy dependencies lazily so that ``--help`` stays fast.
+"""

@@ -16,12 +16,11 @@ from noria.cli.secrets import (
     read_secret_file,
 )
 
-app = typer.Typer(help="Accounts in encrypted key files (keystore version 3).", no_args_is_help=True)
-
-
-@app.callback()
-def account() -> None:
-    """Accounts in encrypted key files, in the format of geth and of wallets (keystore version 3)."""
+app = typer.Typer(
+    help="Manage accounts in encrypted key files.\n\nThe files use keystore version 3, the format of geth "
+    "and most wallets.",
+    no_args_is_help=True,
+)
 
 
 @app.command(
@@ -29,7 +28,7 @@ def account() -> None:
     epilog=examples("noria account new", "noria account new --keystore ./keys --password-file password.txt"),
 )
 def new(keystore: KeystoreOption = None, password_file: PasswordFileOption = None) -> None:
-    """Make a new account and store its key, encrypted with a password."""
+    """Create an account and store its key, encrypted with a password."""
     from noria.execution.accounts import Keystore
 
     password = read_password(password_file, "Password for the new account", confirm=True)
@@ -38,7 +37,7 @@ def new(keystore: KeystoreOption = None, password_file: PasswordFileOption = Non
 
 @app.command("list", epilog=examples("noria account list"))
 def list_accounts(keystore: KeystoreOption = None) -> None:
-    """List the accounts of the keystore: address and key file."""
+    """List the address and key file of each account in the keystore."""
     from noria.execution.accounts import Keystore
     from noria.primitives.addresses import checksum_address
 
@@ -47,7 +46,7 @@ def list_accounts(keystore: KeystoreOption = None) -> None:
     for stored in accounts:
         print(f"{checksum_address(stored.address)}  {stored.path}")
     if not accounts:
-        typer.echo(f"no accounts in {folder}: `noria account new` makes one", err=True)
+        typer.echo(f"no accounts in {folder}: create one with `noria account new`", err=True)
 
 
 @app.command(
@@ -68,15 +67,15 @@ def import_account(
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Store an existing private key, encrypted with a password.
+    """Import a private key and store it, encrypted with a password.
 
-    A version 3 key file keeps its own password.
+    A version 3 key file keeps its existing password.
     """
     from noria.execution.accounts import Keystore, decrypt_key_file, parse_private_key
 
     content = read_secret_file(file, "FILE")
     if content.lstrip().startswith("{"):
-        password = read_password(password_file, f"Password of {file.name}")
+        password = read_password(password_file, f"Password for {file.name}")
         private_key = decrypt_key_file(content.encode(), password, name=str(file))
     else:
         private_key = parse_private_key(content)

@@ -1,4 +1,4 @@
-"""Whether a miner's price gets work: beside what jobs pay at most, and what other miners ask."""
+"""Comparison of a miner's ask price with the jobs' price limits and other miners' prices."""
 
 from __future__ import annotations
 
@@ -11,36 +11,36 @@ if TYPE_CHECKING:
     from noria.market.access import ChainAccess
     from noria.primitives.types import Address
 
-JOBS_SEEN: Final = 32
-"""Latest jobs that are looked at."""
+RECENT_JOBS: Final = 32
+"""Number of recent jobs in the comparison."""
 
 
 @dataclass(frozen=True, slots=True)
-class GoingPrices:
-    """What work is worth now, wei per fuel.
+class MarketPrices:
+    """Current market prices, in wei per fuel.
 
     Attributes
     ----------
-    most
-        Most that a job pays which is open now; without one, what jobs pay at most unless told otherwise.
+    max_price
+        Highest price that an open job pays a miner, or the default price limit if no job is open.
     has_jobs
-        Whether a job is open.
+        Whether any job is open.
     others
-        Median of what other miners ask; None if there are none.
+        Median ask price of the other miners, or None if there are none.
     """
 
-    most: int
+    max_price: int
     has_jobs: bool
     others: int | None
 
 
-async def read_going_prices(access: ChainAccess, miner: Address) -> GoingPrices:
-    """Read what jobs pay and other miners ask.
+async def read_market_prices(access: ChainAccess, miner: Address) -> MarketPrices:
+    """Read the price limits of recent jobs and the other miners' ask prices.
 
     Raises
     ------
     ChainAccessError
-        Where the chain cannot be asked.
+        If the chain cannot be read.
     """
     from noria.cli.quotes import read_miners
     from noria.market.contracts import JobState, read_floor_price, read_job, read_job_count
@@ -48,7 +48,7 @@ async def read_going_prices(access: ChainAccess, miner: Address) -> GoingPrices:
 
     last = await read_job_count(access)
     jobs = await asyncio.gather(
-        *(read_job(access, number) for number in range(max(1, last - JOBS_SEEN + 1), last + 1))
+        *(read_job(access, number) for number in range(max(1, last - RECENT_JOBS + 1), last + 1))
     )
     paid = [
         job.max_price - job.royalty
@@ -56,30 +56,22 @@ async def read_going_prices(access: ChainAccess, miner: Address) -> GoingPrices:
         if job is not None and job.state in (JobState.OPEN, JobState.ASSIGNED)
     ]
     asks = [terms.ask_price for terms in await read_miners(access) if terms.miner != miner and terms.capacity]
-    return GoingPrices(
-        most=max(paid) if paid else PRICE_FACTOR * await read_floor_price(access),
+    return MarketPrices(
+        max_price=max(paid) if paid else PRICE_FACTOR * await read_floor_price(access),
         has_jobs=bool(paid),
         others=statistics.median_low(asks) if asks else None,
     )
 
 
-def price_warning(ask_price: int, going: GoingPrices) -> str:
-    """Say that a price is too high to get work; nothing if it is not.
-
-    Parameters
-    ----------
-    ask_price
-        Wei per fuel.
-    going
-        What work is worth.
-    """
+def price_warning(ask_price: int, prices: MarketPrices) -> str:
+    """Return a warning if `ask_price` (wei per fuel) is too high to get work, else an empty string."""
     from noria.primitives.amounts import format_amount
 
-    if ask_price <= going.most:
+    if ask_price <= prices.max_price:
         return ""
-    jobs = "the jobs that are open" if going.has_jobs else "most jobs"
-    others = "" if going.others is None else f", and other miners ask {format_amount(going.others)}"
+    jobs = "open jobs" if prices.has_jobs else "most jobs"
+    others = "" if prices.others is None else f", and other miners ask {format_amount(prices.others)}"
     return (
         f"the price is too high to get work: this miner asks {format_amount(ask_price)} per fuel, {jobs} pay "
-        f"at most {format_amount(going.most)}{others}"
+        f"at most {format_amount(prices.max_price)}{others}"
     )

@@ -1,4 +1,4 @@
-"""``noria config``: what a node would be run with, and where each value comes from."""
+"""``noria config``: a node's effective settings and their sources."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import typer
 from noria.cli.help import examples
 from noria.cli.node import ConfigOption, DataDirOption, load
 
-app = typer.Typer(help="Settings of a node.", no_args_is_help=True)
+app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)
 EXAMPLES: Final = examples("noria config show --config node.toml", "noria config show --json")
 
 
@@ -21,7 +21,7 @@ def show(
     data_dir: DataDirOption = None,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Print every setting with its value and where it comes from."""
+    """Print every node setting with its value and its source."""
     _, settings = load(config, {"data_dir": data_dir})
     if json_output:
         document = {each.name: {"value": _plain(each.value), "origin": each.origin} for each in settings}

@@ -1,4 +1,4 @@
-"""``noria dev``: a development chain in this process, served over JSON-RPC until it is told to stop."""
+"""``noria dev``: a single-process development chain, served over JSON-RPC."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 LARGEST_CHAIN_ID: Final = 2**63 - 37
 TRANSACTIONS_SHOWN: Final = 16
-"""Transactions of one block that the log lists; of larger blocks it gives the number alone."""
+"""Most transactions logged per block. For a larger block the log gives only the count."""
 EXAMPLES: Final = examples(
     "noria dev",
     "noria dev --port 0 --block-time 2",
@@ -29,21 +29,22 @@ EXAMPLES: Final = examples(
 
 def dev(
     port: Annotated[
-        int, typer.Option(min=0, max=65535, help="Port for HTTP and WebSocket; 0 takes any.")
+        int, typer.Option(min=0, max=65535, help="Port for HTTP and WebSocket; 0 picks a free port.")
     ] = 8545,
     host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
     block_time: Annotated[
         float | None,
         typer.Option(
             metavar="SECONDS",
-            help="Make a block at this pace; without it, as soon as transactions are pending.",
+            help="Produce blocks at this interval. By default, a block is produced as soon as a transaction "
+            "is pending.",
             show_default=False,
         ),
     ] = None,
     data_dir: Annotated[
         Path | None,
         typer.Option(
-            help="Keep the chain in this folder; without it, it is gone when the node stops.",
+            help="Store the chain in this folder. By default, the chain is deleted on exit.",
             show_default=False,
         ),
     ] = None,
@@ -53,7 +54,7 @@ def dev(
     mnemonic: Annotated[
         str | None,
         typer.Option(
-            help="BIP-39 words for the accounts; everybody on this machine can read them.",
+            help="BIP-39 mnemonic for the accounts. Other users of this machine can see it.",
             show_default="test test … junk",
         ),
     ] = None,
@@ -63,27 +64,27 @@ def dev(
     ] = None,
     gas_limit: Annotated[
         int | None,
-        typer.Option(min=1_000_000, max=2**63 - 1, help="Gas limit of a block.", show_default="36000000"),
+        typer.Option(min=1_000_000, max=2**63 - 1, help="Block gas limit.", show_default="36000000"),
     ] = None,
     cors_origin: Annotated[
         list[str] | None,
-        typer.Option(help="Web origin whose pages may call, or *; may be repeated.", metavar="ORIGIN"),
+        typer.Option(help="Allowed CORS origin, or * for any. May be repeated.", metavar="ORIGIN"),
     ] = None,
     allowed_host: Annotated[
         list[str] | None,
-        typer.Option(
-            help="Host name that requests may name beside local ones; may be repeated.", metavar="NAME"
-        ),
+        typer.Option(help="Host name to accept in addition to local ones. May be repeated.", metavar="NAME"),
     ] = None,
-    log_level: Annotated[str, typer.Option(help="debug, info, warning or error.")] = "info",
+    log_level: Annotated[str, typer.Option(help="Log level: debug, info, warning or error.")] = "info",
     quiet: Annotated[
-        bool, typer.Option("--quiet", "-q", help="Print the ready line and errors only.")
+        bool, typer.Option("--quiet", "-q", help="Print only errors and the listening address.")
     ] = False,
 ) -> None:
-    """Run a development chain with funded accounts, served over HTTP and WebSocket.
+    """Run a development chain with funded accounts.
 
-    It is ready when it prints `Listening on http://…`. Ctrl-C stops it. The private keys that it prints are
-    known to everybody: they are for development alone.
+    The node serves JSON-RPC over HTTP and WebSocket, and is ready when it prints `Listening on http://…`.
+    Press Ctrl-C to stop it.
+
+    The default private keys are public. Use them only for development.
     """
     from noria.execution.accounts import DEV_MNEMONIC
     from noria.node.dev import DevConfig
@@ -131,11 +132,11 @@ async def _serve(node_config: DevConfig, rpc_config: RpcConfig, quiet: bool) -> 
         backend = Backend(node.chain, client_version(), DevAccounts(keys))
         async with RpcServer(backend, rpc_config) as server:
             if not quiet:
-                _introduce(node, server, rpc_config.host)
+                _print_banner(node, server, rpc_config.host)
             print(f"Listening on {server.http_url}", flush=True)
             watcher = None if quiet else loop.create_task(_log_blocks(node), name="block-log")
             await stop.wait()
-            # A second Ctrl-C does not wait for an orderly end.
+            # Let a second Ctrl-C interrupt the graceful shutdown.
             for number in (signal.SIGINT, signal.SIGTERM):
                 loop.remove_signal_handler(number)
             if watcher is not None:
@@ -143,27 +144,27 @@ async def _serve(node_config: DevConfig, rpc_config: RpcConfig, quiet: bool) -> 
 
 
 def client_version() -> str:
-    """Return what a node calls itself."""
+    """Return the node's client version string."""
     import platform
     from importlib.metadata import version
 
     return f"noria/v{version('noria')}/{platform.system().lower()}/python{platform.python_version()}"
 
 
-def _introduce(node: DevNode, server: RpcServer, host: str) -> None:
-    """Print what a user needs to connect."""
+def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
+    """Print the accounts, keys and endpoints."""
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
     from noria.rpc.config import LOCAL_HOSTS
 
     head = node.chain.head
-    lines = ["Accounts, with the funds that they have at genesis", ""]
+    lines = ["Accounts and genesis balances", ""]
     for index, account in enumerate(node.accounts):
         funds = format_amount(node.spec.alloc[account.address].balance)
         lines.append(f"({index}) {checksum_address(account.address)}  {funds}")
-    lines += ["", "Private keys. Everybody knows them: never send real money to these accounts", ""]
+    lines += ["", "Private keys (for development only: never send real funds to these accounts)", ""]
     lines += [f"({index}) 0x{account.private_key.hex()}" for index, account in enumerate(node.accounts)]
-    kept = str(node.data_dir) if node.config.data_dir else "in a temporary folder, gone at the end"
+    storage = str(node.data_dir) if node.config.data_dir else "temporary folder, deleted on exit"
     lines += [
         "",
         f"Chain id   {node.spec.chain_id}",
@@ -171,11 +172,11 @@ def _introduce(node: DevNode, server: RpcServer, host: str) -> None:
         f"WebSocket  {server.websocket_url}",
         f"Gas limit  {node.spec.gas_limit}",
         f"Head       block {head.number}, 0x{head.hash.hex()}",
-        f"Chain kept {kept}",
+        f"Storage    {storage}",
         "",
     ]
     if host not in LOCAL_HOSTS:
-        lines += [f"{host} may be reached from other machines: whoever does can use these accounts", ""]
+        lines += [f"Warning: any machine that can reach {host} can spend from these accounts", ""]
     print("\n".join(lines))
 
 
@@ -190,7 +191,7 @@ async def _log_blocks(node: DevNode) -> None:
                     _log_event(node, event)
                 return
             except SubscriptionClosed:
-                # Blocks came faster than they could be logged: go on with the next one.
+                # Logging fell behind. Subscribe again and continue with the next block.
                 continue
 
 

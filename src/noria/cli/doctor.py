@@ -1,4 +1,4 @@
-"""``noria doctor``: checks of the machine that a node is to run on."""
+"""``noria doctor``: checks that this machine can run a node."""
 
 from __future__ import annotations
 
@@ -20,21 +20,18 @@ _COLOURS: Final = {"ok": "green", "warn": "yellow", "fail": "red"}
 
 
 def doctor(
-    data_dir: Annotated[
-        Path | None, typer.Option(help="Folder where a chain would be kept.", show_default=False)
-    ] = None,
-    host: Annotated[str, typer.Option(help="Address on which a node would listen.")] = "127.0.0.1",
+    data_dir: Annotated[Path | None, typer.Option(help="Data folder to check.", show_default=False)] = None,
+    host: Annotated[str, typer.Option(help="Listening address to check.")] = "127.0.0.1",
     port: Annotated[
         list[int] | None,
-        typer.Option(
-            min=1, max=65535, help="Port that a node would use; may be repeated.", show_default="8545"
-        ),
+        typer.Option(min=1, max=65535, help="Port to check. May be repeated.", show_default="8545"),
     ] = None,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
-    """Check clock, ports, disk, memory, limits and versions, and say what to do about what is wrong.
+    """Check that this machine can run a node.
 
-    The exit code is 1 if a node would not run here.
+    Checks the clock, ports, disk, memory, resource limits and versions, and suggests a fix for each problem.
+    The exit code is 1 if a check fails.
     """
     from noria.node.doctor import run_checks
 
@@ -55,7 +52,7 @@ def _print_table(results: Sequence[CheckResult]) -> None:
     from rich.table import Table
     from rich.text import Text
 
-    table = Table("Check", "Result", "Found", "What to do", box=box.SIMPLE_HEAD)
+    table = Table("Check", "Result", "Details", "Suggested fix", box=box.SIMPLE_HEAD)
     for result in results:
         status = Text(result.status, style=_COLOURS[result.status])
         table.add_row(result.name, status, Text(result.detail), Text(result.advice))

@@ -1,4 +1,4 @@
-"""A small JSON-RPC client for commands: one request at a time, every size and wait bounded."""
+"""A small synchronous JSON-RPC client with a timeout and a response size limit."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Endpoint:
         self._next_id += 1
         answer = self._post(json.dumps(request).encode())
         if not isinstance(answer, dict):
-            raise CommandError(f"{self.url} does not speak JSON-RPC: the answer is not an object")
+            raise CommandError(f"{self.url} does not speak JSON-RPC: the response is not an object")
         error = answer.get("error")
         if isinstance(error, dict):
             code = error.get("code")
@@ -64,7 +64,7 @@ class Endpoint:
                 method, code if isinstance(code, int) else 0, str(error.get("message", "")), error.get("data")
             )
         if "result" not in answer:
-            raise CommandError(f"{self.url} does not speak JSON-RPC: neither result nor error in the answer")
+            raise CommandError(f"{self.url} does not speak JSON-RPC: the response has no result or error")
         return answer["result"]
 
     def quantity(self, method: str, *params: object) -> int:
@@ -97,7 +97,7 @@ class Endpoint:
             raise CommandError(f"{self.url} answered HTTP {response.status} without JSON") from None
 
     def _connect(self) -> HTTPConnection:
-        # Imported late, like all that other commands do not need: `noria --help` should be quick.
+        # Imported lazily to keep `noria --help` fast.
         import ssl
         from http.client import HTTPConnection, HTTPSConnection
 
@@ -109,7 +109,7 @@ class Endpoint:
 
 
 def parse_quantity(value: object, what: str) -> int:
-    """Read a ``0x`` quantity of at most 256 bits that a node sent."""
+    """Parse a ``0x`` quantity of at most 256 bits from a node's response."""
     try:
         return read_quantity(value, what)
     except ValueError as error:

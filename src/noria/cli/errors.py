@@ -1,4 +1,4 @@
-"""How a failure is told to the user: one line on standard error, an exit code, no traceback."""
+"""Error reporting: one line on standard error and an exit code, without a traceback."""
 
 from __future__ import annotations
 
@@ -14,35 +14,35 @@ EXIT_INTERRUPTED: Final = 130
 
 
 class CommandError(Exception):
-    """A command cannot go on; the message says which value was wrong and what to do."""
+    """A command failed. The message names the wrong value and the remedy."""
 
     exit_code = EXIT_FAILURE
 
 
 class BadArgument(CommandError):
-    """A value on the command line cannot be used; exit code 2, as for any usage error."""
+    """A command-line value is invalid. The exit code is 2, as for any usage error."""
 
     exit_code = EXIT_USAGE
 
 
 def one_line(text: str) -> str:
-    """Join a message to one line and drop control characters that could rewrite the terminal."""
+    """Collapse a message to one line and reprefix control characters that could affect the terminal."""
     joined = " ".join(text.split())
     return "".join(character if character.isprintable() else "?" for character in joined)
 
 
 def describe(error: BaseException) -> str:
-    """Say what an exception means to a user, in one line."""
+    """Return a one-line description of an exception for the user."""
     if isinstance(error, CommandError):
         return one_line(str(error))
     if isinstance(error, OSError) and error.strerror:
-        place = f"{error.filename}: " if error.filename else ""
-        return one_line(f"{place}{error.strerror}")
+        prefix = f"{error.filename}: " if error.filename else ""
+        return one_line(f"{prefix}{error.strerror}")
     if _is_ours(error):
         # Engine errors are raised as (kind, message) or (message,): the message is the last part.
         return one_line(str(error.args[-1]) if error.args else str(error))
     return one_line(
-        f"unexpected {type(error).__name__}: {error} (a bug; {DEBUG_VARIABLE}=1 shows where it happened)"
+        f"unexpected {type(error).__name__}: {error} (this is a bug; set {DEBUG_VARIABLE}=1 for a traceback)"
     )
 
 
@@ -54,5 +54,5 @@ def report(error: BaseException) -> None:
 
 
 def _is_ours(error: BaseException) -> bool:
-    """Every error class that Noria defines, in Python or in the engines, has a message meant for people."""
+    """Return whether Noria or its engines define the error. Such errors have messages written for users."""
     return any(base.__module__.split(".")[0] in ("noria", "_core") for base in type(error).__mro__)

@@ -12,12 +12,7 @@ import typer
 from noria.cli.errors import EXIT_FAILURE, CommandError
 from noria.cli.help import examples
 
-app = typer.Typer(help="Work with the execution engine directly.", no_args_is_help=True)
-
-
-@app.callback()
-def evm() -> None:
-    """Work with the execution engine directly."""
+app = typer.Typer(help="Run the EVM without a chain.", no_args_is_help=True)
 
 
 @app.command(
@@ -29,21 +24,21 @@ def evm() -> None:
 )
 def statetest(
     paths: Annotated[
-        list[Path], typer.Argument(help="Test files, or folders searched for *.json.", metavar="PATH…")
+        list[Path], typer.Argument(help="Test files, or folders to search for *.json.", metavar="PATH…")
     ],
     fork: Annotated[
         list[str] | None,
-        typer.Option("--fork", "-f", help="Only this fork, as the file names it (Cancun); may be repeated."),
+        typer.Option("--fork", "-f", help="Run only this fork, such as Cancun. May be repeated."),
     ] = None,
     jobs: Annotated[
         int, typer.Option("--jobs", "-j", min=0, max=256, help="Worker processes; 0 means one per core.")
     ] = 0,
 ) -> None:
-    """Run official Ethereum state tests (GeneralStateTests) on the engine.
+    """Run Ethereum state tests (GeneralStateTests).
 
-    Prints one JSON object per case on standard output (`file`, `name`, `fork`, `index`, `pass`, `stateRoot`,
-    `error`) and a summary on standard error. A file that cannot be read or understood is one failed line.
-    The exit code is 1 if anything failed.
+    Prints one JSON object per test case to standard output (`file`, `name`, `fork`, `index`, `pass`,
+    `stateRoot`, `error`) and a summary to standard error. An unreadable or malformed file counts as one
+    failure. The exit code is 1 if any case fails.
     """
     from noria.cli.statetest import find_files, run_files
 
@@ -67,6 +62,8 @@ def statetest(
     print(f"{cases} cases in {len(files)} files: {failures} failed, {seconds:.1f} s", file=sys.stderr)
     if cases == 0:
         # A run that checked nothing must not look like a success.
-        raise CommandError(f"no case for fork {', '.join(fork or [])}" if fork else "the files hold no case")
+        raise CommandError(
+            f"no test cases for fork {', '.join(fork or [])}" if fork else "the files contain no test cases"
+        )
     if failures:
         raise typer.Exit(EXIT_FAILURE)

@@ -1,8 +1,8 @@
-"""Help texts that every command shares."""
+"""Formatting of the examples in each command's help."""
 
 from __future__ import annotations
 
 
 def examples(*commands: str) -> str:
-    """Return the closing part of a command's help: command lines to try."""
+    """Return a help epilogue that lists example commands."""
     return "**Examples**\n\n" + "\n\n".join(f"- `{command}`" for command in commands)

@@ -1,4 +1,4 @@
-"""``noria job run program.wasm``: a WebAssembly program on miners' machines, once for each input."""
+"""``noria job run program.wasm``: runs a WebAssembly program on miners, once per input."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from noria.cli.errors import BadArgument, CommandError, one_line
 from noria.cli.run_program import output_fields
 from noria.cli.units import (
     ADVICE,
-    ENDINGS,
     REFRESH_SECONDS,
+    STATUS_NAMES,
     STDIO,
-    Display,
+    ProgressDisplay,
     UnitNotOk,
     read_input,
     show_log,
@@ -32,56 +32,60 @@ if TYPE_CHECKING:
     from noria.client.network_futures import NetworkFuture
     from noria.client.program_executor import ProgramExecutor
 
-ROOM: Final = 64
-"""Inputs that wait or run at any time."""
+IN_FLIGHT_MAX: Final = 64
+"""Most inputs queued or running at once."""
 SUFFIX: Final = ".out"
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
-    """An input, and where its output goes: a file, or None for standard output."""
+class ProgramTask:
+    """An input and its output file. An output of None means standard output."""
 
     input: str | None
     output: Path | None
 
     @property
     def name(self) -> str:
-        """What people call it."""
+        """The input's name in messages."""
         return "no input" if self.input is None else self.input
 
 
-def tasks_of(inputs: Sequence[str], output: Path | None, folder: Path | None) -> list[Task]:
-    """Say where each output goes, before anything runs.
+def plan_tasks(inputs: Sequence[str], output: Path | None, folder: Path | None) -> list[ProgramTask]:
+    """Choose and check the output file of each input before any unit runs.
 
     Raises
     ------
     BadArgument
-        Where that makes no sense.
+        If the options conflict, or an output would overwrite an input or another output.
     """
     if output is not None and folder is not None:
-        raise BadArgument("--output names one file, --output-dir a folder for all: leave out one of them")
+        raise BadArgument("--output and --output-dir cannot be combined: pass only one")
     if inputs.count(STDIO) > 1:
-        raise BadArgument("--input - is standard input, which is there once: name it once")
+        raise BadArgument("standard input can be read only once: remove the repeated --input -")
     for name in inputs:
         if name != STDIO:
-            # What is missing is said before a job is opened.
+            # Report a missing input before opening a job.
             Path(name).open("rb").close()
     if folder is None:
         if len(inputs) > 1:
-            raise BadArgument(f"{len(inputs)} inputs have as many outputs: name a folder with --output-dir")
+            raise BadArgument(f"{len(inputs)} inputs need separate output files: pass --output-dir FOLDER")
         with writer(output):
-            return [Task(inputs[0] if inputs else None, output)]
+            return [ProgramTask(inputs[0] if inputs else None, output)]
     files = {Path(name).resolve() for name in inputs if name != STDIO}
-    tasks: list[Task] = []
+    tasks: list[ProgramTask] = []
     for name in inputs:
         target = folder / f"{_base(name)}{SUFFIX}"
         if any(task.output == target for task in tasks):
-            raise BadArgument(f"--output-dir {folder}: several outputs would be {target}: rename an input")
+            raise BadArgument(
+                f"--output-dir {folder}: several outputs would be written to {target}: rename an input"
+            )
         if target.resolve() in files:
-            raise BadArgument(f"--output-dir {folder}: {target} is an input, and would be overwritten")
-        tasks.append(Task(name, target))
+            raise BadArgument(
+                f"--output-dir {folder}: {target} is an input and would be overwritten: choose another folder"
+            )
+        tasks.append(ProgramTask(name, target))
     if not tasks:
-        raise BadArgument("--output-dir is for the outputs of inputs: name some with --input")
+        raise BadArgument("--output-dir needs at least one --input")
     folder.mkdir(parents=True, exist_ok=True)
     return tasks
 
@@ -91,34 +95,34 @@ def _base(name: str) -> str:
 
 
 def run_inputs(
-    executor: ProgramExecutor, tasks: Sequence[Task], receipts: Path | None, *, as_json: bool
+    executor: ProgramExecutor, tasks: Sequence[ProgramTask], receipts: Path | None, *, as_json: bool
 ) -> None:
-    """Run the program once for each input, and write each output as soon as it is there, in order.
+    """Run the program once per input and write the outputs in order as they arrive.
 
     Parameters
     ----------
     executor
-        Of the program.
+        Executor that runs the program on miners.
     tasks
-        Inputs, and where outputs go.
+        The inputs and their output files.
     receipts
-        Folder for what proves the units, if that is wanted.
+        Folder for receipt files, or None to save none.
     as_json
-        Print a line of JSON for each input on standard output.
+        Print one line of JSON per input to standard output.
 
     Raises
     ------
     UnitNotOk
-        If the only unit ended with another status than ok.
+        If there is a single unit and its status is not ok.
     CommandError
-        If some of several did, or could not be run.
+        If a unit could not run, or one of several failed.
     """
     failed: list[CommandError] = []
-    with Display("units", len(tasks)) as display:
+    with ProgressDisplay("units", len(tasks)) as display:
         for done, (task, future) in enumerate(_futures(executor, tasks)):
             while not wait([future], REFRESH_SECONDS).done:
                 display.update(done, f"{done:,} of {len(tasks):,}", executor.job.state)
-            problem = _take(task, future, receipts, as_json=as_json)
+            problem = _write_result(task, future, receipts, as_json=as_json)
             if problem is not None:
                 failed.append(problem)
                 if len(tasks) > 1:
@@ -129,21 +133,23 @@ def run_inputs(
         raise CommandError(f"{len(failed)} of {len(tasks)} inputs failed: see above")
 
 
-def _futures(executor: ProgramExecutor, tasks: Sequence[Task]) -> Iterator[tuple[Task, NetworkFuture[bytes]]]:
-    """Yield the units in order; few are read and queued ahead."""
-    ahead: deque[tuple[Task, NetworkFuture[bytes]]] = deque()
+def _futures(
+    executor: ProgramExecutor, tasks: Sequence[ProgramTask]
+) -> Iterator[tuple[ProgramTask, NetworkFuture[bytes]]]:
+    """Submit the inputs, at most `IN_FLIGHT_MAX` ahead, and yield their futures in order."""
+    ahead: deque[tuple[ProgramTask, NetworkFuture[bytes]]] = deque()
     for task in tasks:
         ahead.append((task, executor.submit_input(read_input(task.input, BLOB_BYTES_MAX))))
-        if len(ahead) >= ROOM:
+        if len(ahead) >= IN_FLIGHT_MAX:
             yield ahead.popleft()
     while ahead:
         yield ahead.popleft()
 
 
-def _take(
-    task: Task, future: NetworkFuture[bytes], receipts: Path | None, *, as_json: bool
+def _write_result(
+    task: ProgramTask, future: NetworkFuture[bytes], receipts: Path | None, *, as_json: bool
 ) -> CommandError | None:
-    """Write what came of a unit; return what was wrong with it."""
+    """Write a unit's output, receipt and summary. Return an error if the unit failed."""
     from noria.client.errors import UnitFailed
     from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 
@@ -163,16 +169,17 @@ def _take(
         print(json.dumps(_report(task, future, status, output)), flush=True)
     else:
         show_log(future.log.encode())
-        told = f"{summary(status, future.fuel, future.seconds)}, {len(future.receipt.miners)} miners"
-        print(one_line(f"{task.name}: {told}"), file=sys.stderr)
+        line = f"{summary(status, future.fuel, future.seconds)}, {len(future.receipt.miners)} miners"
+        print(one_line(f"{task.name}: {line}"), file=sys.stderr)
     if status is Status.OK:
         return None
     return UnitNotOk(
-        status, f"{task.name}: the unit ended with status {status:d} ({ENDINGS[status]}): {ADVICE[status]}"
+        status,
+        f"{task.name}: the unit ended with status {status:d} ({STATUS_NAMES[status]}): {ADVICE[status]}",
     )
 
 
-def _report(task: Task, future: NetworkFuture[bytes], status: Status, output: bytes) -> dict[str, Any]:
+def _report(task: ProgramTask, future: NetworkFuture[bytes], status: Status, output: bytes) -> dict[str, Any]:
     from noria.primitives.addresses import checksum_address
 
     receipt = future.receipt
@@ -180,7 +187,7 @@ def _report(task: Task, future: NetworkFuture[bytes], status: Status, output: by
         "input": task.input,
         "output_file": None if task.output is None else str(task.output),
         "status": int(status),
-        "ending": ENDINGS[status],
+        "ending": STATUS_NAMES[status],
         "fuel": future.fuel,
         "unit": receipt.unit_id.hex(),
         "output_id": receipt.output_id.hex(),

@@ -1,4 +1,4 @@
-"""``noria job run``: a script's function, or a program, on miners' machines, once for each input."""
+"""``noria job run``: runs a script's function or a program on miners, once per input."""
 
 from __future__ import annotations
 
@@ -15,13 +15,20 @@ import typer
 
 from noria.cli.errors import BadArgument, CommandError, one_line
 from noria.cli.help import examples
-from noria.cli.inputs.reading import DecimalOption, EncodingOption, Reading, TextOption, reading_of
-from noria.cli.node_access import NodeOption, money
-from noria.cli.run_script import Answer
+from noria.cli.inputs.reading import (
+    MAP_HELP,
+    DecimalOption,
+    EncodingOption,
+    InputFormat,
+    TextOption,
+    parse_input_format,
+)
+from noria.cli.node_access import NodeOption, amount_option
+from noria.cli.run_script import CallResult
 
 if TYPE_CHECKING:
-    from noria.cli.run_map import Runner
-    from noria.cli.units import Display
+    from noria.cli.run_map import MapRunner
+    from noria.cli.units import ProgressDisplay
     from noria.client.executor_settings import JobOptions
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
@@ -37,13 +44,13 @@ EXAMPLES: Final = examples(
     "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
     "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
 )
-ROOM: Final = 512
-"""Calls that wait or run at any time."""
+IN_FLIGHT_MAX: Final = 512
+"""Most calls queued or running at once."""
 
 
 def run(
     script: Annotated[
-        Path, typer.Argument(help="A Python script, or a WebAssembly program (WASI command).", metavar="FILE")
+        Path, typer.Argument(help="Python script or WebAssembly program (WASI command).", metavar="FILE")
     ],
     map_file: Annotated[
         str | None,
@@ -51,14 +58,12 @@ def run(
             "--map",
             "-m",
             metavar="FILE",
-            help="Call the function once for each line of JSON, element of a JSON array, or row of a "
-            "CSV or TSV table. An array holds positional arguments, an object or a table's header names "
-            "them, anything else is one argument. - is standard input.",
+            help=MAP_HELP,
             show_default="one call without arguments",
         ),
     ] = None,
     function: Annotated[
-        str, typer.Option("--function", "-f", metavar="NAME", help="Which function of the script to call.")
+        str, typer.Option("--function", "-f", metavar="NAME", help="Script function to call.")
     ] = "main",
     inputs: Annotated[
         list[str] | None,
@@ -66,14 +71,14 @@ def run(
             "--input",
             "-i",
             metavar="FILE",
-            help="What a program reads from stdin; - is our own. Several are several units.",
-            show_default="nothing",
+            help="Input file for a program; - for standard input. Repeat to run one unit per file.",
+            show_default="empty input",
         ),
     ] = None,
     output: Annotated[
         Path | None,
         typer.Option(
-            "--output", "-o", metavar="FILE", help="Where the results go; without it, to standard output."
+            "--output", "-o", metavar="FILE", help="Write results to this file instead of standard output."
         ),
     ] = None,
     output_dir: Annotated[
@@ -81,71 +86,88 @@ def run(
         typer.Option(
             "--output-dir",
             metavar="FOLDER",
-            help="Where a program's outputs go, each in a file called like its input, with .out at its end.",
+            help="Folder for a program's outputs. Each file is named after its input, plus .out.",
         ),
     ] = None,
     receipts: Annotated[
         Path | None,
-        typer.Option(metavar="FOLDER", help="Keep what proves each call there, for `noria receipt verify`."),
+        typer.Option(metavar="FOLDER", help="Save each unit's receipt here, for `noria receipt verify`."),
     ] = None,
     budget: Annotated[
-        str, typer.Option(help="Most that all calls may cost; what is not used comes back.", metavar="AMOUNT")
+        str, typer.Option(help="Spending limit for the job. The unspent part is refunded.", metavar="AMOUNT")
     ] = "2 NOR",
     replicas: Annotated[
         int | None,
-        typer.Option(min=1, max=8, help="Miners that run each call and must agree.", show_default="2"),
+        typer.Option(
+            min=1, max=8, help="Number of miners that run each unit and must agree.", show_default="2"
+        ),
     ] = None,
     confidence: Annotated[
         float | None,
         typer.Option(
-            min=0, max=1, help="Least probability that a result is right: chooses replicas and own runs."
+            min=0,
+            max=1,
+            help="Minimum probability that a result is correct. Sets the number of replicas and the share "
+            "of units re-executed locally.",
         ),
     ] = None,
     max_price: Annotated[
         str | None,
         typer.Option(
-            help="Most that a miner may ask for a fuel.", metavar="AMOUNT", show_default="8 times the usual"
+            help="Highest acceptable price per fuel.",
+            metavar="AMOUNT",
+            show_default="8 times the floor price",
         ),
     ] = None,
     miners: Annotated[
-        int | None, typer.Option(min=1, max=16, help="Miners to draw.", show_default="4, or replicas and 1")
+        int | None,
+        typer.Option(
+            min=1,
+            max=16,
+            help="Number of miners to draw for the job.",
+            show_default="4, or replicas + 1 if greater",
+        ),
     ] = None,
     deadline: Annotated[
         float | None,
-        typer.Option(
-            min=1, help="Seconds from now after which anybody may end the job.", show_default="none"
-        ),
+        typer.Option(min=1, help="Seconds until any account may close the job.", show_default="none"),
     ] = None,
     fuel: Annotated[
         str | None,
         typer.Option(
             metavar="N",
-            help="Most fuel for one call, like 2e9.",
-            show_default="what wins miners blocks, then 1e12 for calls that need more",
+            help="Fuel limit per unit, such as 2e9.",
+            show_default="the highest limit that earns miners weight; 1e12 for units that need more",
         ),
     ] = None,
     node: NodeOption = None,
     json_output: Annotated[
-        bool, typer.Option("--json", help="Tell costs at the end as one line of JSON on standard error.")
+        bool,
+        typer.Option(
+            "--json",
+            help="Print the final costs as JSON to standard error. For a program, also print one JSON line "
+            "per input.",
+        ),
     ] = False,
     encoding: EncodingOption = None,
     text: TextOption = None,
     decimal: DecimalOption = None,
 ) -> None:
-    """Have miners call a script's function once for each line of input, or run a program once for each input.
+    """Run a Python script or a WebAssembly program on miners.
 
-    As `noria run script.py --map FILE` does on this machine, with the same results: each line of input gives
-    one line of output, and with `--output` the same command goes on where it was interrupted. Each call runs
-    on several miners, and its result counts if they agree. On a local network nothing need be set up.
+    Several miners run each unit, and a result is accepted only if they agree. A local network needs no setup.
 
-    A program's outputs go where `noria run` would have them, its log and a line for each input to standard
-    error. A program that the chain does not pin is brought to each miner.
+    **Scripts** give the same results as `noria run script.py --map FILE`: one line of JSON per input. With
+    `--output`, repeat the command to resume an interrupted run.
 
-    Ctrl-C ends the job: miners stop, and what is left of the budget comes back. `noria job explain` says why
-    a job waits.
+    **Programs** write their output as with `noria run`. The log and one summary line per input go to standard
+    error. If the chain does not pin the program, it is uploaded to each miner.
 
-    **Exit codes**: 0 all is well; 1 it could not be done, or one of the lines or inputs failed; 2 the command
-    line is wrong; 11 to 15 the only unit of a program did not end well, as with `noria run`; 130 interrupted.
+    Ctrl-C cancels the job: the miners stop and the unspent budget is refunded. If a job is waiting, `noria
+    job explain` shows why.
+
+    **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 a program's only unit
+    failed (see `noria run --help`); 130 interrupted.
     """
     from noria.cli.run import is_program, parse_fuel
     from noria.client.executor_settings import JobOptions
@@ -153,19 +175,19 @@ def run(
     from noria.node.logs import configure_logging
 
     if confidence is not None and replicas is not None:
-        raise BadArgument("--confidence chooses the replicas: leave out --replicas")
+        raise BadArgument("--confidence sets the number of replicas: remove --replicas")
     limit = None if fuel is None else parse_fuel(fuel)
-    wei = money(budget, "--budget")
+    wei = amount_option(budget, "--budget")
     options = JobOptions(
         node=node,
         replicas=replicas,
         confidence=confidence,
-        max_price=None if max_price is None else money(max_price, "--max-price"),
+        max_price=None if max_price is None else amount_option(max_price, "--max-price"),
         miners=miners,
         deadline=deadline,
         fuel_limit=limit,
     )
-    reading = reading_of(map_file, encoding, text, decimal)
+    input_format = parse_input_format(map_file, encoding, text, decimal)
     for_programs = is_program(script)
     _check_options(
         script,
@@ -175,17 +197,17 @@ def run(
     )
     if receipts is not None:
         receipts.mkdir(parents=True, exist_ok=True)
-    # Standard output is for results; what matters to the user is told at the end.
+    # Standard output is reserved for results, and the final summary replaces informational logs.
     configure_logging("warning")
-    warnings.showwarning = _tell
+    warnings.showwarning = _show_warning
     views: list[JobView] = []
     try:
         if for_programs:
             _run_program(script, wei, options, inputs or [], output, output_dir, receipts, json_output, views)
         else:
-            _run_script(script, wei, options, function, map_file, reading, output, receipts, views)
+            _run_script(script, wei, options, function, map_file, input_format, output, receipts, views)
     except BudgetSpent:
-        again = "; it goes on where it stopped" if output is not None and not for_programs else ""
+        again = " to resume" if output is not None and not for_programs else ""
         raise CommandError(
             f"the budget of {budget} is used up: run the same command with a larger --budget{again}"
         ) from None
@@ -201,7 +223,7 @@ def _check_options(
     for option, given in wrong:
         if given:
             other = "Python scripts" if for_programs else "WebAssembly programs"
-            raise BadArgument(f"{option} is for {other}, and {target} is {kind}: leave it out")
+            raise BadArgument(f"{option} is for {other}, but {target} is {kind}: remove the option")
 
 
 def _run_script(
@@ -210,7 +232,7 @@ def _run_script(
     options: JobOptions,
     function: str,
     map_file: str | None,
-    reading: Reading,
+    input_format: InputFormat,
     output: Path | None,
     receipts: Path | None,
     views: list[JobView],
@@ -222,16 +244,18 @@ def _run_script(
     called = read_function(script, function)
 
     @contextmanager
-    def opened() -> Iterator[Runner]:
+    def opened() -> Iterator[MapRunner]:
         from noria.client.base_executor import FUEL_LIMIT_LONG
         from noria.client.network_executor import Executor
 
         options["title"] = f"{script.name} {function}"[:100]
-        with _ended(lambda: Executor(budget, progress=False, **options), views) as executor:
+        with _managed_executor(lambda: Executor(budget, progress=False, **options), views) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             yield ExecutorRunner(executor, called, receipts, limit)
 
-    map_lines(script.name, called, opened(), map_file, output, read_parameters(script, function), reading)
+    map_lines(
+        script.name, called, opened(), map_file, output, read_parameters(script, function), input_format
+    )
 
 
 def _run_program(
@@ -245,17 +269,19 @@ def _run_program(
     as_json: bool,
     views: list[JobView],
 ) -> None:
-    from noria.cli.job_program import run_inputs, tasks_of
+    from noria.cli.job_program import plan_tasks, run_inputs
     from noria.client.program_executor import ProgramExecutor
 
-    tasks = tasks_of(inputs, output, output_dir)
-    with _ended(lambda: ProgramExecutor(program, budget, progress=False, **options), views) as executor:
+    tasks = plan_tasks(inputs, output, output_dir)
+    with _managed_executor(
+        lambda: ProgramExecutor(program, budget, progress=False, **options), views
+    ) as executor:
         run_inputs(executor, tasks, receipts, as_json=as_json)
 
 
 @contextmanager
-def _ended(make: Callable[[], E], views: list[JobView]) -> Iterator[E]:
-    """Make an executor, end it in order, and keep what its job was."""
+def _managed_executor(make: Callable[[], E], views: list[JobView]) -> Iterator[E]:
+    """Create an executor, shut it down on exit, and append the job's final view to `views`."""
     from noria.client.local_network import NoNode
 
     try:
@@ -275,7 +301,7 @@ def _ended(make: Callable[[], E], views: list[JobView]) -> Iterator[E]:
         views.append(executor.job.view())
 
 
-def _tell(
+def _show_warning(
     message: Warning | str,
     category: type[Warning],
     filename: str,
@@ -283,50 +309,50 @@ def _tell(
     file: TextIO | None = None,
     line: str | None = None,
 ) -> None:
-    """Tell a warning in one line: where in the code it arose says nothing to a user of a command."""
+    """Print a warning on one line, without the source location."""
     print(f"warning: {one_line(str(message))}", file=sys.stderr)
 
 
 class ExecutorRunner:
-    """Runs calls on miners' machines.
+    """Runs a map's calls on miners.
 
     Parameters
     ----------
     executor
-        Who finds them, checks and pays.
+        Executor that finds the miners, verifies their results and pays them.
     called
-        The function.
+        The script function to call.
     receipts
-        Folder for what proves the calls, if that is wanted.
+        Folder for receipt files, or None to save none.
     fuel
-        Most fuel that a call may burn.
+        Highest fuel limit of a call.
     """
 
     def __init__(self, executor: Executor, called: ScriptFunction, receipts: Path | None, fuel: int) -> None:
         from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 
         self._executor, self._called, self._receipts, self._fuel = executor, called, receipts, fuel
-        self._names: dict[Future[Answer], str] = {}
-        self.room = ROOM
+        self._unit_ids: dict[Future[CallResult], str] = {}
+        self.in_flight_max = IN_FLIGHT_MAX
         self.failures = (NoAgreement, NoMachine, UnitRefused)
 
-    def name(self, archive: bytes) -> UnitId:
-        """Return the name that the unit has with the highest limit: the one that `noria run` gives it."""
+    def unit_id(self, archive: bytes) -> UnitId:
+        """Return the unit's id at the highest fuel limit, which matches its id under `noria run`."""
         from noria.work.ids import blob_id, unit_id
 
         return unit_id(self._executor.program, blob_id(archive), self._fuel)
 
-    def start(self, archive: bytes) -> Future[Answer]:
+    def start(self, archive: bytes) -> Future[CallResult]:
         """Queue the unit."""
-        from noria.cli.run_script import conclude
+        from noria.cli.run_script import decode_outcome
 
-        future = self._executor.submit_archive(self._called.name, archive, conclude, self._called.part)
-        self._names[future] = self.name(archive).hex()
+        future = self._executor.submit_archive(self._called.name, archive, decode_outcome, self._called.part)
+        self._unit_ids[future] = self.unit_id(archive).hex()
         return future
 
-    def report(self, answer: Answer, future: Future[Answer]) -> dict[str, Any]:
-        """Say what is the same on every machine, and who ran it for what price."""
-        from noria.cli.run_script import described
+    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
+        """Return the call's result record, including its cost and miners."""
+        from noria.cli.run_script import result_record
         from noria.client.network_futures import NetworkFuture
         from noria.primitives.addresses import checksum_address
 
@@ -334,13 +360,13 @@ class ExecutorRunner:
         receipt = future.receipt
         if self._receipts is not None:
             receipt.save(self._receipts / f"{receipt.unit_id.hex()}.json")
-        return described(answer, future.fuel, self._names.pop(future)) | {
+        return result_record(answer, future.fuel, self._unit_ids.pop(future)) | {
             "cost_wei": str(future.cost),
             "miners": [checksum_address(miner) for miner in receipt.miners],
         }
 
-    def show(self, display: Display, done: int, note: str) -> None:
-        """Show how far the job is."""
+    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+        """Show the job's progress."""
         view = self._executor.job.view()
         ready = sum(assignment.state == "ready" for assignment in view.places)
         stage = view.state if view.state != "running" else f"{ready} miners"
@@ -348,7 +374,7 @@ class ExecutorRunner:
 
 
 def costs(view: JobView) -> dict[str, Any]:
-    """Say in plain values what a job has cost."""
+    """Return a job's costs as JSON values."""
     return {
         "job": view.job,
         "state": view.state,
@@ -372,8 +398,8 @@ def costs(view: JobView) -> dict[str, Any]:
 
 
 def summary(view: JobView) -> str:
-    """Say in one line what a job has cost."""
-    from noria.cli.mine_report import count_of, short_money
+    """Return a one-line summary of a job's costs."""
+    from noria.cli.formatting import count_of, short_amount
     from noria.market.requester.errors import OPENING_MAY_COME
 
     if view.job is None:
@@ -382,5 +408,5 @@ def summary(view: JobView) -> str:
     worked = sum(assignment.done > 0 for assignment in view.places)
     return (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
-        f"{view.fuel:,} fuel, {short_money(int(view.spent))} of {short_money(int(view.budget))} spent"
+        f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )

@@ -1,4 +1,4 @@
-"""Jobs of this user: found in the journal, seen on the chain, told in plain values."""
+"""Lookup of the user's jobs in the journal and on chain, and their JSON form."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ if TYPE_CHECKING:
     from noria.market.requester.journal import JobJournal, StoredJob
     from noria.market.requester.status import Explanation, JobView
 
-OVER: Final = ("closed", "failed")
+FINAL_STATES: Final = ("closed", "failed")
 
 
 @dataclass(frozen=True, slots=True)
 class JobOnChain:
-    """What a chain has of a job.
+    """A job's on-chain state.
 
     Attributes
     ----------
-    job, places
-        As the contract tells them.
+    job, assignments
+        The contract's records of the job and its assignments.
     block
-        The head's number.
+        Number of the head block.
     close_blocks
-        ``T_CLOSE``.
+        Blocks during which miners can still commit batches after the job closes (``T_CLOSE``).
     """
 
     job: Job
@@ -41,7 +41,7 @@ class JobOnChain:
 
 @contextmanager
 def opened_journal() -> Iterator[JobJournal]:
-    """Open the user's journal of jobs."""
+    """Open the user's job journal."""
     from noria.market.requester.journal import JobJournal
 
     journal = JobJournal()
@@ -52,26 +52,26 @@ def opened_journal() -> Iterator[JobJournal]:
 
 
 def find_job(journal: JobJournal, number: int | None) -> StoredJob:
-    """Return the job with a number, or the latest.
+    """Return the job with this number, or the latest job if `number` is None.
 
     Raises
     ------
     BadArgument
-        If there is none.
+        If the journal has no such job.
     """
     if number is not None:
         found = journal.find(number)
         if found is None:
-            raise BadArgument(f"you have no job {number}: `noria job list` shows those that you have")
+            raise BadArgument(f"you have no job {number}: list your jobs with `noria job list`")
         return found
     latest = journal.jobs(limit=1)
     if not latest:
-        raise BadArgument("you have no job: `noria job run SCRIPT --map FILE` opens one")
+        raise BadArgument("no jobs yet: start one with `noria job run SCRIPT --map FILE`")
     return latest[0]
 
 
 def view_of(job: StoredJob) -> JobView | None:
-    """Return the last snapshot that was kept of a job."""
+    """Return the job's last saved snapshot, if any."""
     import msgspec
 
     from noria.market.requester.status import JobView
@@ -81,22 +81,22 @@ def view_of(job: StoredJob) -> JobView | None:
     try:
         return msgspec.json.decode(job.view, type=JobView)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise CommandError(f"the journal's note of job {job.number} cannot be read: {error}") from None
+        raise CommandError(f"the journal's snapshot of job {job.number} cannot be read: {error}") from None
 
 
-def standing(job: StoredJob) -> str:
-    """Return where a job stands: its state, or that nobody works on it any more."""
+def display_state(job: StoredJob) -> str:
+    """Return the job's state, or ``left`` if the job is orphaned."""
     return "left" if job.state in ("opening", "assigning", "running") and not job.is_alive else job.state
 
 
-def described(job: StoredJob) -> dict[str, Any]:
-    """Say in plain values what the journal knows of a job."""
+def job_values(job: StoredJob) -> dict[str, Any]:
+    """Return the job's journal entry as JSON values."""
     from noria.primitives.addresses import checksum_address
 
     view = view_of(job)
     answer: dict[str, Any] = {
         "job": job.number,
-        "state": standing(job),
+        "state": display_state(job),
         "title": job.title,
         "requester": checksum_address(job.requester),
         "node": job.node,
@@ -142,8 +142,8 @@ def described(job: StoredJob) -> dict[str, Any]:
     return answer
 
 
-async def on_chain(access: RpcAccess, stored: StoredJob) -> JobOnChain | None:
-    """Return what the chain has of a job; None if it has not been opened, or is another chain's."""
+async def read_on_chain(access: RpcAccess, stored: StoredJob) -> JobOnChain | None:
+    """Read a job's on-chain state. Return None if it was never opened on this chain."""
     from noria.market.contracts import read_assignments, read_job, read_rules
 
     if stored.number is None or access.genesis_root != stored.chain:
@@ -157,7 +157,7 @@ async def on_chain(access: RpcAccess, stored: StoredJob) -> JobOnChain | None:
 
 
 def chain_values(found: JobOnChain) -> dict[str, Any]:
-    """Say in plain values what the chain has of a job."""
+    """Return a job's on-chain state as JSON values."""
     from noria.primitives.addresses import checksum_address
 
     job = found.job
@@ -181,8 +181,8 @@ def chain_values(found: JobOnChain) -> dict[str, Any]:
     }
 
 
-def explained(stored: StoredJob, found: JobOnChain | None) -> Explanation:
-    """Return why a job is where it is, from what was noted of it last and what the chain says now."""
+def explain_job(stored: StoredJob, found: JobOnChain | None) -> Explanation:
+    """Explain a job's state from its last snapshot and its current on-chain state."""
     from noria.market.contracts import JobState
     from noria.market.requester.errors import OPENING_MAY_COME
     from noria.market.requester.status import Explanation, Reason, explain
@@ -193,7 +193,7 @@ def explained(stored: StoredJob, found: JobOnChain | None) -> Explanation:
         explanation = Explanation(f"{name} is {stored.state}: nothing more was noted of it.", ())
     else:
         explanation = explain(view)
-    if standing(stored) not in ("left", "closing") or stored.is_alive:
+    if display_state(stored) not in ("left", "closing") or stored.is_alive:
         return explanation
     end = "noria job cancel" if stored.number is None else f"noria job cancel {stored.number}"
     if found is not None and found.job.state is JobState.ENDED:
@@ -210,5 +210,5 @@ def explained(stored: StoredJob, found: JobOnChain | None) -> Explanation:
         text = f"Its program is gone; {OPENING_MAY_COME}."
     else:
         text = "Its program is gone, and the chain that was asked does not have it."
-    # What the process was waiting for last says nothing any more.
+    # The process has exited, so the reasons in its last snapshot are stale.
     return Explanation(explanation.summary, (Reason("left", text),))

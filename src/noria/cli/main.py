@@ -82,7 +82,7 @@ def root(
 
 
 def main() -> None:
-    """Run the command line and end the process with its exit code."""
+    """Run the command and exit with its exit code."""
     sys.exit(_run(sys.argv[1:]))
 
 
@@ -99,8 +99,8 @@ def _run(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except BrokenPipeError:
-        # The reader of our output has gone (`noria … | head`): nothing more can or need be said to it.
-        sys.stdout = open(os.devnull, "w")  # noqa: SIM115, PTH123 - for the interpreter's own last flush
+        # The reader closed the pipe (`noria … | head`), so exit silently.
+        sys.stdout = open(os.devnull, "w")  # noqa: SIM115, PTH123 - for the interpreter's final flush
         return EXIT_FAILURE
     except Exception as error:
         report(error)

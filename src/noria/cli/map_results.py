@@ -1,8 +1,8 @@
-"""The file that a map writes its results to: what stands in it is finished, whenever the map is killed.
+"""The results file of a map, which allows a killed run to resume.
 
-One line of JSON for each line of input, in the order in which they end; once all are there, the file is put
-in the order of the input, so that two runs leave the same bytes. ``line`` counts from 1. ``unit`` names what
-ran (program, source, arguments, fuel limit); by it a later run knows whether a line is its own.
+The file holds one line of JSON per input, appended as calls finish. A complete file is sorted into input
+order, so two runs produce identical bytes. ``line`` counts from 1. ``unit`` identifies the program, source,
+arguments and fuel limit; a later run uses it to check that it can reuse the result.
 """
 
 from __future__ import annotations
@@ -20,38 +20,40 @@ from noria.cli.errors import BadArgument, CommandError
 from noria.work.results import printable
 
 RECORD_BYTES_MAX: Final = 256 << 20
-"""Longest line that is read back."""
-BEGINNING: Final = b'{"line": '
-"""How every result begins, also one that a killed process left unfinished."""
+"""Maximum length of a line read from the results file."""
+RECORD_PREFIX: Final = b'{"line": '
+"""Start of every record. It identifies a record that a killed process left incomplete."""
 
 
-class Results(Protocol):
-    """Where the results of a map go."""
+class ResultWriter(Protocol):
+    """The destination of a map's results."""
 
-    def found(self, line: int, unit: str) -> str | None:
-        """Look for the result of a line.
+    def lookup(self, line: int, unit: str) -> str | None:
+        """Look up a line's result from an earlier run.
 
         Parameters
         ----------
-        line, unit
-            Its number, and the unit that gives its result; no unit if it cannot be run.
+        line
+            Line number, counted from 1.
+        unit
+            Hexadecimal id of the line's unit, or an empty string if the line cannot run.
 
         Returns
         -------
         str or None
-            ``"result"`` or ``"error"`` if it is there already.
+            ``"result"`` or ``"error"`` if the line has a record, otherwise None.
 
         Raises
         ------
         CommandError
-            If it is there, but of another unit.
+            If the record belongs to a different unit.
         """
 
     def add(self, record: dict[str, Any]) -> None:
         """Write a result."""
 
     def finish(self) -> None:
-        """Say that all are there."""
+        """Finish the output after the last result."""
 
 
 @dataclass(slots=True)
@@ -63,35 +65,35 @@ class _Entry:
 
 
 class StreamResults:
-    """Results on standard output, which nobody can go on with."""
+    """Writes results to standard output. Such a run cannot be resumed."""
 
-    def found(self, line: int, unit: str) -> str | None:
-        """Nothing is there."""
+    def lookup(self, line: int, unit: str) -> str | None:
+        """Return None: a stream has no earlier results."""
         return None
 
     def add(self, record: dict[str, Any]) -> None:
-        """Write a result, at once."""
+        """Write and flush a result."""
         text = json.dumps(record)
         print(printable(text) if sys.stdout.isatty() else text, flush=True)
 
     def finish(self) -> None:
-        """Nothing is left to do."""
+        """Do nothing: every result is already flushed."""
 
 
 class FileResults:
-    """Results in a file, which only one process at a time may write.
+    """Writes results to a file under an exclusive lock.
 
     Parameters
     ----------
     path
-        The file; it need not exist.
+        The results file, created if missing.
 
     Raises
     ------
     BadArgument
-        If it holds something else.
+        If the file contains anything other than results.
     CommandError
-        If it cannot be written, or another process writes it.
+        If the file is not writable, or another process holds the lock.
     """
 
     def __init__(self, path: Path) -> None:
@@ -110,36 +112,36 @@ class FileResults:
             os.close(self._descriptor)
             raise
 
-    def found(self, line: int, unit: str) -> str | None:
-        """Look for the result of a line; see `Results.found`."""
+    def lookup(self, line: int, unit: str) -> str | None:
+        """Look up a line's earlier result; see `Results.lookup`."""
         self._lines = line
         entry = self._entries.get(line)
         if entry is None:
             return None
         if entry.unit != unit:
             raise CommandError(
-                f"{self.path.name} has a result for line {line}, but of another script, function, input, fuel"
-                " limit or runtime: name another --output, or remove the file to begin again"
+                f"{self.path.name} has a result for line {line} from a different script, function, input, "
+                "fuel limit or runtime: choose another --output, or delete the file to start again"
             )
         return "error" if entry.failed else "result"
 
     def add(self, record: dict[str, Any]) -> None:
-        """Append a result in one piece."""
+        """Append a result."""
         data = json.dumps(record).encode() + b"\n"
-        place, view = self._end, memoryview(data)
+        offset, view = self._end, memoryview(data)
         while view:
-            written = os.pwrite(self._descriptor, view, place)
-            place, view = place + written, view[written:]
-        self._note(record, self._end, len(data))
-        self._end = place
+            written = os.pwrite(self._descriptor, view, offset)
+            offset, view = offset + written, view[written:]
+        self._index(record, self._end, len(data))
+        self._end = offset
 
     def finish(self) -> None:
-        """Put the file in the order of the input, in one step."""
+        """Sort the file into input order and replace it atomically."""
         lines = sorted(self._entries)
         if lines and lines[-1] > self._lines:
             raise CommandError(
-                f"{self.path.name} has a result for line {lines[-1]}, which the input has no more: "
-                "name another --output, or remove the file to begin again"
+                f"{self.path.name} has a result for line {lines[-1]}, which is no longer in the input: "
+                "choose another --output, or delete the file to start again"
             )
         if lines == list(self._entries):
             return
@@ -165,37 +167,37 @@ class FileResults:
 
     def _lock(self) -> None:
         if not self.path.is_file():
-            raise BadArgument(f"--output {self.path} is no regular file: leave out --output, or name a file")
+            raise BadArgument(f"--output {self.path} is not a regular file: pass a file, or remove --output")
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise CommandError(
-                f"{self.path} is being written by another process: wait for it, or end it"
+                f"{self.path} is being written by another process: wait for it, or stop it"
             ) from None
 
     def _read(self) -> None:
-        """Read what is there; a line that a killed process left unfinished is cut off."""
+        """Index the existing records and truncate an incomplete last line."""
         with os.fdopen(os.dup(self._descriptor), "rb") as stream:
             stream.seek(0)
             for number, data in enumerate(iter(lambda: stream.readline(RECORD_BYTES_MAX), b""), start=1):
-                if not data.endswith(b"\n") and BEGINNING.startswith(data[: len(BEGINNING)]):
+                if not data.endswith(b"\n") and RECORD_PREFIX.startswith(data[: len(RECORD_PREFIX)]):
                     break
-                record = _record(data)
+                record = _parse_record(data)
                 if record is None or record["line"] in self._entries:
                     raise BadArgument(
-                        f"--output {self.path}: line {number} is no result of this command: name another"
+                        f"--output {self.path}: line {number} is not a result record: choose another file"
                     )
-                self._note(record, self._end, len(data))
+                self._index(record, self._end, len(data))
                 self._end += len(data)
         if os.fstat(self._descriptor).st_size > self._end:
             os.ftruncate(self._descriptor, self._end)
 
-    def _note(self, record: dict[str, Any], start: int, size: int) -> None:
+    def _index(self, record: dict[str, Any], start: int, size: int) -> None:
         self._entries[record["line"]] = _Entry(record.get("unit", ""), "error" in record, start, size)
 
 
-def _record(data: bytes) -> dict[str, Any] | None:
-    """Read a result back; None if it is none."""
+def _parse_record(data: bytes) -> dict[str, Any] | None:
+    """Parse a result record. Return None if it is invalid."""
     try:
         record = json.loads(data)
     except (ValueError, RecursionError):

@@ -1,4 +1,4 @@
-"""``noria mine``: one command that makes what is missing, joins a network, runs others' work, and is paid."""
+"""``noria mine``: sets up a miner, joins a network and mines."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ import typer
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
 from noria.cli.mine_folder import DEFAULT_FOLDER
-from noria.cli.node_access import JsonOption, money
+from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
 
 if TYPE_CHECKING:
-    from noria.cli.mine_folder import Identity, MineFolder
+    from noria.cli.mine_folder import MineFolder, MinerIdentity
     from noria.cli.mine_network import NetworkTarget
-    from noria.cli.mine_report import Teller
-    from noria.cli.mine_steps import Options
+    from noria.cli.mine_report import EventReporter
+    from noria.cli.mine_steps import MiningOptions
     from noria.node.config import NodeConfig
 
 EXAMPLES: Final = examples(
@@ -35,89 +35,96 @@ def mine(
     ask: Annotated[
         str | None,
         typer.Option(
-            help="Least price of a fuel, like '0.002 gwei'; `noria price` shows what others ask.",
+            help="Your price per fuel, such as '0.002 gwei'. `noria price` lists other miners' prices.",
             metavar="AMOUNT",
-            show_default="what the chain counts in full",
+            show_default="the chain's floor price",
         ),
     ] = None,
     capacity: Annotated[
         str | None,
         typer.Option(
-            help="Fuel per epoch for which you stand ready, like 2e11: the more, the oftener you are drawn.",
+            help="Fuel offered per epoch, such as 2e11. More capacity means more work.",
             metavar="FUEL",
-            show_default="what the cores can do and the bond covers",
+            show_default="half the cores' throughput, limited by the bond",
         ),
     ] = None,
     cores: Annotated[
         int,
-        typer.Option(min=0, max=CORES_MAX, help="Units at once; 0: one per core, and one core for the node."),
+        typer.Option(min=0, max=CORES_MAX, help="Units to run in parallel; 0 uses all cores but one."),
     ] = 0,
     bond: Annotated[
         str | None,
-        typer.Option(help="Bond of a new miner.", metavar="AMOUNT", show_default="the chain's least one"),
+        typer.Option(
+            help="Bond to deposit at registration.", metavar="AMOUNT", show_default="the chain's minimum"
+        ),
     ] = None,
     folder: Annotated[
-        Path, typer.Option("--dir", help="Folder of the miner: keys and node. Made if it is not there.")
+        Path, typer.Option("--dir", help="Folder for the miner's keys and node data; created if missing.")
     ] = DEFAULT_FOLDER,
     network: Annotated[
         Path | None,
-        typer.Option(help="Folder of a network on this machine.", show_default="the one that runs"),
+        typer.Option(help="Folder of the local network to join.", show_default="the running network"),
     ] = None,
     spec: Annotated[
         Path | None,
-        typer.Option(help="Specification of a chain elsewhere; needed once.", show_default=False),
+        typer.Option(
+            help="Chain specification of a remote network; needed on the first run.", show_default=False
+        ),
     ] = None,
     bootstrap: Annotated[
         list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Peer of a chain elsewhere; may be repeated."),
+        typer.Option(metavar="ADDRESS", help="Bootstrap peer of a remote network. May be repeated."),
     ] = None,
     listen: Annotated[
         list[str] | None,
         typer.Option(
             metavar="ADDRESS",
-            help="Where to listen for peers and requesters; may be repeated.",
-            show_default="this machine alone on a local network, else /ip4/0.0.0.0/tcp/30400",
+            help="Listening address for peers and requesters. May be repeated.",
+            show_default="loopback on a local network, otherwise /ip4/0.0.0.0/tcp/30400",
         ),
     ] = None,
     external: Annotated[
         list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Where others reach you, if elsewhere; may be repeated."),
+        typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
     ] = None,
-    rpc_port: Annotated[int, typer.Option(min=0, max=65_535, help="Port of the node's RPC; 0: any.")] = 0,
+    rpc_port: Annotated[int, typer.Option(min=0, max=65_535, help="JSON-RPC port; 0 picks a free port.")] = 0,
     summary_seconds: Annotated[
-        float, typer.Option("--every", min=1, help="Seconds from one summary to the next.")
+        float, typer.Option("--every", min=1, help="Seconds between summaries.")
     ] = 30.0,
     log_level: Annotated[
-        str, typer.Option(help="Of the node's log, which is a file in the folder.")
+        str, typer.Option(help="Level of node.log in the miner's folder: debug, info, warning or error.")
     ] = "info",
     json_output: JsonOption = False,
 ) -> None:
-    """Mine: run other people's programs on this machine, be paid for it, and make blocks with that work.
+    """Earn NOR by running jobs and producing blocks.
 
-    It makes keys and a folder for a node, joins the network, registers with a bond, and says what it does
-    and earns. On a local network the bond comes from the faucet; elsewhere it says what must be sent where.
-    Ctrl-C ends it in order; run again, it goes on as the same miner. `noria miner exit` takes the bond out.
+    Creates the keys and a node folder, joins the network, registers with a bond, and reports work and
+    earnings. On a local network the faucet provides the bond. On other networks the command prints the amount
+    and address to fund.
 
-    The password in the folder opens the keys: whoever reads both can take the money.
+    Press Ctrl-C to stop. Run the command again to resume as the same miner. To withdraw the bond, use `noria
+    miner exit`.
+
+    **Keep the folder private.** It contains the keys and their password, which together control your funds.
     """
     from noria.cli.mine_folder import MineFolder
     from noria.cli.mine_network import find_target
-    from noria.cli.mine_report import Teller
-    from noria.cli.mine_steps import Options
+    from noria.cli.mine_report import EventReporter
+    from noria.cli.mine_steps import MiningOptions
     from noria.cli.run import parse_fuel
 
-    options = Options(
-        ask=None if ask is None else money(ask, "--ask"),
+    options = MiningOptions(
+        ask=None if ask is None else amount_option(ask, "--ask"),
         capacity=None if capacity is None else parse_fuel(capacity, "--capacity", CAPACITY_MAX),
         cores=cores or max(1, len(os.sched_getaffinity(0)) - 1),
-        bond=None if bond is None else money(bond, "--bond"),
+        bond=None if bond is None else amount_option(bond, "--bond"),
     )
-    tell = Teller(as_json=json_output)
+    reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:
         target = find_target(home, network, spec, bootstrap)
         identity = home.identity()
         config = _config(home, target, identity, options, listen, external, rpc_port, log_level)
-        _introduce(home, target, identity, tell)
+        _print_banner(home, target, identity, reporter)
 
         import uvloop
 
@@ -125,14 +132,14 @@ def mine(
             from noria.node.logs import configure_logging
 
             configure_logging(log_level, stream=log)
-            uvloop.run(_serve(home, target, identity, options, config, tell, summary_seconds))
+            uvloop.run(_serve(home, target, identity, options, config, reporter, summary_seconds))
 
 
 def _config(
     home: MineFolder,
     target: NetworkTarget,
-    identity: Identity,
-    options: Options,
+    identity: MinerIdentity,
+    options: MiningOptions,
     listen: list[str] | None,
     external: list[str] | None,
     rpc_port: int,
@@ -142,7 +149,8 @@ def _config(
     from noria.node.errors import InvalidConfiguration
     from noria.primitives.addresses import checksum_address
 
-    # Also where the local network that it knows is not in sight: nobody elsewhere has business with it.
+    # Loopback bootstrap peers also imply a local network, even if its folder was not found. Other machines
+    # have no reason to connect to such a node.
     is_local = target.local is not None or (
         bool(target.bootstrap) and all(peer.startswith("/ip4/127.") for peer in target.bootstrap)
     )
@@ -166,35 +174,39 @@ def _config(
         raise BadArgument(f"--{str(error).replace('_', '-', 1)}") from None
 
 
-def _introduce(home: MineFolder, target: NetworkTarget, identity: Identity, tell: Teller) -> None:
+def _print_banner(
+    home: MineFolder, target: NetworkTarget, identity: MinerIdentity, reporter: EventReporter
+) -> None:
     from noria.primitives.addresses import checksum_address
 
     address = checksum_address(identity.account.address)
-    what = "made a new miner" if identity.is_new else "this miner is"
-    tell.say(
+    what = "created" if identity.is_new else "loaded"
+    reporter.report(
         "miner",
-        f"{what}: {address}, in {home.path}",
+        f"{what} miner {address} in {home.path}",
         address=address,
         folder=str(home.path),
         new=identity.is_new,
     )
-    tell.say("network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap))
+    reporter.report(
+        "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap)
+    )
 
 
 async def _serve(
     home: MineFolder,
     target: NetworkTarget,
-    identity: Identity,
-    options: Options,
+    identity: MinerIdentity,
+    options: MiningOptions,
     config: NodeConfig,
-    tell: Teller,
+    reporter: EventReporter,
     summary_seconds: float,
 ) -> None:
     import asyncio
 
     from noria.cli.dev import client_version
     from noria.cli.mine_folder import Settings
-    from noria.cli.mine_steps import Mining
+    from noria.cli.mine_steps import MiningRun
     from noria.node.full import FullNode
     from noria.node.market_access import NodeAccess
     from noria.node.view import NodeView
@@ -213,22 +225,22 @@ async def _serve(
             full.folder.write_address(
                 rpc=server.http_url, addresses=full.transport.addresses, peer_id=full.transport.peer_id
             )
-            tell.say("node", f"the node listens on {server.http_url}; its log is {home.path}/node.log",
+            reporter.report("node", f"node listening on {server.http_url}, logging to {home.path}/node.log",
                      rpc=server.http_url, peer=full.transport.peer_id)  # fmt: skip
             access = NodeAccess(full.chain, full.transport)
-            mining = Mining(full, access, identity.account, identity.key, options, target, tell)
+            mining = MiningRun(full, access, identity.account, identity.key, options, target, reporter)
             task = loop.create_task(mining.run(summary_seconds))
             stopping = loop.create_task(stop.wait())
             await asyncio.wait((task, stopping), return_when=asyncio.FIRST_COMPLETED)
             stopping.cancel()
-            # A second Ctrl-C does not wait for an orderly end.
+            # Let a second Ctrl-C interrupt the graceful shutdown.
             for number in (signal.SIGINT, signal.SIGTERM):
                 loop.remove_signal_handler(number)
             if not task.done():
-                tell.say("ending", "ending; what is owed is kept for the next start")
+                reporter.report("ending", "stopping; unpaid work is saved for the next start")
                 task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             if not task.cancelled() and (error := task.exception()) is not None:
                 raise error
-    text, values = mining.farewell()
-    tell.say("ended", text, **values)
+    text, values = mining.final_summary()
+    reporter.report("ended", text, **values)

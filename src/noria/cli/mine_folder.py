@@ -1,7 +1,7 @@
-"""The folder of `noria mine`: a miner's keys, made at the first start and kept for all later ones.
+"""The folder of `noria mine`, created on the first run and reused afterwards.
 
-``password`` opens ``account/`` and ``miner.key.json``; ``node/`` is the node's folder, ``node.log`` its log.
-``mine.json`` tells how the network was reached last.
+``password`` decrypts ``account/`` and ``miner.key.json``. ``node/`` is the node's data folder and
+``node.log`` its log. ``mine.json`` records the last network joined.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ SETTINGS: Final = "mine.json"
 LOCK: Final = "lock"
 SETTINGS_BYTES_MAX: Final = 1 << 16
 SCRYPT_N, ROUNDS = 4096, 16_384
-"""A password of 256 random bits needs no slow derivation."""
+"""Low key derivation costs, which are safe because the password has 256 random bits."""
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """How the network was reached last.
+    """The last network that the miner joined.
 
     Attributes
     ----------
     chain
-        Its name.
+        Name of the chain.
     bootstrap
-        Addresses of peers.
+        Multiaddresses of the bootstrap peers.
     """
 
     chain: str = ""
@@ -53,8 +53,8 @@ class _Address(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
-    """Who mines: the account that is paid, and the key that signs blocks and votes."""
+class MinerIdentity:
+    """A miner's keys: the account that receives payments, and the BLS key that signs blocks and votes."""
 
     account: PrivateKey
     key: BlsSecretKey
@@ -62,37 +62,39 @@ class Identity:
 
 
 class MineFolder:
-    """A miner's folder, which one process at a time has.
+    """A miner's folder, locked for one process.
 
     Parameters
     ----------
     path
-        Made if it is not there.
+        The folder, created if missing.
 
     Raises
     ------
     BadArgument
-        If it holds something else.
+        If the folder is not empty and contains no miner.
     CommandError
-        If it cannot be written, or another process mines in it.
+        If the folder is not writable, or another process is using it.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
         try:
             if self.path.is_dir():
-                strangers = sorted(entry.name for entry in self.path.iterdir())
-                # A copy of the folder may have no lock.
-                if strangers and not {LOCK, KEY}.intersection(strangers):
-                    raise BadArgument(f"--dir {path} holds {strangers[0]} and no miner: name another folder")
+                entries = sorted(entry.name for entry in self.path.iterdir())
+                # A restored backup may lack the lock file.
+                if entries and not {LOCK, KEY}.intersection(entries):
+                    raise BadArgument(
+                        f"--dir {path} contains {entries[0]} but no miner: choose another folder"
+                    )
             else:
                 self.path.mkdir(mode=0o700, parents=True)
             self._lock = (self.path / LOCK).open("a+")
         except OSError as error:
             raise CommandError(f"--dir {path} cannot be used: {error.strerror}") from None
-        self._take(path)
+        self._acquire_lock(path)
 
-    def _take(self, path: Path) -> None:
+    def _acquire_lock(self, path: Path) -> None:
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -100,7 +102,7 @@ class MineFolder:
             holder = self._lock.read(20).strip()
             self._lock.close()
             raise CommandError(
-                f"{path} is mined in by process {holder or '?'}: end it, or name another folder with --dir"
+                f"{path} is in use by process {holder or '?'}: stop it, or choose another folder with --dir"
             ) from None
         self._lock.truncate(0)
         self._lock.write(str(os.getpid()))
@@ -114,7 +116,7 @@ class MineFolder:
 
     @property
     def password_file(self) -> Path:
-        """File whose first line opens the keys."""
+        """File whose first line is the password of both keys."""
         return self.path / PASSWORD
 
     @property
@@ -124,7 +126,7 @@ class MineFolder:
 
     @property
     def key_file(self) -> Path:
-        """The BLS key."""
+        """The encrypted BLS key file."""
         return self.path / KEY
 
     @property
@@ -132,25 +134,25 @@ class MineFolder:
         """The node's folder."""
         return self.path / NODE
 
-    def identity(self) -> Identity:
-        """Open the keys; make what is missing.
+    def identity(self) -> MinerIdentity:
+        """Decrypt the keys, creating any that are missing.
 
         Raises
         ------
         AccountError, KeystoreError
-            If they cannot be opened.
+            If a key cannot be decrypted.
         """
         return _identity(self.path, make=True)
 
     def open_log(self) -> TextIO:
-        """Open the node's log to write on."""
+        """Open the node's log for appending."""
         try:
             return (self.path / LOG).open("a", buffering=1)
         except OSError as error:
             raise CommandError(f"{self.path / LOG} cannot be written: {error.strerror}") from None
 
     def settings(self) -> Settings:
-        """Return how the network was reached last; nothing if that is not known."""
+        """Return the saved network settings, or empty settings if there are none."""
         try:
             with (self.path / SETTINGS).open("rb") as file:
                 return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=Settings)
@@ -158,55 +160,55 @@ class MineFolder:
             return Settings()
         except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise CommandError(
-                f"{self.path / SETTINGS} cannot be read: {error}; remove it, and say --network or --bootstrap"
+                f"{self.path / SETTINGS} cannot be read: {error}; delete it and pass --network or --bootstrap"
             ) from None
 
     def remember(self, settings: Settings) -> None:
-        """Note how the network was reached."""
+        """Save the network settings for the next run."""
         _write(self.path / SETTINGS, msgspec.json.format(msgspec.json.encode(settings)))
 
 
 def running_url(folder: Path) -> str:
-    """Return where the node of a miner's folder answers.
+    """Return the RPC URL of the node that runs in a miner's folder.
 
     Raises
     ------
     BadArgument
-        If it does not run.
+        If the node is not running.
     """
     try:
         with (folder / NODE / "address.json").open("rb") as file:
             return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=_Address).rpc
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         raise BadArgument(
-            f"no miner runs in {folder}: start it with `noria mine --dir {folder}`, name another folder with"
-            " --dir, or its node with --rpc"
+            f"no miner is running in {folder}: start it with `noria mine --dir {folder}`, or select another "
+            "with --dir or --rpc"
         ) from None
 
 
 def read_account(folder: Path) -> PrivateKey:
-    """Open the account of a miner's folder, which may be mining.
+    """Decrypt the account in a miner's folder without taking the lock.
 
     Raises
     ------
     BadArgument
-        If there is none.
+        If the folder contains no account.
     AccountError
-        If it cannot be opened.
+        If the account cannot be decrypted.
     """
     if not (folder / ACCOUNT).is_dir():
-        raise BadArgument(f"{folder} holds no miner: name its folder with --dir, or its account with --from")
+        raise BadArgument(f"{folder} contains no miner: pass the miner's folder with --dir")
     return _identity(folder, make=False).account
 
 
-def _identity(folder: Path, *, make: bool) -> Identity:
+def _identity(folder: Path, *, make: bool) -> MinerIdentity:
     from noria.execution.accounts import Keystore
     from noria.node.bls_keystore import read_keystore, read_password_file, write_keystore
     from noria.primitives.keys import BlsSecretKey, PrivateKey
 
     if make and not (folder / PASSWORD).exists():
         if (folder / ACCOUNT).exists() or (folder / KEY).exists():
-            raise CommandError(f"{folder / PASSWORD} is missing, which opens the keys beside it: restore it")
+            raise CommandError(f"{folder / PASSWORD} is missing, so the keys cannot be decrypted: restore it")
         _write(folder / PASSWORD, (secrets.token_urlsafe(32) + "\n").encode())
     password = read_password_file(folder / PASSWORD)
     store = Keystore(folder / ACCOUNT, scrypt_n=SCRYPT_N)
@@ -214,7 +216,7 @@ def _identity(folder: Path, *, make: bool) -> Identity:
     is_new = not stored
     if not stored:
         if not make:
-            raise BadArgument(f"{folder} holds no account: name another folder, or the account with --from")
+            raise BadArgument(f"{folder} contains no account: pass the miner's folder with --dir")
         stored = [store.create(password)]
     account = PrivateKey(store.unlock(stored[0].address, password))
     key_file = folder / KEY
@@ -223,11 +225,11 @@ def _identity(folder: Path, *, make: bool) -> Identity:
         partial.unlink(missing_ok=True)
         write_keystore(partial, BlsSecretKey.generate(), password, rounds=ROUNDS)
         partial.replace(key_file)
-    return Identity(account, read_keystore(key_file, password), is_new)
+    return MinerIdentity(account, read_keystore(key_file, password), is_new)
 
 
 def _write(path: Path, data: bytes) -> None:
-    """Write a file that its owner alone can read, whole or not at all."""
+    """Atomically write a file that only its owner can read."""
     partial = path.with_name(f"{path.name}.partial")
     try:
         partial.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Which network `noria mine` joins, and through whom."""
+"""Selection of the network and bootstrap peers for `noria mine`."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ class NetworkTarget:
     Attributes
     ----------
     spec
-        File of its specification; none if the node's folder has it already.
+        Path of the chain specification, or None if the node's folder already has it.
     chain
-        The specification.
+        The loaded chain specification.
     bootstrap
-        Addresses of peers.
+        Multiaddresses of the bootstrap peers.
     local
-        Folder of a network on this machine, whose development accounts have money to give away.
+        Folder of the network if it is local. Its development accounts serve as a faucet.
     """
 
     spec: Path | None
@@ -40,57 +40,59 @@ class NetworkTarget:
 def find_target(
     folder: MineFolder, network: Path | None, spec: Path | None, bootstrap: list[str] | None
 ) -> NetworkTarget:
-    """Find the network: the one that is named, the one of the last time, or the one on this machine.
+    """Choose the network from the options, else the local network, else the last one joined.
+
+    The local network is skipped if the miner's folder belongs to a different chain.
 
     Raises
     ------
     BadArgument
-        If options contradict each other, or the folder mines on another chain.
+        If the options conflict, or select a different chain from the folder's.
     CommandError
-        If there is none.
+        If no network is found.
     """
     from noria.execution.spec import ChainSpec
 
     if network is not None and (spec is not None or bootstrap):
-        raise BadArgument("--network names a network on this machine: leave out --spec and --bootstrap")
+        raise BadArgument("--network selects a local network: remove --spec and --bootstrap")
     saved = folder.node / SPEC
     known = ChainSpec.load(saved, is_stored=True) if saved.exists() else None
     if spec is not None or bootstrap:
-        return _elsewhere(folder, spec, tuple(bootstrap or ()), known)
-    local = network or _running_here()
+        return _remote(folder, spec, tuple(bootstrap or ()), known)
+    local = network or _find_local_folder()
     if local is not None:
         found = _local(local)
         if known is None or known.to_json() == found.chain.to_json():
             return found
         if network is not None:
             raise BadArgument(
-                f"{folder.path} mines on {known.name}, not on {found.chain.name} of {network}: "
-                "name another folder with --dir"
+                f"{folder.path} belongs to chain {known.name}, not {found.chain.name} from {network}: "
+                "choose another folder with --dir"
             )
     if known is None:
         raise CommandError(
-            "no network runs on this machine: start one with `noria network up`, or join one elsewhere with "
-            "--spec FILE and --bootstrap ADDRESS"
+            "no local network found: start one with `noria network up`, or join a remote one with --spec "
+            "FILE and --bootstrap ADDRESS"
         )
     last = folder.settings()
     return NetworkTarget(None, known, tuple(last.bootstrap), None)
 
 
-def _elsewhere(
+def _remote(
     folder: MineFolder, spec: Path | None, bootstrap: tuple[str, ...], known: ChainSpec | None
 ) -> NetworkTarget:
     from noria.execution.spec import ChainSpec
 
     if spec is None and known is None:
-        raise BadArgument("--spec is missing: a new folder needs the specification of its chain")
+        raise BadArgument("--spec is missing: a new miner needs the chain specification")
     if spec is None:
         assert known is not None
         return NetworkTarget(None, known, bootstrap, None)
     chain = ChainSpec.load(spec, is_stored=known is not None)
     if known is not None and known.to_json() != chain.to_json():
         raise BadArgument(
-            f"{folder.path} mines on {known.name}, not on {chain.name} of {spec}: "
-            "name another folder with --dir"
+            f"{folder.path} belongs to chain {known.name}, not {chain.name} from {spec}: "
+            "choose another folder with --dir"
         )
     return NetworkTarget(spec, chain, bootstrap or tuple(folder.settings().bootstrap), None)
 
@@ -104,8 +106,8 @@ def _local(folder: Path) -> NetworkTarget:
     return NetworkTarget(network.spec, ChainSpec.load(network.spec, is_stored=True), peers, network.folder)
 
 
-def _running_here() -> Path | None:
-    """Return the folder of the network on this machine: in this folder, or the one that was started last."""
+def _find_local_folder() -> Path | None:
+    """Return the local network's folder: the one in the working directory, else the last one started."""
     from noria.cli.network import DEFAULT_FOLDER
     from noria.client.local_network import pointed_folder
     from noria.node.devnet.layout import has_network

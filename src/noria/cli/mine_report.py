@@ -1,4 +1,4 @@
-"""What `noria mine` says: a line for each thing that happens, and how far it has got every so often."""
+"""The events that `noria mine` prints."""
 
 from __future__ import annotations
 
@@ -7,60 +7,52 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from noria.cli.errors import one_line
+from noria.cli.formatting import count_of, per_core_hour, short_amount
 
 if TYPE_CHECKING:
     from noria.market.miner.earnings import AssignmentEarnings, Totals
 
-FUEL_PER_CORE_SECOND: Final = 10**10
-"""What a core of today burns in a second, about; prices of a core's hour are reckoned with it."""
 
-
-class Teller:
-    """Tells what happens on standard output, as lines for people or as JSON lines.
-
-    Parameters
-    ----------
-    as_json
-        Whether to write one JSON object for each event.
-    """
+class EventReporter:
+    """Prints events to standard output, as text or as one JSON object per line."""
 
     def __init__(self, *, as_json: bool) -> None:
         self._as_json = as_json
-        self._said = ""
+        self._last_waiting_text = ""
 
-    def say(self, event: str, text: str, **values: object) -> None:
-        """Tell of an event: its name and values for programs, its text for people."""
+    def report(self, event: str, text: str, **values: object) -> None:
+        """Print an event: its name and values in JSON mode, otherwise its text."""
         if self._as_json:
             print(json.dumps({"event": event, "time": round(time.time(), 3), **values}), flush=True)
         else:
             print(f"{time.strftime('%H:%M:%S')}  {one_line(text)}", flush=True)
 
     def wait(self, event: str, text: str, **values: object) -> None:
-        """Tell what is waited for, unless that was the last thing that was told to be waited for."""
-        if text != self._said:
-            self._said = text
-            self.say(event, text, **values)
+        """Print a waiting event, unless it repeats the previous one."""
+        if text != self._last_waiting_text:
+            self._last_waiting_text = text
+            self.report(event, text, **values)
 
     def warn(self, text: str) -> None:
-        """Tell on standard error what is wrong."""
+        """Print a warning to standard error."""
         print(f"warning: {one_line(text)}", file=sys.stderr, flush=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
-    """How far a miner has got at one moment.
+class MinerSnapshot:
+    """A snapshot of a miner's earnings and consensus activity.
 
     Attributes
     ----------
-    places
-        What its places have brought, by job and place.
+    assignments
+        Earnings of recent assignments, keyed by job and assignment index.
     totals
-        Of all places there ever were.
+        Lifetime totals over all assignments.
     blocks, votes
-        Made and cast since the start.
+        Blocks produced and votes cast since the node started.
     """
 
     assignments: dict[tuple[int, int], AssignmentEarnings]
@@ -70,58 +62,44 @@ class Standing:
 
 
 Event = tuple[str, str, dict[str, Any]]
-"""Name, text for people, values for programs."""
+"""An event's name, text and JSON values."""
 
 
-def changes(before: Standing, after: Standing) -> Iterator[Event]:
-    """Yield what has happened between two moments, in the order of jobs."""
+def changes(before: MinerSnapshot, after: MinerSnapshot) -> Iterator[Event]:
+    """Yield the events between two snapshots, ordered by job."""
     for (job, k), now in sorted(after.assignments.items()):
-        yield from _of_assignment(job, k, before.assignments.get((job, k)), now)
+        yield from _assignment_events(job, k, before.assignments.get((job, k)), now)
     if after.blocks > before.blocks:
         made = after.blocks - before.blocks
-        yield "block", f"made {count_of(made, 'block')}, {after.blocks:,} since the start", {"blocks": made}
+        yield (
+            "block",
+            f"produced {count_of(made, 'block')}, {after.blocks:,} since the start",
+            {"blocks": made},
+        )
 
 
-def _of_assignment(
+def _assignment_events(
     job: int, k: int, old: AssignmentEarnings | None, new: AssignmentEarnings
 ) -> Iterator[Event]:
     where = {"job": job, "k": k}
     if old is None:
-        text = f"job {job} has work for place {k}, at {per_core_hour(new.price)}"
+        text = f"job {job} has work for this miner (assignment {k}) at {per_core_hour(new.price)}"
         yield "job", text, where | {"price_wei": str(new.price)}
     committed = new.committed - (old.committed if old else 0)
     if committed > 0:
-        text = f"job {job}: work for {short_money(committed)} is on chain"
+        text = f"job {job}: committed work worth {short_amount(committed)} on chain"
         yield "committed", text, where | {"wei": str(committed)}
     paid = new.paid - (old.paid if old else 0)
     if paid > 0:
-        yield "paid", f"job {job} has paid {short_money(paid)}", where | {"wei": str(paid)}
+        yield "paid", f"job {job} paid {short_amount(paid)}", where | {"wei": str(paid)}
     credited = new.credited - (old.credited if old else 0)
     if credited > 0:
-        text = f"job {job}: {credited:,} fuel count as weight, with which blocks are won"
+        text = f"job {job}: {credited:,} fuel credited as weight for the block lottery"
         yield "credited", text, where | {"weight": credited}
     if new.state in ("ended", "gone") and (old is None or old.state != new.state):
-        text = f"job {job} is over: {count_of(new.receipts, 'unit')}, {short_money(new.earned)} earned"
+        text = f"job {job} ended: {count_of(new.receipts, 'unit')}, {short_amount(new.earned)} earned"
         if new.paid < new.earned:
-            text += f", {short_money(new.earned - new.paid)} of it never paid"
+            text += f", {short_amount(new.earned - new.paid)} of it unpaid"
         if new.state == "gone":
-            text = f"job {job} is gone: the chain does not have it any more"
+            text = f"job {job} is no longer on the chain"
         yield new.state, text, where | {"units": new.receipts, "earned_wei": str(new.earned)}
-
-
-def short_money(wei: int) -> str:
-    """Write an amount with four digits: nobody reads eighteen places."""
-    from noria.primitives.amounts import format_amount
-
-    unit = 10 ** max(0, len(str(wei)) - 4)
-    return format_amount((wei + unit // 2) // unit * unit)
-
-
-def per_core_hour(wei_per_fuel: int) -> str:
-    """Write a price of a fuel as one of an hour of a core."""
-    return f"{short_money(wei_per_fuel * FUEL_PER_CORE_SECOND * 3600)} per core-hour"
-
-
-def count_of(number: int, thing: str) -> str:
-    """Write a number of things."""
-    return f"{number:,} {thing}" + ("" if number == 1 else "s")

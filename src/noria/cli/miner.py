@@ -1,4 +1,4 @@
-"""``noria miner``: a miner's key, its registration, its bond."""
+"""``noria miner``: commands for a miner's key, registration, bond and earnings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from noria.cli.endpoint import DEFAULT_URL, Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
 from noria.cli.mine_folder import DEFAULT_FOLDER
-from noria.cli.node_access import JsonOption, NodeOption, connected
+from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option, connected
 from noria.cli.registration import (
     CAPACITY_MAX,
     read_bond,
@@ -32,24 +32,24 @@ if TYPE_CHECKING:
     from noria.primitives.keys import PrivateKey
     from noria.primitives.types import Address, Hash32
 
-app = typer.Typer(help="A miner's key, its registration, its bond.", no_args_is_help=True)
+app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 WAIT_SECONDS: Final = 60.0
 
-RpcOption = Annotated[str, typer.Option("--rpc", help="URL of a node.")]
+RpcOption = Annotated[str, typer.Option("--rpc", help="JSON-RPC URL of a node.")]
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 
 
 @app.command("key", epilog=examples("noria miner key miner.key.json --password-file password"))
 def key(
-    file: Annotated[Path, typer.Argument(help="Key file to make (EIP-2335).")],
+    file: Annotated[Path, typer.Argument(help="Key file to create (EIP-2335).")],
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Make a miner's BLS key in an encrypted file, and print the public key."""
+    """Create an encrypted BLS key file and print the public key."""
     from noria.node.bls_keystore import write_keystore
     from noria.primitives.keys import BlsSecretKey
 
     made = BlsSecretKey.generate()
-    write_keystore(file, made, read_password(password_file, "Password of the new key file", confirm=True))
+    write_keystore(file, made, read_password(password_file, "Password for the new key file", confirm=True))
     print("0x" + made.public_key.hex())
 
 
@@ -60,41 +60,44 @@ def key(
 def register(
     sender: FromOption,
     miner_keystore: Annotated[Path, typer.Option(help="The miner's BLS key file.")],
-    bond: Annotated[str, typer.Option(help="Bond, at least the chain's least one.", metavar="AMOUNT")],
+    bond: Annotated[
+        str, typer.Option(help="Bond to deposit; at least the chain's minimum.", metavar="AMOUNT")
+    ],
     miner_password_file: Annotated[
-        Path | None, typer.Option(help="File that opens the BLS key file; without it you are asked.")
+        Path | None, typer.Option(help="File with the BLS key's password. Prompts if omitted.")
     ] = None,
     peer_id: Annotated[
         str | None,
-        typer.Option(help="Name of the miner's node among peers.", show_default="that of the node asked"),
+        typer.Option(help="Peer id of the miner's node.", show_default="the --rpc node's id"),
     ] = None,
-    capacity: Annotated[
-        int, typer.Option(min=0, max=CAPACITY_MAX, help="Fuel per epoch for which it stands ready.")
-    ] = 0,
+    capacity: Annotated[int, typer.Option(min=0, max=CAPACITY_MAX, help="Fuel offered per epoch.")] = 0,
     ask_price: Annotated[
         str | None,
         typer.Option(
-            help="Least price of a fuel, like '0.002 gwei'.",
+            help="Price per fuel, such as '0.002 gwei'.",
             metavar="AMOUNT",
-            show_default="what the chain counts in full",
+            show_default="the chain's floor price",
         ),
     ] = None,
     rpc: RpcOption = DEFAULT_URL,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Register a miner: its BLS key with proof of possession, its terms, and its bond."""
+    """Register a miner and deposit its bond.
+
+    Submits the miner's terms and its BLS key with a proof of possession.
+    """
     from noria.node.bls_keystore import read_keystore
 
-    bls = read_keystore(miner_keystore, read_password(miner_password_file, f"Password of {miner_keystore}"))
+    bls = read_keystore(miner_keystore, read_password(miner_password_file, f"Password for {miner_keystore}"))
     node = Endpoint(rpc)
     status = node.call("noria_status")
     root = _hash(status.get("genesisRoot"))
-    account = _address(sender)
+    account = address_option(sender, "--from")
     name = peer_id or str(status.get("peerId", ""))
-    ask = asyncio.run(_floor_price(rpc)) if ask_price is None else _amount(ask_price)
+    ask = asyncio.run(_floor_price(rpc)) if ask_price is None else amount_option(ask_price, "--ask-price")
     data = register_call(root, account, bls, name, capacity, ask)
-    _send(node, account, data, _amount(bond), keystore, password_file)
+    _send(node, account, data, amount_option(bond, "--bond"), keystore, password_file)
     print(json.dumps(_status(node, account), indent=2))
     asyncio.run(_compare_price(rpc, account))
 
@@ -106,32 +109,33 @@ def register(
 def update(
     sender: FromOption,
     ask_price: Annotated[
-        str | None, typer.Option(help="Least price of a fuel.", metavar="AMOUNT", show_default=False)
+        str | None, typer.Option(help="New price per fuel.", metavar="AMOUNT", show_default=False)
     ] = None,
     capacity: Annotated[
         int | None,
-        typer.Option(
-            min=0, max=CAPACITY_MAX, help="Fuel per epoch for which it stands ready.", show_default=False
-        ),
+        typer.Option(min=0, max=CAPACITY_MAX, help="Fuel offered per epoch.", show_default=False),
     ] = None,
     peer_id: Annotated[
-        str | None, typer.Option(help="Name of the miner's node among peers.", show_default=False)
+        str | None, typer.Option(help="Peer id of the miner's node.", show_default=False)
     ] = None,
     rpc: RpcOption = DEFAULT_URL,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Change what a miner is registered with, at most once an epoch. What is left out stays as it is."""
+    """Change a miner's price, capacity or peer id.
+
+    Omitted values stay unchanged. The registry accepts one change per epoch.
+    """
     if ask_price is None and capacity is None and peer_id is None:
-        raise BadArgument("say what to change: --ask-price, --capacity or --peer-id")
-    node, account = Endpoint(rpc), _address(sender)
+        raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
+    node, account = Endpoint(rpc), address_option(sender, "--from")
     terms = asyncio.run(_terms(rpc, account))
     if terms is None:
-        raise CommandError(f"{sender} is not registered as a miner: noria miner register")
+        raise CommandError(f"{sender} is not registered as a miner: run `noria miner register`")
     data = update_call(
         terms.peer if peer_id is None else peer_id,
         terms.capacity if capacity is None else capacity,
-        terms.ask_price if ask_price is None else _amount(ask_price),
+        terms.ask_price if ask_price is None else amount_option(ask_price, "--ask-price"),
     )
     _send(node, account, data, 0, keystore, password_file)
     print(json.dumps(_status(node, account), indent=2))
@@ -144,20 +148,23 @@ def update(
 )
 def unbond(
     sender: FromOption,
-    amount: Annotated[str | None, typer.Option(help="How much of the bond.", metavar="AMOUNT")] = None,
-    everything: Annotated[bool, typer.Option("--all", help="All of it, which is to leave.")] = False,
+    amount: Annotated[str | None, typer.Option(help="Amount to unbond.", metavar="AMOUNT")] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Unbond everything and stop mining.")] = False,
     rpc: RpcOption = DEFAULT_URL,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Begin to take bond out; it can be withdrawn, and no longer slashed, some epochs later."""
+    """Start unbonding some or all of a miner's bond.
+
+    The amount can still be slashed during the unbonding period. Afterwards, use `noria miner withdraw`.
+    """
     if (amount is None) != everything:
-        raise BadArgument("say how much: --amount AMOUNT, or --all")
-    node, account = Endpoint(rpc), _address(sender)
+        raise BadArgument("pass exactly one of --amount AMOUNT and --all")
+    node, account = Endpoint(rpc), address_option(sender, "--from")
     found = _status(node, account)
     if found is None:
-        raise CommandError(f"{sender} is not registered as a miner: there is no bond to take out")
-    wei = int(found["bondWei"]) if amount is None else _amount(amount)
+        raise CommandError(f"{sender} is not registered as a miner: it has no bond to withdraw")
+    wei = int(found["bondWei"]) if amount is None else amount_option(amount, "--amount")
     _send(node, account, unbond_call(wei), 0, keystore, password_file)
     print(json.dumps(_status(node, account), indent=2))
 
@@ -169,8 +176,8 @@ def withdraw(
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Pay out what has been unbonded for long enough."""
-    node, account = Endpoint(rpc), _address(sender)
+    """Withdraw funds whose unbonding period has ended."""
+    node, account = Endpoint(rpc), address_option(sender, "--from")
     _send(node, account, withdraw_call(account), 0, keystore, password_file)
     print(f"paid out to {sender}")
 
@@ -181,19 +188,22 @@ def withdraw(
 def status(
     address: Annotated[
         str | None,
-        typer.Argument(help="The miner; by default the one of the node asked.", show_default=False),
+        typer.Argument(help="Miner address. Defaults to the node's own miner.", show_default=False),
     ] = None,
     rpc: RpcOption = DEFAULT_URL,
 ) -> None:
-    """Print what is registered of a miner, and what the node has done for it if it is its own."""
+    """Show a miner's registration.
+
+    If the node runs this miner, the output also includes its activity.
+    """
     node = Endpoint(rpc)
     own = node.call("noria_status").get("miner")
     if address is None and own is None:
-        raise BadArgument("this node is no miner's: say which miner")
-    account = _address(address or own["address"])
+        raise BadArgument("this node runs no miner: pass the miner's address")
+    account = address_option(address or own["address"], "ADDRESS")
     found = _status(node, account)
     if found is None:
-        raise CommandError(f"0x{account.hex()} is not registered as a miner: noria miner register")
+        raise CommandError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
     if own is not None and bytes.fromhex(own["address"][2:]) == account:
         found["node"] = own
     print(json.dumps(found, indent=2))
@@ -204,21 +214,22 @@ def status(
     "earnings", epilog=examples("noria miner earnings", "noria miner earnings --dir ./my-miner --json")
 )
 def earnings(
-    folder: Annotated[Path, typer.Option("--dir", help="Folder of the miner.")] = DEFAULT_FOLDER,
+    folder: Annotated[Path, typer.Option("--dir", help="The miner's folder.")] = DEFAULT_FOLDER,
     rpc: Annotated[
-        str | None, typer.Option("--rpc", help="URL of a miner's node.", show_default="that of the folder")
+        str | None,
+        typer.Option("--rpc", help="JSON-RPC URL of the miner's node.", show_default="the node in --dir"),
     ] = None,
-    jobs: Annotated[int, typer.Option(min=0, max=1000, help="How many jobs to list, the latest.")] = 20,
+    jobs: Annotated[int, typer.Option(min=0, max=1000, help="Number of recent jobs to list.")] = 20,
     json_output: JsonOption = False,
 ) -> None:
-    """Print what a miner has earned: in all, and for its latest jobs."""
+    """Show a miner's total earnings and its recent jobs."""
     from noria.cli.mine_folder import running_url
 
     url = rpc or running_url(folder)
     node = Endpoint(url)
     found = node.call("noria_earnings", jobs)
     if found is None:
-        raise CommandError(f"the node at {url} takes no jobs: it has no miner's account")
+        raise CommandError(f"the node at {url} runs no jobs: start it with --miner-account-keystore")
     if json_output:
         print(json.dumps(found, indent=2))
         return
@@ -227,14 +238,16 @@ def earnings(
 
 @app.command("exit", epilog=examples("noria miner exit", "noria miner exit --dir ./my-miner"))
 def leave(
-    folder: Annotated[Path, typer.Option("--dir", help="Folder of the miner.")] = DEFAULT_FOLDER,
+    folder: Annotated[Path, typer.Option("--dir", help="The miner's folder.")] = DEFAULT_FOLDER,
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Leave: begin to take out the whole bond, and say when it can be had; run again then, it pays it out.
+    """Stop mining and withdraw the whole bond.
 
-    The miner gets no new work and makes no more blocks, but let it run until what it has earned is paid.
-    Until the bond is paid out it can be slashed.
+    The first run starts unbonding and prints when the period ends. Run the command again then to withdraw the
+    bond. Until it is withdrawn, the bond can be slashed.
+
+    The miner gets no new work and produces no more blocks. Keep it running until its earnings are paid.
     """
     from noria.cli.mine_folder import read_account
 
@@ -245,27 +258,30 @@ def leave(
         print(answer["text"])
 
 
-# ---------------------------------------------------------------- inside
+# ---------------------------------------------------------------- helpers
 
 
 def _print_earnings(found: dict[str, Any]) -> None:
-    from noria.cli.mine_report import count_of, short_money
+    from noria.cli.formatting import count_of, short_amount
 
     def nor(row: dict[str, Any], name: str) -> str:
-        return short_money(int(row[name]))
+        return short_amount(int(row[name]))
 
     totals = found["totals"]
     if found["jobs"]:
-        print(f"{'job':>7} {'k':>3}  {'state':<8} {'units':>9} {'fuel':>18} {'earned':>12} {'paid':>12}")
+        print(
+            f"{'job':>7} {'assignment':>10}  {'state':<8} {'units':>9} {'fuel':>18} {'earned':>12} "
+            f"{'paid':>12}"
+        )
     for row in found["jobs"]:
         print(
-            f"{row['job']:>7} {row['k']:>3}  {row['state']:<8} {row['receipts']:>9,} {row['fuel']:>18,} "
+            f"{row['job']:>7} {row['k']:>10}  {row['state']:<8} {row['receipts']:>9,} {row['fuel']:>18,} "
             f"{nor(row, 'earnedWei'):>12} {nor(row, 'paidWei'):>12}"
         )
     print(
         f"{count_of(totals['jobs'], 'job')}, {totals['fuel']:,} fuel: {nor(totals, 'earnedWei')} earned, "
         f"{nor(totals, 'paidWei')} paid, {nor(totals, 'gasWei')} spent on gas; {totals['creditedWeight']:,} "
-        "fuel count as weight"
+        "fuel credited as weight"
     )
 
 
@@ -279,7 +295,7 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
     async with connected(node) as access:
         bond = await read_bond(access, account.address)
         if bond is None:
-            raise CommandError(f"{shown} is not registered as a miner: there is no bond to take out")
+            raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
         if bond.wei:
             await send_transaction(access, account, MINER_REGISTRY, unbond_call(bond.wei))
             bond = await read_bond(access, account.address)
@@ -298,7 +314,7 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
 
 
 async def _floor_price(rpc: str) -> int:
-    """Return the price of a fuel from which on the chain counts work in full, wei."""
+    """Return the floor price, the lowest at which work earns full weight, in wei per fuel."""
     from noria.client.rpc_access import RpcAccess
     from noria.market.contracts import read_floor_price
 
@@ -307,7 +323,7 @@ async def _floor_price(rpc: str) -> int:
 
 
 async def _terms(rpc: str, miner: Address) -> MinerTerms | None:
-    """Return what a miner is registered with."""
+    """Return a miner's registered terms, or None if it is not registered."""
     from noria.client.rpc_access import RpcAccess
     from noria.market.contracts import read_miner_terms
 
@@ -316,19 +332,19 @@ async def _terms(rpc: str, miner: Address) -> MinerTerms | None:
 
 
 async def _compare_price(rpc: str, miner: Address) -> None:
-    """Say on standard error if a miner's price is too high to get work."""
-    from noria.cli.ask_price import price_warning, read_going_prices
+    """Warn on standard error if a miner's price is too high to get work."""
+    from noria.cli.ask_price import price_warning, read_market_prices
     from noria.client.rpc_access import RpcAccess
     from noria.market.access import ChainAccessError
     from noria.market.contracts import read_miner_terms
 
-    # What was asked for is printed already: it does not fail because of this.
+    # The command has already succeeded, so this advisory check must not fail it.
     with suppress(ChainAccessError):
         async with RpcAccess(rpc) as access:
             terms = await read_miner_terms(access, miner)
             if terms is None:
                 return
-            if text := price_warning(terms.ask_price, await read_going_prices(access, miner)):
+            if text := price_warning(terms.ask_price, await read_market_prices(access, miner)):
                 typer.echo(f"warning: {text}", err=True)
 
 
@@ -346,31 +362,13 @@ def _send(
     secret = private_key_of(account, None, keystore, password_file)
     if secret is None:
         raise CommandError(
-            f"0x{account.hex()} is not in the keystore: noria account import, or --keystore FOLDER"
+            f"0x{account.hex()} is not in the keystore: run `noria account import`, or pass --keystore FOLDER"
         )
     transaction = {"to": checksum_address(MINER_REGISTRY), "value": wei, "data": "0x" + data.hex()}
     name = send_signed(node, secret, transaction)
     receipt = await_receipt(node, name, WAIT_SECONDS)
     if parse_quantity(receipt.get("status"), "status") != 1:
-        raise CommandError(f"the transaction {name} is in a block, but it failed and changed nothing")
-
-
-def _amount(text: str) -> int:
-    from noria.primitives.amounts import parse_amount
-
-    try:
-        return parse_amount(text)
-    except ValueError as error:
-        raise BadArgument(str(error)) from None
-
-
-def _address(text: str) -> Address:
-    from noria.primitives.addresses import parse_address
-
-    try:
-        return parse_address(text)
-    except ValueError as error:
-        raise BadArgument(str(error)) from None
+        raise CommandError(f"the transaction {name} was included in a block but reverted")
 
 
 def _hash(value: object) -> Hash32:
@@ -379,5 +377,5 @@ def _hash(value: object) -> Hash32:
 
     found = parse_data(str(value))
     if len(found) != 32:
-        raise CommandError(f"the node's genesis root {value!r:.80} is no hash")
+        raise CommandError(f"the node's genesis root {value!r:.80} is not a 32-byte hash")
     return Hash32(found)

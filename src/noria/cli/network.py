@@ -1,4 +1,4 @@
-"""``noria network``: a network of real node processes on this machine."""
+"""``noria network``: a local network with one process per node."""
 
 from __future__ import annotations
 
@@ -18,40 +18,43 @@ from noria.cli.help import examples
 if TYPE_CHECKING:
     from noria.node.devnet.layout import Network, NodeEntry
 
-app = typer.Typer(help="A network of real node processes on this machine.", no_args_is_help=True)
+app = typer.Typer(help="Run a local network of miners.", no_args_is_help=True)
 DEFAULT_FOLDER: Final = Path("noria-network")
 WAIT_SECONDS: Final = 180.0
-ASK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 LOG_BYTES: Final = 256 * 1024
 
 
 class Until(StrEnum):
-    """What `noria network up` waits for."""
+    """The milestone that `noria network up` waits for."""
 
     NOTHING = "nothing"
     BLOCKS = "blocks"
     FINALITY = "finality"
 
 
-DirOption = Annotated[Path, typer.Option("--dir", help="Folder of the network.")]
+DirOption = Annotated[Path, typer.Option("--dir", help="The network's folder.")]
 
 
 @app.command(
     "up", epilog=examples("noria network up --nodes 4", "noria network up --dir ./net --until finality")
 )
 def up(
-    nodes: Annotated[int, typer.Option(help="Nodes of a new network, each with a miner.")] = 4,
+    nodes: Annotated[int, typer.Option(help="Number of nodes in a new network. Each runs a miner.")] = 4,
     folder: DirOption = DEFAULT_FOLDER,
-    units: Annotated[int, typer.Option(help="Units of genesis work that are run for each miner.")] = 64,
+    units: Annotated[int, typer.Option(help="Units of genesis work per miner.")] = 64,
     until: Annotated[
-        Until, typer.Option(help="Wait until all nodes have a block, until they finalise, or for nothing.")
+        Until,
+        typer.Option(help="Milestone that every node must reach before the command returns."),
     ] = Until.BLOCKS,
-    wait_seconds: Annotated[float, typer.Option(help="How long to wait.", min=1)] = WAIT_SECONDS,
+    wait_seconds: Annotated[
+        float, typer.Option(help="Timeout for --until, in seconds.", min=1)
+    ] = WAIT_SECONDS,
 ) -> None:
-    """Make a network and start its nodes; in a folder that has one, start those that do not run.
+    """Create a local network, or restart its stopped nodes.
 
-    For a new network keys are made and units of real work are run for each miner, with which the chain
-    begins. The nodes go on when the command has ended, until `noria network down`.
+    For a new network, the command generates keys and runs each miner's genesis work. The nodes keep running
+    in the background until `noria network down`.
     """
     from noria.node.devnet.layout import has_network, load_network
     from noria.node.devnet.making import Plan, make_network
@@ -60,22 +63,22 @@ def up(
     with Nursery() as nursery:
         if has_network(folder):
             network = load_network(folder.absolute())
-            _say(f"{folder} holds a network of {len(network.nodes)} nodes")
+            _report(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
             plan = Plan(nodes=nodes, units=units)
-            network = make_network(folder, plan, lambda what, share: _say(f"making {what}"))
+            network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
         nursery.start(network, network.nodes)
     for node in network.nodes:
-        _say(f"{node.name} runs; RPC {node.rpc_url}, log {network.log(node)}")
-    _point_to(network.folder)
+        _report(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
+    _save_pointer(network.folder)
     if until is not Until.NOTHING:
         _await(network, until, wait_seconds)
-    _say(
-        "\nuse it:\n"
-        "  from noria import Executor             # as ProcessPoolExecutor, but on the miners' machines\n"
-        "  noria job run script.py --map FILE     # main(...) once for each line of JSON\n"
-        "  noria mine                             # join it, run others' work, and be paid\n"
-        f"see `noria network status --dir {folder}`; end it with `noria network down --dir {folder}`"
+    _report(
+        "\nnext steps:\n"
+        "  from noria import Executor             # like ProcessPoolExecutor, but runs on miners\n"
+        "  noria job run script.py --map FILE     # call main(...) once per line of JSON\n"
+        "  noria mine                             # join as a miner and earn NOR\n"
+        f"see `noria network status --dir {folder}`; stop it with `noria network down --dir {folder}`"
     )
 
 
@@ -84,7 +87,7 @@ def status(
     folder: DirOption = DEFAULT_FOLDER,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Print where each node stands."""
+    """Show each node's head, finality and peer count."""
     network = _load(folder)
     rows = [node_status(network, node) for node in network.nodes]
     if json_output:
@@ -93,7 +96,7 @@ def status(
     print(f"{'node':<9} {'slot':>6} {'height':>6}  {'head':<12} {'justified':>9} {'final':>6} {'peers':>5}  ")
     for row in rows:
         if not row["running"]:
-            print(f"{row['name']:<9} does not run")
+            print(f"{row['name']:<9} not running")
         elif row["head_root"] is None:
             print(f"{row['name']:<9} {row['problem']}")
         else:
@@ -107,10 +110,10 @@ def status(
 def down(
     folder: DirOption = DEFAULT_FOLDER,
     remove: Annotated[
-        bool, typer.Option("--remove", help="Remove the folder with everything in it.")
+        bool, typer.Option("--remove", help="Also delete the network's folder and all its data.")
     ] = False,
 ) -> None:
-    """End all nodes; when this returns none runs."""
+    """Stop all nodes and wait for them to exit."""
     import shutil
 
     from noria.client.local_network import pointed_folder, pointer_file
@@ -119,8 +122,8 @@ def down(
     network = _load(folder)
     killed = stop_nodes(network, network.nodes)
     for name in killed:
-        _say(f"{name} did not end in time and was killed")
-    _say(f"no node of {folder} runs")
+        _report(f"{name} did not stop in time and was killed")
+    _report(f"all nodes in {folder} have stopped")
     if remove:
         shutil.rmtree(network.folder)
         if pointed_folder() == network.folder:
@@ -129,11 +132,13 @@ def down(
 
 @app.command("logs", epilog=examples("noria network logs", "noria network logs node-2 --lines 50"))
 def logs(
-    name: Annotated[str | None, typer.Argument(help="Node; all if left out.", show_default=False)] = None,
+    name: Annotated[
+        str | None, typer.Argument(help="Node name or number. Defaults to all nodes.", show_default=False)
+    ] = None,
     folder: DirOption = DEFAULT_FOLDER,
-    lines: Annotated[int, typer.Option(help="Lines of each log, the last ones.", min=1)] = 20,
+    lines: Annotated[int, typer.Option(help="Number of lines to print per log.", min=1)] = 20,
 ) -> None:
-    """Print the ends of logs."""
+    """Print the last lines of the nodes' logs."""
     network = _load(folder)
     for node in [network.node(name)] if name else network.nodes:
         path = network.log(node)
@@ -147,16 +152,19 @@ def logs(
 
 @app.command("kill-node", epilog=examples("noria network kill-node node-2"))
 def kill_node(
-    name: Annotated[str, typer.Argument(help="Node.")],
+    name: Annotated[str, typer.Argument(help="Node name or number.")],
     folder: DirOption = DEFAULT_FOLDER,
 ) -> None:
-    """End a node without warning (kill -9); `noria network up` starts it again."""
+    """Kill a node with SIGKILL to simulate a crash.
+
+    Restart it with `noria network up`.
+    """
     from noria.node.devnet.processes import kill_node as kill
 
     network = _load(folder)
     node = network.node(name)
     kill(network, node)
-    _say(f"{node.name} is dead; start it again with `noria network up --dir {folder}`")
+    _report(f"{node.name} was killed; restart it with `noria network up --dir {folder}`")
 
 
 @app.command(
@@ -168,36 +176,36 @@ def kill_node(
 def partition(
     groups: Annotated[
         list[str] | None,
-        typer.Argument(help="Nodes that still talk to each other, like 1,2", show_default=False),
+        typer.Argument(help="Groups of nodes that stay connected, such as 1,2 3,4.", show_default=False),
     ] = None,
     folder: DirOption = DEFAULT_FOLDER,
-    heal: Annotated[bool, typer.Option("--heal", help="Let all talk to all again.")] = False,
+    heal: Annotated[bool, typer.Option("--heal", help="Reconnect all nodes.")] = False,
 ) -> None:
-    """Cut the network into groups that do not talk to each other, or mend it.
+    """Split the network into isolated groups, or heal it.
 
-    Each node reads from `blocked-peers` in its folder whom it must not talk to; it closes those connections
-    and makes no new ones, until it is told otherwise.
+    Each node disconnects from the peers listed in the `blocked-peers` file in its folder, and refuses them
+    until the list changes.
     """
     from noria.node.devnet.processes import partition as cut
 
     network = _load(folder)
     if bool(groups) == heal:
-        raise BadArgument("say which nodes stay together, like `1,2 3,4`, or --heal")
+        raise BadArgument("pass either groups of nodes, such as `1,2 3,4`, or --heal")
     chosen = [[network.node(name.strip()) for name in group.split(",")] for group in groups or []]
-    everybody = [node for group in chosen for node in group]
-    if groups and sorted(node.name for node in everybody) != sorted(node.name for node in network.nodes):
+    members = [node for group in chosen for node in group]
+    if groups and sorted(node.name for node in members) != sorted(node.name for node in network.nodes):
         raise BadArgument(
             "each node must be in exactly one group: " + ", ".join(n.name for n in network.nodes)
         )
     cut(network, chosen)
-    _say("all talk to all" if heal else " | ".join(", ".join(n.name for n in group) for group in chosen))
+    _report("all talk to all" if heal else " | ".join(", ".join(n.name for n in group) for group in chosen))
 
 
-# ---------------------------------------------------------------- what nodes say
+# ---------------------------------------------------------------- node status
 
 
 def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
-    """Ask a node where it stands; what cannot be told is null."""
+    """Query a node's status. Unavailable values are None."""
     from noria.cli.endpoint import Endpoint
     from noria.node.devnet.processes import running
 
@@ -238,33 +246,33 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
 
 
 def _await(network: Network, until: Until, wait_seconds: float) -> None:
-    """Wait until every node is so far, and say meanwhile what is waited for."""
+    """Wait until every node reaches the milestone, and print progress."""
     end = time.monotonic() + wait_seconds
-    said = ""
+    last_reported = ""
     while True:
         rows = [node_status(network, node) for node in network.nodes]
-        waiting = _waits_for(network, rows, until)
+        waiting = _waiting_reason(network, rows, until)
         if waiting is None:
             if until is Until.FINALITY:
                 epoch = min(row["finalized_epoch"] for row in rows)
-                _say(f"all {len(rows)} nodes have finalised epoch {epoch}")
+                _report(f"all {len(rows)} nodes have finalised epoch {epoch}")
             else:
-                _say(f"all {len(rows)} nodes have block {min(row['head_height'] for row in rows)}")
+                _report(f"all {len(rows)} nodes have block {min(row['head_height'] for row in rows)}")
             return
         ended = [row["name"] for row in rows if not row["running"]]
         if ended:
             raise CommandError(
-                f"{', '.join(ended)} has ended: see `noria network logs {ended[0]} --dir {network.folder}`"
+                f"{', '.join(ended)} exited: see `noria network logs {ended[0]} --dir {network.folder}`"
             )
-        if waiting != said:
-            _say(f"waiting: {waiting}")
-            said = waiting
+        if waiting != last_reported:
+            _report(f"waiting: {waiting}")
+            last_reported = waiting
         if time.monotonic() >= end:
-            raise CommandError(f"not ready after {wait_seconds:g} s: {waiting}; the nodes run on")
-        time.sleep(ASK_SECONDS)
+            raise CommandError(f"not ready after {wait_seconds:g} s: {waiting}; the nodes are still running")
+        time.sleep(POLL_SECONDS)
 
 
-def _waits_for(network: Network, rows: Sequence[dict[str, Any]], until: Until) -> str | None:
+def _waiting_reason(network: Network, rows: Sequence[dict[str, Any]], until: Until) -> str | None:
     from noria.execution.spec import ChainSpec
 
     for row in rows:
@@ -275,7 +283,7 @@ def _waits_for(network: Network, rows: Sequence[dict[str, Any]], until: Until) -
             return f"{row['name']} has no peers"
     begins = ChainSpec.load(network.spec, is_stored=True).timestamp - time.time()
     if begins > 0:
-        return f"genesis, at {time.strftime('%H:%M:%S', time.localtime(time.time() + begins))}"
+        return f"genesis is at {time.strftime('%H:%M:%S', time.localtime(time.time() + begins))}"
     behind = min(rows, key=lambda row: (row["finalized_epoch"], row["justified_epoch"], row["head_height"]))
     if behind["finalized_epoch"] > 0:
         return None
@@ -285,14 +293,12 @@ def _waits_for(network: Network, rows: Sequence[dict[str, Any]], until: Until) -
     if until is Until.BLOCKS:
         return None
     if behind["justified_epoch"] == 0:
-        return (
-            f"{behind['name']} has nothing justified yet (blocks are there, two epochs of votes are needed)"
-        )
-    return f"{behind['name']} has justified epoch {behind['justified_epoch']}, nothing is final yet"
+        return f"{behind['name']} has blocks but no justified epoch yet (needs two epochs of votes)"
+    return f"{behind['name']} has justified epoch {behind['justified_epoch']} but no finality yet"
 
 
-def _point_to(folder: Path) -> None:
-    """Note the folder, so that other commands find the network from anywhere."""
+def _save_pointer(folder: Path) -> None:
+    """Record the network's folder so that commands find it from any working directory."""
     from noria.client.local_network import pointer_file
 
     file = pointer_file()
@@ -302,7 +308,7 @@ def _point_to(folder: Path) -> None:
         partial.write_text(f"{folder}\n")
         partial.replace(file)
     except OSError as error:
-        _say(f"other folders will not find the network by themselves: {file}: {error.strerror}")
+        _report(f"cannot write {file}: {error.strerror}; in other folders, select this network with --node")
 
 
 def _load(folder: Path) -> Network:
@@ -311,5 +317,5 @@ def _load(folder: Path) -> Network:
     return load_network(folder.absolute())
 
 
-def _say(text: str) -> None:
+def _report(text: str) -> None:
     typer.echo(text, err=True)

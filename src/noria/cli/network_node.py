@@ -1,11 +1,10 @@
-"""A node of a network on this machine: a process that reads in what nodes need, and becomes several of them.
+"""Launcher that imports the node's modules once and then forks each node of a local network.
 
-To read its modules in takes a node longer than the rest of its start. The nodes of one machine do it once,
-and share the memory that it takes::
+Imports take most of a node's start-up time. Forked nodes share that cost and the modules' memory::
 
     python -P -m noria.cli.network_node < orders.json
 
-One line of JSON tells which: a list of orders as `noria.node.devnet.processes.Nursery` writes them.
+Standard input holds one line of JSON: a list of launch orders from `noria.node.devnet.processes`.
 """
 
 from __future__ import annotations
@@ -36,29 +35,29 @@ MODULES: Final = (
     "uvicorn.protocols.websockets.websockets_sansio_impl",
     "uvloop",
 )
-"""What a node reads in when it starts. None of it may start a thread: a fork has but one."""
+"""Modules that a node imports at start-up. None may start a thread, because a fork keeps only one."""
 
 
-def _become_nodes() -> None:
-    """Make a process for each order; return in each of them, when it is to begin, and never in this one."""
+def _fork_nodes() -> None:
+    """Fork one process per order. Return in each child; exit in the parent."""
     for name in MODULES:
         importlib.import_module(name)
     orders: list[dict[str, Any]] = json.loads(sys.stdin.readline() or "[]")
-    # What is there now is never collected: each node would have its own copy of all that it looks through.
+    # Exempt existing objects from garbage collection, which would copy their pages into every child.
     gc.collect()
     gc.freeze()
-    # No node may be there of which nobody knows.
+    # An interrupt between the fork and the pid file would leave an untracked node.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for order in orders:
         pid = os.fork()
         if pid == 0:
-            _begin(order)
+            _detach(order)
             return
         write_pid_file(Path(order["pid_file"]), pid)
     sys.exit(0)
 
 
-def _begin(order: dict[str, Any]) -> None:
+def _detach(order: dict[str, Any]) -> None:
     os.setsid()
     os.chdir(order["folder"])
     log = os.open(order["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
@@ -72,5 +71,5 @@ def _begin(order: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
-    _become_nodes()
+    _fork_nodes()
     main()

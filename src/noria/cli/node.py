@@ -1,4 +1,4 @@
-"""``noria node``: a full node of a network in this process, until it is told to stop."""
+"""``noria node``: runs a full node in the foreground."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ EXAMPLES: Final = examples(
 
 ConfigOption = Annotated[
     Path | None,
-    typer.Option("--config", envvar="NORIA_CONFIG", help="TOML file with settings.", show_default=False),
+    typer.Option("--config", envvar="NORIA_CONFIG", help="Configuration file (TOML).", show_default=False),
 ]
 DataDirOption = Annotated[
-    Path | None, typer.Option(help="Folder of the node; made if it is not there.", show_default="noria-data")
+    Path | None, typer.Option(help="The node's data folder; created if missing.", show_default="noria-data")
 ]
 SpecOption = Annotated[
     Path | None,
-    typer.Option(help="Chain specification; needed once, in a new folder.", show_default=False),
+    typer.Option(help="Chain specification; needed on the first run.", show_default=False),
 ]
 
 
@@ -40,70 +40,77 @@ def node(
     spec: SpecOption = None,
     bootstrap: Annotated[
         list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Peer like /ip4/192.0.2.1/tcp/30400; may be repeated."),
+        typer.Option(
+            metavar="ADDRESS", help="Bootstrap peer, such as /ip4/192.0.2.1/tcp/30400. May be repeated."
+        ),
     ] = None,
     listen: Annotated[
         list[str] | None,
         typer.Option(
             metavar="ADDRESS",
-            help="Where to listen for peers; may be repeated.",
+            help="Listening address for peers. May be repeated.",
             show_default="/ip4/0.0.0.0/tcp/30400",
         ),
     ] = None,
     external: Annotated[
         list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Where others reach this node; may be repeated."),
+        typer.Option(metavar="ADDRESS", help="Public address to advertise. May be repeated."),
     ] = None,
     mdns: Annotated[
         bool | None,
-        typer.Option("--mdns/--no-mdns", help="Look for peers on the local network.", show_default="no"),
+        typer.Option("--mdns/--no-mdns", help="Discover peers on the LAN with mDNS.", show_default="no"),
     ] = None,
     rpc_host: Annotated[
-        str | None, typer.Option(help="Address of the RPC.", show_default="127.0.0.1")
+        str | None, typer.Option(help="Listening address for JSON-RPC.", show_default="127.0.0.1")
     ] = None,
     rpc_port: Annotated[
-        int | None, typer.Option(help="Port of the RPC; 0 takes any.", show_default="8545")
+        int | None, typer.Option(help="JSON-RPC port; 0 picks a free port.", show_default="8545")
     ] = None,
     workers: Annotated[
-        int | None, typer.Option(help="Processes that run units again.", show_default="1")
+        int | None, typer.Option(help="Worker processes that verify work certificates.", show_default="1")
     ] = None,
     miner_keystore: Annotated[
-        Path | None, typer.Option(help="Key file (EIP-2335) of the miner; without it no blocks are made.")
+        Path | None, typer.Option(help="The miner's BLS key file (EIP-2335); needed to produce blocks.")
     ] = None,
     miner_address: Annotated[str | None, typer.Option(help="The miner's account.")] = None,
     password_file: Annotated[
-        Path | None, typer.Option(help="File whose first line opens the key file.")
+        Path | None, typer.Option(help="File whose first line is the key file's password.")
     ] = None,
     miner_account_keystore: Annotated[
         Path | None,
-        typer.Option(help="Folder with the account's key file; without it the miner takes no jobs."),
+        typer.Option(help="Folder with the miner account's key file; needed to run jobs."),
     ] = None,
     mine_jobs: Annotated[
         bool | None,
-        typer.Option("--mine-jobs/--no-mine-jobs", help="Run units of jobs.", show_default="yes"),
+        typer.Option("--mine-jobs/--no-mine-jobs", help="Accept jobs from requesters.", show_default="yes"),
     ] = None,
     job_workers: Annotated[
-        int | None, typer.Option(help="Processes that run units of jobs.", show_default="one per core")
+        int | None, typer.Option(help="Worker processes that run jobs.", show_default="one per core")
     ] = None,
     job_storage_mb: Annotated[
-        int | None, typer.Option(help="MiB for what requesters put here.", show_default="4096")
+        int | None, typer.Option(help="Storage for requesters' uploads, in MiB.", show_default="4096")
     ] = None,
     fee_recipient: Annotated[
-        str | None, typer.Option(help="Who gets tips and rewards.", show_default="the miner")
+        str | None, typer.Option(help="Address that receives tips and rewards.", show_default="the miner")
     ] = None,
-    programs: Annotated[Path | None, typer.Option(help="Folder of pinned modules.")] = None,
+    programs: Annotated[
+        Path | None, typer.Option(help="Folder that contains the chain's pinned programs.")
+    ] = None,
     log_level: Annotated[
-        str | None, typer.Option(help="debug, info, warning or error.", show_default="info")
+        str | None, typer.Option(help="Log level: debug, info, warning or error.", show_default="info")
     ] = None,
     log_json: Annotated[
         bool | None,
-        typer.Option("--log-json/--log-text", help="One JSON object per line.", show_default="text"),
+        typer.Option("--log-json/--log-text", help="Log as JSON lines or as text.", show_default="text"),
     ] = None,
 ) -> None:
-    """Run a full node: it joins a network, follows its chain, and mines if it has a miner's key.
+    """Run a full node.
 
-    Settings come from flags, `NORIA_…` variables and the file, in this order; `noria config show` lists them.
-    It is ready when it prints `Listening on http://…`. Ctrl-C stops it.
+    The node joins a network and follows its chain. With a miner key, it also mines. It is ready when it
+    prints `Listening on http://…`. Press Ctrl-C to stop it.
+
+    Flags override `NORIA_…` environment variables, which override the configuration file. `noria config show`
+    prints the resulting settings.
     """
     given = {name: value for name, value in locals().items() if name != "config"}
     settings, _ = load(config, given)
@@ -127,7 +134,7 @@ def node(
 
 
 def load(config: Path | None, flags: dict[str, Any]) -> tuple[NodeConfig, list[Setting]]:
-    """Join file, environment and flags; raise `BadArgument`."""
+    """Merge the file, environment and flags. Raise `BadArgument` for an invalid setting."""
     import os
 
     from noria.node.config import load_config
@@ -153,7 +160,7 @@ async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     full = FullNode(config, client_version())
-    # A reload that comes early must not end the process.
+    # Ignore SIGHUP during start-up, when it would otherwise kill the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: None)
     async with full:
         loop.add_signal_handler(signal.SIGHUP, full.apply_blocked)
@@ -164,6 +171,6 @@ async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
             )
             print(f"Listening on {server.http_url}", flush=True)
             await stop.wait()
-            # A second Ctrl-C does not wait for an orderly end.
+            # Let a second Ctrl-C interrupt the graceful shutdown.
             for number in (signal.SIGINT, signal.SIGTERM):
                 loop.remove_signal_handler(number)

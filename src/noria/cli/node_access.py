@@ -1,10 +1,10 @@
-"""How commands of the market reach a chain: the network on this machine, unless a node is named."""
+"""The node connection and the options that the market commands share."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -14,17 +14,15 @@ if TYPE_CHECKING:
     from noria.client.rpc_access import RpcAccess
     from noria.primitives.types import Address, Wei
 
-TRANSACTION_SECONDS: Final = 120.0
-"""Longest wait for a block with a transaction."""
 
 NodeOption = Annotated[
     str | None,
     typer.Option(
         "--node",
         envvar="NORIA_NODE",
-        help="A node's URL, or the folder of a network.",
+        help="URL of a node, or folder of a local network.",
         metavar="NODE",
-        show_default="the network on this machine",
+        show_default="the local network",
     ),
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
@@ -32,42 +30,24 @@ JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 @asynccontextmanager
 async def connected(node: str | None) -> AsyncIterator[RpcAccess]:
-    """Connect to the first node that answers.
-
-    Yields
-    ------
-    RpcAccess
+    """Connect to the first node that answers, and close the connection on exit.
 
     Raises
     ------
     NoNode
-        Where none does, or what is named is none.
+        If no node answers, or `node` is neither a URL nor a network's folder.
     """
-    from noria.client.local_network import find_nodes, nobody
-    from noria.client.rpc_access import NodeUnreachable, RpcAccess
+    from noria.client.chain_setup import connect
 
-    urls, reason = find_nodes(node), None
-    for url in urls:
-        access = RpcAccess(url)
-        try:
-            await access.start()
-        except NodeUnreachable as error:
-            await access.close()
-            reason = error
-            continue
-        except BaseException:
-            await access.close()
-            raise
-        try:
-            yield access
-        finally:
-            await access.close()
-        return
-    raise nobody(urls, reason)
+    access = (await connect(node)).access
+    try:
+        yield access
+    finally:
+        await access.close()
 
 
-def money(text: str, option: str) -> Wei:
-    """Read an amount of money from the command line; raise `BadArgument`."""
+def amount_option(text: str, option: str) -> Wei:
+    """Parse an option's value as an amount. Raise `BadArgument` if it is invalid."""
     from noria.primitives.amounts import parse_amount
 
     try:
@@ -76,8 +56,8 @@ def money(text: str, option: str) -> Wei:
         raise BadArgument(f"{option}: {error}") from None
 
 
-def account(text: str, option: str) -> Address:
-    """Read an address from the command line; raise `BadArgument`."""
+def address_option(text: str, option: str) -> Address:
+    """Parse an option's value as an address. Raise `BadArgument` if it is invalid."""
     from noria.primitives.addresses import parse_address
 
     try:

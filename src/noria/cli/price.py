@@ -1,4 +1,4 @@
-"""``noria price``: what miners ask for now."""
+"""``noria price``: the miners' current prices."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ BILLION: Final = 10**9
 def price(
     fuel: Annotated[
         str | None,
-        typer.Option(help="Say what so much fuel would cost.", metavar="FUEL", show_default=False),
+        typer.Option(help="Estimate the cost of this much fuel.", metavar="FUEL", show_default=False),
     ] = None,
     replicas: Annotated[
-        int, typer.Option(min=1, max=8, help="Miners that run each unit, for --fuel; each is paid.")
+        int, typer.Option(min=1, max=8, help="Replicas per unit in the --fuel estimate. Each is paid.")
     ] = 2,
     ask: Annotated[
-        bool, typer.Option("--ask/--no-ask", help="Ask the miners' nodes how busy they are.")
+        bool, typer.Option("--ask/--no-ask", help="Query each miner for its current load.")
     ] = True,
     program: Annotated[
         Path | None,
         typer.Option(
-            help="A WebAssembly program: its developer's royalty is added to what --fuel costs.",
+            help="Include this WebAssembly program's royalty in the --fuel estimate.",
             metavar="FILE",
             show_default=False,
         ),
@@ -46,10 +46,10 @@ def price(
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Show what miners ask now, for 10⁹ fuel and for an hour of a core, and how busy they are.
+    """Show the miners' current prices and load.
 
-    A miner is paid what it asks when it is drawn, times the fuel that a unit burns; `noria run` tells
-    how much that is. A core is reckoned with 10¹⁰ fuel in a second.
+    A unit costs its fuel times the miner's price at the time of the draw. Use `noria run` to measure a unit's
+    fuel. Prices per core-hour assume 10¹⁰ fuel per second.
     """
     from noria.cli.run import parse_fuel
 
@@ -105,7 +105,7 @@ def _row(offer: Offer) -> dict[str, Any]:
 
 
 def _prices(wei: int) -> dict[str, str]:
-    from noria.cli.mine_report import FUEL_PER_CORE_SECOND
+    from noria.cli.formatting import FUEL_PER_CORE_SECOND
 
     def nor(fuel: int) -> str:
         return f"{wei * fuel / 10**18:.6g}"
@@ -122,12 +122,12 @@ def _print(answer: dict[str, Any], *, with_quotes: bool) -> None:
 
     rows = answer["miners"]
     if not rows:
-        typer.echo("no miner is registered: `noria mine` makes this machine one", err=True)
+        typer.echo("no miner is registered: start one with `noria mine`", err=True)
         return
-    print(f"{'miner':<42} {'NOR per 10⁹ fuel':>17} {'per core-hour':>14} {'wei per fuel':>13}  busy")
+    print(f"{'miner':<42} {'NOR per 10⁹ fuel':>17} {'per core-hour':>14} {'wei per fuel':>13}  load")
     for row in rows:
         if row["workers"] is not None:
-            busy = f"{row['running']} of {row['workers']} run, {row['queued']} wait"
+            busy = f"{row['running']} of {row['workers']} workers busy, {row['queued']} queued"
         else:
             busy = printable(row["problem"]) if with_quotes else ""
         print(
@@ -135,9 +135,9 @@ def _print(answer: dict[str, Any], *, with_quotes: bool) -> None:
             f"{row['wei_per_fuel']:>13}  {busy}"
         )
     floor = answer["floor"]
-    print(f"the chain counts work in full from {floor['wei_per_fuel']} wei per fuel on")
+    print(f"floor price: {floor['wei_per_fuel']} wei per fuel (the lowest that earns full weight)")
     if "program" in answer:
-        print(f"the program's developer asks {int(answer['royalty_wei']):,} wei per fuel beside")
+        print(f"program royalty: an extra {int(answer['royalty_wei']):,} wei per fuel")
     if "cost" in answer:
         cost = answer["cost"]
-        print(f"{cost['fuel']:,} fuel with {cost['replicas']} replicas cost about {cost['amount']}")
+        print(f"{cost['fuel']:,} fuel with {cost['replicas']} replicas costs about {cost['amount']}")

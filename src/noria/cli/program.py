@@ -1,4 +1,4 @@
-"""``noria program``: what is known of a WebAssembly program before it runs, and its royalty on a chain."""
+"""``noria program``: commands that inspect, publish and list WebAssembly programs."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ import typer
 
 from noria.cli.errors import EXIT_FAILURE, BadArgument, CommandError
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, connected, money
+from noria.cli.node_access import JsonOption, NodeOption, amount_option, connected
 
 if TYPE_CHECKING:
     from noria.client.rpc_access import RpcAccess
     from noria.market.contracts import Published
     from noria.primitives.types import Hash32
 
-app = typer.Typer(help="Look into WebAssembly programs, and publish them.", no_args_is_help=True)
+app = typer.Typer(help="Inspect and publish WebAssembly programs.", no_args_is_help=True)
 
 PAGE_BYTES: Final = 65_536
 LOG_BLOCKS: Final = 5_000
-"""Blocks whose events are asked for at a time."""
+"""Number of blocks per log query."""
 ADVICE: Final = {
     "not-webassembly": "deliver a core module in the binary format, as compilers for wasm32-wasi write it",
     "invalid": "build it again, or copy it again: it may have been cut short",
@@ -37,11 +37,6 @@ ADVICE: Final = {
 }
 
 
-@app.callback()
-def program() -> None:
-    """Look into WebAssembly programs, and publish them."""
-
-
 @app.command(
     "inspect",
     epilog=examples("noria program inspect program.wasm", "noria program inspect program.wasm --json"),
@@ -50,9 +45,10 @@ def inspect(
     path: Annotated[Path, typer.Argument(help="A WebAssembly module.", metavar="FILE")],
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
-    """Show what a program is called, needs and uses, and whether the sandbox takes it.
+    """Show a program's details and check that the sandbox accepts it.
 
-    Of a program that is refused: the reason, its place in the file and what to do; the exit code is then 1.
+    Prints the program's id, size, memory, features, imports and exports. If the sandbox refuses the program,
+    the command prints the reason, the file offset and a remedy, and exits with code 1.
     """
     from noria.cli.run_program import read_module
 
@@ -76,16 +72,16 @@ def publish(
     path: Annotated[Path, typer.Argument(help="A WebAssembly module.", metavar="FILE")],
     royalty: Annotated[
         str,
-        typer.Option(help="What you get for each fuel that your program burns for others.", metavar="AMOUNT"),
+        typer.Option(help="Royalty per fuel that requesters pay you.", metavar="AMOUNT"),
     ] = "0 wei",
-    note: Annotated[str, typer.Option(help="For people: what it is, where its source is.")] = "",
+    note: Annotated[str, typer.Option(help="Public description, such as a link to the source.")] = "",
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Claim a program on a chain: from then on whoever has it run pays you its royalty.
+    """Publish a program on chain and set its royalty.
 
-    The chain has only its name and the note; who orders work brings the program itself. Publishing again
-    changes the royalty for jobs that are opened later.
+    Requesters then pay you the royalty whenever miners run the program. The chain records only the program's
+    id, royalty and note; requesters supply the module. Publish again to change the royalty for future jobs.
     """
     from noria.cli.run_program import read_module
     from noria.market.contract_calls import METADATA_BYTES_MAX
@@ -93,21 +89,21 @@ def publish(
 
     found = examine(read_module(path))
     if not found["accepted"]:
-        raise CommandError(f"{path} is refused by every miner: {found['refusal']['message']}")
-    wei, metadata = money(royalty, "--royalty"), note.encode(errors="surrogateescape")
+        raise CommandError(f"{path} would be refused by every miner: {found['refusal']['message']}")
+    wei, metadata = amount_option(royalty, "--royalty"), note.encode(errors="surrogateescape")
     if len(metadata) > METADATA_BYTES_MAX:
-        raise BadArgument(f"--note has {len(metadata)} bytes: at most {METADATA_BYTES_MAX} are possible")
+        raise BadArgument(f"--note has {len(metadata)} bytes: shorten it to {METADATA_BYTES_MAX}")
     answer = asyncio.run(_publish(node, bytes.fromhex(found["program"]), wei, metadata))
     if json_output:
         print(json.dumps(answer))
     else:
         print(f"{answer['program']} {answer['action']} in block {answer['block']}")
-        print(printable(f"royalty {answer['royalty']} per fuel for {answer['developer']}"))
+        print(printable(f"royalty {answer['royalty']} per fuel, paid to {answer['developer']}"))
 
 
 @app.command("list", epilog=examples("noria program list", "noria program list --json"))
 def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> None:
-    """List the programs of a chain: those that it pins, and those that somebody has published."""
+    """List the chain's pinned and published programs."""
     from noria.work.results import printable
 
     rows = asyncio.run(_list(node))
@@ -115,10 +111,10 @@ def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> N
         print(json.dumps({"programs": rows}, indent=2))
         return
     for row in rows:
-        whose = "pinned" if row["pinned"] else f"of {row['developer']}, {row['royalty']} per fuel"
-        print(printable(f"{row['program']}  {whose}" + (f"  {row['note']}" if row["note"] else "")))
+        origin = "pinned" if row["pinned"] else f"by {row['developer']}, {row['royalty']} per fuel"
+        print(printable(f"{row['program']}  {origin}" + (f"  {row['note']}" if row["note"] else "")))
     if not rows:
-        typer.echo("no programs: `noria program publish FILE` publishes one", err=True)
+        typer.echo("no programs: publish one with `noria program publish FILE`", err=True)
 
 
 async def _publish(node: str | None, program: bytes, royalty: int, metadata: bytes) -> dict[str, Any]:
@@ -130,14 +126,14 @@ async def _publish(node: str | None, program: bytes, royalty: int, metadata: byt
 
     wallet = open_wallet()
     async with connected(node) as access:
-        there = await read_program(access, program)
-        if there is not None and there.pinned:
-            raise CommandError(f"0x{program.hex()} is pinned by the chain: nobody can claim it")
-        if there is not None and there.developer != wallet.address:
+        existing = await read_program(access, program)
+        if existing is not None and existing.pinned:
+            raise CommandError(f"0x{program.hex()} is pinned by the chain and cannot be published")
+        if existing is not None and existing.developer != wallet.address:
             raise CommandError(
-                f"0x{program.hex()} is published by {checksum_address(there.developer)} already"
+                f"0x{program.hex()} is already published by {checksum_address(existing.developer)}"
             )
-        if there is None:
+        if existing is None:
             call, action = publish_call(program, royalty, metadata), "published"
         else:
             call, action = set_royalty_call(program, royalty), "has a new royalty"
@@ -194,25 +190,25 @@ async def _published(access: RpcAccess) -> list[Published]:
 
 
 def examine(module: bytes) -> dict[str, Any]:
-    """Say all that the sandbox knows of a module, in plain values.
+    """Inspect a module and return the findings as JSON values.
 
     Parameters
     ----------
     module
-        Anything.
+        The file's contents, which need not be valid WebAssembly.
 
     Returns
     -------
     dict
-        With ``accepted``, ``program`` and ``bytes``; then what the module has, or ``refusal``.
+        ``accepted``, ``program`` and ``bytes``, plus either the module's properties or ``refusal``.
     """
     from noria._core import INSTRUMENTER_VERSION, InvalidProgram, instrument
-    from noria._core import inspect as look
+    from noria._core import inspect as inspect_module
     from noria.work.ids import program_id
 
     start: dict[str, Any] = {"accepted": True, "program": program_id(module).hex(), "bytes": len(module)}
     try:
-        info = look(module)
+        info = inspect_module(module)
         instrumented = len(instrument(module))
     except InvalidProgram as error:
         kind, message = error.args
@@ -258,29 +254,29 @@ def _print(path: Path, found: dict[str, Any]) -> None:
     if not found["accepted"]:
         refusal = found["refusal"]
         row("refused", f"{refusal['message']} [{refusal['kind']}]")
-        row("what to do", refusal["advice"])
+        row("remedy", refusal["advice"])
         return
     row("code", f"{found['functions']:,} functions, {found['instructions']:,} instructions")
     row(
         "instrumented",
-        f"{found['instrumented_bytes']:,} bytes, rules of version {found['instrumenter_version']}",
+        f"{found['instrumented_bytes']:,} bytes, instrumenter version {found['instrumenter_version']}",
     )
     row("memory", _memory(found["memory_bytes"], found["memory_bytes_max"]))
-    row("features", ", ".join(found["features"]).replace("_", " ") or "none beyond the basic ones")
+    row("features", ", ".join(found["features"]).replace("_", " ") or "baseline only")
     row(
         "imports",
         ", ".join(name.removeprefix("wasi_snapshot_preview1.") for name in found["imports"]) or "none",
     )
     row("exports", ", ".join(found["exports"][:20]) + (" …" if len(found["exports"]) > 20 else "") or "none")
     if found["initial_beyond_limit"]:
-        row("profile", "accepted, but its first memory or table is too large: every run ends with status 3")
+        row("profile", "accepted, but its initial memory or table is too large: every run ends with status 3")
     elif not found["command"]:
         row("profile", "accepted, but not a command (no _start): `noria run` cannot run it")
     else:
-        row("profile", "accepted: `noria run` runs it")
+        row("profile", "accepted: ready for `noria run`")
 
 
 def _memory(size: int | None, most: int | None) -> str:
     if size is None:
         return "none"
-    return f"{size:,} bytes at the start, {'1 GiB' if most is None else f'{most:,} bytes'} at most"
+    return f"{size:,} bytes initially, {'1 GiB' if most is None else f'{most:,} bytes'} at most"

@@ -1,4 +1,4 @@
-"""What miners ask now: the registry's terms, and what each miner's node says when it is asked."""
+"""Miners' offers: their registered terms and live quotes from their nodes."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ if TYPE_CHECKING:
     from noria.network.transport import Transport
 
 PAGE: Final = 256
-"""Rows that the registry tells at a time."""
+"""Registry rows read per call."""
 MINERS_MAX: Final = 4_096
 ASKED_MAX: Final = 64
-"""Miners whose nodes are asked."""
+"""Most miners queried for a live quote."""
 QUOTE_SECONDS: Final = 5.0
 SEED_BYTES: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What a miner asks.
+    """A miner's offer.
 
     Attributes
     ----------
     terms
-        As registered: this is what it is drawn and paid by.
+        The registered terms, which determine draws and payment.
     quote
-        What its node says; None if it was not reached.
+        The live quote from the miner's node, or None if unavailable.
     problem
-        Why it was not.
+        The reason why the quote is unavailable, or an empty string.
     """
 
     terms: MinerTerms
@@ -55,7 +55,7 @@ async def read_miners(access: ChainAccess) -> list[MinerTerms]:
 
     count = int.from_bytes(await access.call(MINER_REGISTRY, registry_call("count()")), "big")
     found: list[Address] = []
-    # Places of miners that have left are empty.
+    # Miners that have left leave empty rows.
     for first in range(0, 2 * MINERS_MAX, PAGE):
         if len(found) >= min(count, MINERS_MAX):
             break
@@ -68,7 +68,7 @@ async def read_miners(access: ChainAccess) -> list[MinerTerms]:
 
 
 async def read_offers(access: RpcAccess, *, ask: bool = True) -> list[Offer]:
-    """Return what all miners ask; their nodes are asked, too, unless that is not wanted."""
+    """Return every miner's offer, with live quotes if `ask` is true."""
     terms = await read_miners(access)
     if not ask or not terms:
         return [Offer(each, None, "") for each in terms]
@@ -99,9 +99,9 @@ async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Of
             contact = await access.contact(terms.miner)
             if contact is None or not contact.addresses:
                 return Offer(terms, None, "no address of it is known")
-            link = Connection(transport, work_protocol(access.genesis_root).name)
-            await link.connect(contact)
-            quote = await link.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
+            connection = Connection(transport, work_protocol(access.genesis_root).name)
+            await connection.connect(contact)
+            quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
     except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:

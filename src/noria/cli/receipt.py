@@ -1,4 +1,4 @@
-"""``noria receipt``: what shows, without a node, that miners ran a unit."""
+"""``noria receipt``: offline verification of receipt files."""
 
 from __future__ import annotations
 
@@ -14,40 +14,41 @@ from noria.cli.node_access import JsonOption
 if TYPE_CHECKING:
     from noria.client.receipt_files import CheckedFile
 
-app = typer.Typer(help="Receipts of units, checked offline.", no_args_is_help=True)
-
-
-@app.callback()
-def receipt() -> None:
-    """Receipts of units that miners have run, checked offline."""
+app = typer.Typer(help="Verify miners' receipts offline.", no_args_is_help=True)
 
 
 @app.command(
     "verify", epilog=examples("noria receipt verify receipt.json", "noria receipt verify *.json --json")
 )
 def verify(
-    files: Annotated[list[Path], typer.Argument(help="Receipts, as `future.receipt.save` writes them.")],
+    files: Annotated[
+        list[Path],
+        typer.Argument(help="Receipt files from `noria job run --receipts` or `future.receipt.save`."),
+    ],
     json_output: JsonOption = False,
 ) -> None:
-    """Check everything that receipts say: names, signatures, seals, paths to approved batches.
+    """Verify receipt files without a node.
 
-    It needs no node. It shows who signed that the unit ended so; that this is *right* is shown by running it
-    again, or by several miners who say the same. At the first file that does not hold the exit code is 1.
+    Checks the ids, signatures, result commitments and Merkle paths to approved batches. Stops with exit code
+    1 at the first invalid file.
+
+    A valid receipt proves which miners signed a result. Evidence that the result is *correct* comes from
+    running the unit again, or from the agreement of several miners.
     """
     from noria.client.receipt_files import verify_receipt_file
 
     for file in files:
         checked = verify_receipt_file(file)
         if json_output:
-            print(json.dumps({"file": str(file), **described(checked)}))
+            print(json.dumps({"file": str(file), **receipt_values(checked)}))
         else:
-            print(f"{file}: holds")
+            print(f"{file}: valid")
             for line in _lines(checked):
                 print(f"  {line}")
 
 
-def described(checked: CheckedFile) -> dict[str, Any]:
-    """Say in plain values what a receipt file shows."""
+def receipt_values(checked: CheckedFile) -> dict[str, Any]:
+    """Return a verified receipt file's contents as JSON values."""
     from noria.primitives.addresses import checksum_address
 
     return {
@@ -80,6 +81,6 @@ def described(checked: CheckedFile) -> dict[str, Any]:
 def _lines(checked: CheckedFile) -> list[str]:
     from noria.work.results import printable
 
-    called = f"a call of {checked.function}, as the requester says" if checked.function else ""
-    where = f"job {checked.job} on the chain 0x{checked.genesis_root.hex()}"
+    called = f"function {checked.function} (according to the requester)" if checked.function else ""
+    where = f"job {checked.job} on chain 0x{checked.genesis_root.hex()}"
     return [printable(line) for line in (where, called, *checked.lines()) if line]

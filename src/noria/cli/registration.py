@@ -1,4 +1,4 @@
-"""Calls of the registry of miners, for all commands that make them."""
+"""Call data and queries for the miner registry contract."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ if TYPE_CHECKING:
     from noria.primitives.types import Address, Hash32
 
 CAPACITY_MAX: Final = 2**96 - 1
-"""Fuel per epoch: the registry has so many bits for the sum of all miners' capacities."""
+"""Highest capacity, in fuel per epoch. The registry stores the sum of all capacities in 96 bits."""
 _MINER: Final = "(uint256,bytes32,bytes16," + "uint256," * 10 + "bytes)"
 
 
 @dataclass(frozen=True, slots=True)
 class Bond:
-    """A registered miner's money.
+    """A registered miner's bond.
 
     Attributes
     ----------
     wei
-        What counts.
+        The active bond, in wei.
     unbonding
-        Wei that are on their way out.
+        The amount being unbonded, in wei.
     free_epoch
-        First epoch in which they can be withdrawn; 0 if there are none.
+        First epoch in which that amount can be withdrawn, or 0 if nothing is being unbonded.
     """
 
     wei: int
@@ -35,7 +35,7 @@ class Bond:
 
 
 async def read_bond(access: ChainAccess, miner: Address) -> Bond | None:
-    """Return a miner's bond; None where it is not registered."""
+    """Return a miner's bond, or None if the miner is not registered."""
     from eth_abi.abi import decode
 
     from noria.execution.system_contracts import MINER_REGISTRY
@@ -47,22 +47,22 @@ async def read_bond(access: ChainAccess, miner: Address) -> Bond | None:
 def register_call(
     genesis_root: Hash32, account: Address, key: BlsSecretKey, peer: str, capacity: int, ask_price: int
 ) -> bytes:
-    """Register a miner; the transaction's value is its bond.
+    """Encode the call that registers a miner. The transaction's value is the bond.
 
     Parameters
     ----------
     genesis_root
-        Of the chain.
+        Root that binds the proof of possession to one chain.
     account
-        The miner, who sends the transaction.
+        The miner's address, which must send the transaction.
     key
-        Its BLS key, whose possession is proven.
+        The miner's BLS key, which signs the proof of possession.
     peer
-        Name of its node among peers.
+        Peer id of the miner's node.
     capacity
-        Fuel per epoch for which it stands ready.
+        Fuel offered per epoch.
     ask_price
-        Wei per fuel, at least.
+        The miner's price, in wei per fuel.
     """
     from noria.execution.genesis import possession_message
 
@@ -78,22 +78,22 @@ def register_call(
 
 
 def update_call(peer: str, capacity: int, ask_price: int) -> bytes:
-    """Change a miner's terms; once an epoch, of which registration is one."""
+    """Encode an update of a miner's terms. The limit is one change per epoch, including registration."""
     return registry_call("update(bytes,uint256,uint256)", peer.encode(), capacity, ask_price)
 
 
 def unbond_call(wei: int) -> bytes:
-    """Begin to take bond out."""
+    """Encode the call that starts unbonding an amount."""
     return registry_call("unbond(uint256)", wei)
 
 
 def withdraw_call(account: Address) -> bytes:
-    """Pay out what has been unbonded for long enough."""
+    """Encode the call that withdraws funds after the unbonding period."""
     return registry_call("withdraw(address)", account)
 
 
 def registry_call(signature: str, *values: object) -> bytes:
-    """Return the input of a call of the registry, by a signature such as ``withdraw(address)``."""
+    """Encode a registry call from a signature such as ``withdraw(address)``."""
     from eth_abi.abi import encode
 
     from noria.primitives.hashes import keccak256

@@ -1,4 +1,4 @@
-"""``noria run``: a WebAssembly program or a Python script in the sandbox of this machine."""
+"""``noria run``: runs a WebAssembly program or a Python script in the local sandbox."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
-from noria.cli.inputs.reading import DecimalOption, EncodingOption, TextOption, reading_of
+from noria.cli.inputs.reading import MAP_HELP, DecimalOption, EncodingOption, TextOption, parse_input_format
 from noria.primitives.types import FUEL_MAX
 
 EXAMPLES: Final = examples(
@@ -25,7 +25,7 @@ MAGIC: Final = b"\0asm"
 
 def run(
     target: Annotated[
-        Path, typer.Argument(help="A WebAssembly program (WASI command) or a Python script.", metavar="FILE")
+        Path, typer.Argument(help="Python script or WebAssembly program (WASI command).", metavar="FILE")
     ],
     input_file: Annotated[
         str | None,
@@ -33,13 +33,13 @@ def run(
             "--input",
             "-i",
             metavar="FILE",
-            help="What a program reads from stdin; - is our own. Else nothing.",
+            help="Input file for a program; - for standard input. The input is empty by default.",
         ),
     ] = None,
     output: Annotated[
         Path | None,
         typer.Option(
-            "--output", "-o", metavar="FILE", help="Where the output goes; without it, to standard output."
+            "--output", "-o", metavar="FILE", help="Write output to this file instead of standard output."
         ),
     ] = None,
     map_file: Annotated[
@@ -48,101 +48,100 @@ def run(
             "--map",
             "-m",
             metavar="FILE",
-            help="Call a script's function once for each line of JSON, element of a JSON array, or row of a "
-            "CSV or TSV table. An array holds positional arguments, an object or a table's header names "
-            "them, anything else is one argument. - is standard input.",
+            help=MAP_HELP,
         ),
     ] = None,
     function: Annotated[
-        str, typer.Option("--function", "-f", metavar="NAME", help="Which function of a script to call.")
+        str, typer.Option("--function", "-f", metavar="NAME", help="Script function to call.")
     ] = "main",
     fuel: Annotated[
-        str, typer.Option(metavar="N", help="Most fuel for a program or for one call, like 2000000 or 2e9.")
+        str, typer.Option(metavar="N", help="Fuel limit per run or call, such as 2000000 or 2e9.")
     ] = DEFAULT_FUEL,
     seconds: Annotated[
         float,
-        typer.Option(
-            min=0.1, max=86_400 * 7, help="Longest time for a program or for one call, by the clock."
-        ),
+        typer.Option(min=0.1, max=86_400 * 7, help="Wall-clock limit per run or call, in seconds."),
     ] = 3600.0,
     workers: Annotated[
         int,
-        typer.Option("--workers", "-j", min=0, max=256, help="Calls at once with --map; 0: one per core."),
+        typer.Option(
+            "--workers", "-j", min=0, max=256, help="Parallel calls with --map; 0 means one per core."
+        ),
     ] = 0,
     json_output: Annotated[
         bool,
-        typer.Option(
-            "--json", help="Print one JSON object that tells all about a program's or script's run."
-        ),
+        typer.Option("--json", help="Print a full report of the run as one JSON object."),
     ] = False,
     encoding: EncodingOption = None,
     text: TextOption = None,
     decimal: DecimalOption = None,
 ) -> None:
-    """Run a WebAssembly program or a Python script in the sandbox: no network, no clock, metered in fuel.
+    """Run a Python script or a WebAssembly program locally.
 
-    Output and results go to standard output, the log and a summary to standard error.
+    The sandbox meters the code in fuel and gives it no network or real clock. Results go to standard output;
+    the log and a summary go to standard error.
 
-    With `--map`, each input gives one line of output: `line`, `result` or `error` (`type`, `message`,
-    `traceback`), `fuel`, `unit`, and `log` if the call wrote one. After an interruption, run the same command
-    again: with `--output` it goes on where it stopped.
+    With `--map`, each input produces one line of JSON: `line`, `result` or `error` (`type`, `message`,
+    `traceback`), `fuel`, `unit`, and `log` if the call printed anything. With `--output`, repeat the command
+    to resume an interrupted run.
 
-    **Exit codes**: 0 all is well; 1 it could not be done, or a script or one of the lines failed; 2 the
-    command line is wrong; 130 interrupted. Of a unit that did not end well: 11 failed, 12 out of fuel, 13 too
-    large at the start, 14 stack limit, 15 output limit.
+    **Exit codes**: 0 success; 1 the command, the script or an input failed; 2 usage error; 11 the program
+    failed; 12 out of fuel; 13 initial memory or table too large; 14 stack limit; 15 output limit; 130
+    interrupted.
     """
-    from noria.cli.units import Limits
+    from noria.cli.units import UnitLimits
 
-    limits = Limits(parse_fuel(fuel), seconds)
-    reading = reading_of(map_file, encoding, text, decimal)
+    limits = UnitLimits(parse_fuel(fuel), seconds)
+    input_format = parse_input_format(map_file, encoding, text, decimal)
     if is_program(target):
         for given, option in ((map_file is not None, "--map"), (function != "main", "--function")):
             if given:
                 raise BadArgument(
-                    f"{option} is for Python scripts, and {target} is WebAssembly: leave it out"
+                    f"{option} is for Python scripts, but {target} is WebAssembly: remove the option"
                 )
         from noria.cli.run_program import run_program
 
         run_program(target, input_file, output, limits, as_json=json_output)
         return
     if input_file is not None:
-        raise BadArgument("--input is for WebAssembly programs: give a script its arguments with --map")
+        raise BadArgument("--input is for WebAssembly programs: pass arguments to a script with --map")
     if map_file is None:
         from noria.cli.run_script import run_script
 
         run_script(target, function, output, limits, as_json=json_output)
         return
     if json_output:
-        raise BadArgument("--map writes JSON lines anyway: leave out --json")
+        raise BadArgument("--map already writes JSON lines: remove --json")
     from noria.cli.run_map import run_map
 
-    run_map(target, function, map_file, output, limits, workers, reading)
+    run_map(target, function, map_file, output, limits, workers, input_format)
 
 
-def parse_fuel(text: str, option: str = "--fuel", most: int = FUEL_MAX) -> int:
-    """Read an amount of fuel: a whole number, with ``_`` between digits or an exponent if one likes.
+def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX) -> int:
+    """Parse an amount of fuel, such as ``2000000``, ``2_000_000`` or ``2e6``.
 
     Raises
     ------
     BadArgument
-        If it is none, or more than `most`, which is what any unit can use.
+        If the text is not a whole number from 1 to `maximum`.
     """
     try:
         number = Decimal(text.strip())
         whole = int(number) if number.is_finite() and number.adjusted() < 30 else -1
     except InvalidOperation:
         number, whole = Decimal(0), -1
-    if whole != number or not 1 <= whole <= most:
-        raise BadArgument(f"{option} {text} is not a whole number from 1 to {most}, like 2000000 or 2e9")
+    if whole != number or not 1 <= whole <= maximum:
+        raise BadArgument(
+            f"{option} {text} is not a whole number from 1 to {maximum}, such as 2000000 or 2e9"
+        )
     return whole
 
 
 def is_program(target: Path) -> bool:
-    """Tell a program from a script by what is in it, not by what it is called."""
+    """Return whether a file is WebAssembly rather than Python. Its magic bytes override its suffix."""
     if target.is_dir():
-        raise BadArgument(f"{target} is a folder: name a WebAssembly program or a Python script")
+        raise BadArgument(f"{target} is a folder: pass a WebAssembly program or a Python script")
     if target.exists() and not target.is_file():
-        raise BadArgument(f"{target} is no regular file: it is read more than once")
+        raise BadArgument(f"{target} is not a regular file and cannot be read twice: save it to a file")
     with target.open("rb") as stream:
         start = stream.read(4)
     if start == MAGIC or target.suffix == ".wasm":
@@ -150,6 +149,8 @@ def is_program(target: Path) -> bool:
     if target.suffix in (".py", ".pyw"):
         return False
     hint = (
-        "compile the text format with wat2wasm" if target.suffix == ".wat" else "call a script something.py"
+        "compile the text format with wat2wasm"
+        if target.suffix == ".wat"
+        else "a script's name must end in .py"
     )
     raise BadArgument(f"{target} is neither a WebAssembly program nor a Python script: {hint}")

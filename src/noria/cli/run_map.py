@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from noria.cli.errors import EXIT_FAILURE, BadArgument, CommandError, one_line
+from noria.cli.inputs.errors import InputError, MalformedLine
 from noria.cli.inputs.json_values import Arguments
-from noria.cli.inputs.parameters import Parameters, read_parameters
-from noria.cli.inputs.problems import InputProblem, MalformedLine
-from noria.cli.inputs.reading import AS_IT_IS, Inputs, Reading, open_inputs
-from noria.cli.map_results import FileResults, Results, StreamResults
-from noria.cli.run_script import Answer, python_runtime, read_function, report_of, unit_of
-from noria.cli.units import REFRESH_SECONDS, STDIO, Display, Limits
+from noria.cli.inputs.parameters import FunctionParameters, read_parameters
+from noria.cli.inputs.reading import AUTO_FORMAT, InputFormat, Inputs, open_inputs
+from noria.cli.map_results import FileResults, ResultWriter, StreamResults
+from noria.cli.run_script import CallResult, python_runtime, read_function, report_of, unit_of
+from noria.cli.units import REFRESH_SECONDS, STDIO, ProgressDisplay, UnitLimits
 
 if TYPE_CHECKING:
     from noria.work.ids import UnitId
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from noria.work.workers import ProgramSource, WorkerPool
 
 IN_FLIGHT_BYTES: Final = 256 << 20
-"""Most bytes of input of the calls that wait or run."""
+"""Limit on the total input size of queued and running calls."""
 IN_FLIGHT_PER_WORKER: Final = 8
 
 
 @dataclass(slots=True)
 class MapCounts:
-    """How a map is getting on."""
+    """Progress counters of a map."""
 
     lines: int = 0
     earlier: int = 0
@@ -57,9 +57,9 @@ def run_map(
     function: str,
     lines: str,
     output: Path | None,
-    limits: Limits,
+    limits: UnitLimits,
     workers: int,
-    reading: Reading = AS_IT_IS,
+    input_format: InputFormat = AUTO_FORMAT,
 ) -> None:
     """Call a function once for each line, and write a line of JSON for each.
 
@@ -76,135 +76,142 @@ def run_map(
     count = workers or len(os.sched_getaffinity(0))
 
     @contextmanager
-    def here() -> Iterator[LocalRunner]:
+    def local_runner() -> Iterator[LocalRunner]:
         with WorkerPool(count, cache=compiled_folder(), wall_seconds=limits.seconds) as pool:
             yield LocalRunner(pool, runtime, limits, IN_FLIGHT_PER_WORKER * count)
 
-    map_lines(path.name, called, here(), lines, output, read_parameters(path, function), reading)
+    map_lines(path.name, called, local_runner(), lines, output, read_parameters(path, function), input_format)
 
 
-class Runner(Protocol):
-    """Whoever runs the calls of a map: this machine, or miners."""
+class MapRunner(Protocol):
+    """Runs a map's calls, either locally or on miners."""
 
     @property
     def failures(self) -> tuple[type[Exception], ...]:
-        """What a call raises that could not be run, which says nothing about its result."""
+        """Exceptions which mean that a call could not run and so has no result."""
         ...
 
     @property
-    def room(self) -> int:
-        """Most calls that wait or run at any time."""
+    def in_flight_max(self) -> int:
+        """Most calls queued or running at once."""
         ...
 
-    def name(self, archive: bytes) -> UnitId:
-        """Return the name by which the result of a call is known again."""
+    def unit_id(self, archive: bytes) -> UnitId:
+        """Return the unit id that identifies the call in the results file."""
         ...
 
-    def start(self, archive: bytes) -> Future[Answer]:
-        """Begin a call."""
+    def start(self, archive: bytes) -> Future[CallResult]:
+        """Start a call."""
         ...
 
-    def report(self, answer: Answer, future: Future[Answer]) -> dict[str, Any]:
-        """Say all about a call that has ended, in plain values; ``fuel`` among them."""
+    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
+        """Return a finished call's result record, which includes ``fuel``."""
         ...
 
-    def show(self, display: Display, done: int, note: str) -> None:
-        """Show how far things are."""
+    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+        """Update the progress display."""
         ...
 
 
 class LocalRunner:
-    """Runs calls on this machine.
+    """Runs a map's calls on this machine.
 
     Parameters
     ----------
-    pool, runtime, limits
-        Who runs what, and how much each call may use.
-    room
-        Most calls that wait or run at any time.
+    pool
+        Worker processes that run the units.
+    runtime
+        The installed Python runtime.
+    limits
+        Fuel and time limits per call.
+    in_flight_max
+        Most calls queued or running at once.
     """
 
-    def __init__(self, pool: WorkerPool, runtime: ProgramSource, limits: Limits, room: int) -> None:
+    def __init__(
+        self, pool: WorkerPool, runtime: ProgramSource, limits: UnitLimits, in_flight_max: int
+    ) -> None:
         from noria.work.workers import MachineFailure
 
         self._pool, self._runtime, self._limits = pool, runtime, limits
-        self.room = room
+        self.in_flight_max = in_flight_max
         self.failures = (MachineFailure,)
 
-    def name(self, archive: bytes) -> UnitId:
-        """Return the name of the unit."""
+    def unit_id(self, archive: bytes) -> UnitId:
+        """Return the unit's id."""
         from noria.work.ids import blob_id, unit_id
 
         return unit_id(self._runtime.id, blob_id(archive), self._limits.fuel)
 
-    def start(self, archive: bytes) -> Future[Answer]:
+    def start(self, archive: bytes) -> Future[CallResult]:
         """Queue the unit."""
         return self._pool.put(unit_of(self._runtime, archive, self._limits.fuel))
 
-    def report(self, answer: Answer, future: Future[Answer]) -> dict[str, Any]:
-        """Say what is the same on every machine."""
+    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
+        """Return the call's result record, which is identical on every machine."""
         from noria.work.workers import UnitFuture
 
         assert isinstance(future, UnitFuture)
         return report_of(answer, future)
 
-    def show(self, display: Display, done: int, note: str) -> None:
-        """Show the units, or the compilation."""
+    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+        """Show the progress of the compilation or of the units."""
         display.show(self._pool, done, note)
 
 
 def map_lines(
     title: str,
     called: ScriptFunction,
-    opened: AbstractContextManager[Runner],
+    opened: AbstractContextManager[MapRunner],
     lines: str | None,
     output: Path | None,
-    parameters: Parameters | None = None,
-    reading: Reading = AS_IT_IS,
+    parameters: FunctionParameters | None = None,
+    input_format: InputFormat = AUTO_FORMAT,
 ) -> MapCounts:
-    """Call a function once for each line, wherever it runs, and write a line of JSON for each.
+    """Call a function once per input on any runner, and write one line of JSON per call.
 
     Parameters
     ----------
     title
-        Of the display.
+        Label of the progress bar.
     called
-        The function.
+        The script function to call.
     opened
-        Opens whoever runs the calls, after files were found to be usable.
-    lines, output
-        Where the calls come from, one without arguments if left out; and where their results go, standard
-        output if left out.
+        Context manager for the runner, entered only after the input and output files are open.
+    lines
+        The input file, ``-`` for standard input, or None for one call without arguments.
+    output
+        The results file, or None for standard output.
     parameters
-        What the function takes, if that is known: a table's columns are compared with them.
-    reading
-        What the user says about the form of the inputs.
+        The function's parameters, if known. A table's columns are matched against them.
+    input_format
+        The user's format options for the input.
 
     Returns
     -------
     MapCounts
-        Of lines and fuel.
+        The final counts of lines and fuel.
 
     Raises
     ------
     CommandError
-        If a line failed, or could not be run.
+        If a line failed or could not run.
     """
     counts = MapCounts()
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
-        raise BadArgument(f"--map and --output are both {output}: name another file for the results")
-    with open_inputs(lines, parameters, reading) as inputs, _results(output) as results:
+        raise BadArgument(f"--map and --output are both {output}: choose another file for the results")
+    with open_inputs(lines, parameters, input_format) as inputs, _results(output) as results:
         try:
             with (
                 opened as runner,
-                # Results that go to the terminal show by themselves how far things are.
-                Display(
-                    title, inputs.total, is_wanted=output is not None or not sys.stdout.isatty()
+                # Results printed to the terminal already show the progress.
+                ProgressDisplay(
+                    title, inputs.total, is_enabled=output is not None or not sys.stdout.isatty()
                 ) as display,
             ):
                 _Map(called, runner, results, counts, display).run(inputs)
         except KeyboardInterrupt:
-            again = "; run the same command again to go on" if isinstance(results, FileResults) else ""
+            again = "; run the same command again to resume" if isinstance(results, FileResults) else ""
             print(f"interrupted: {counts}{again}", file=sys.stderr)
             raise
         results.finish()
@@ -212,12 +219,12 @@ def map_lines(
     if counts.not_run:
         raise CommandError(f"{counts.not_run} lines could not be run: run the same command again")
     if counts.failed:
-        raise LinesFailed(f"{counts.failed} of {counts.lines} lines failed: see their error in the results")
+        raise LinesFailed(f"{counts.failed} of {counts.lines} lines failed: see the errors in the results")
     return counts
 
 
 class LinesFailed(CommandError):
-    """Some calls have no result; the results tell why."""
+    """Some calls failed. Their records contain the errors."""
 
     exit_code = EXIT_FAILURE
 
@@ -228,36 +235,39 @@ class _Map:
     def __init__(
         self,
         called: ScriptFunction,
-        runner: Runner,
-        results: Results,
+        runner: MapRunner,
+        results: ResultWriter,
         counts: MapCounts,
-        display: Display,
+        display: ProgressDisplay,
     ) -> None:
         self.called, self.runner = called, runner
         self.results, self.counts, self.display = results, counts, display
-        self.in_flight: dict[Future[Answer], tuple[int, int]] = {}
+        self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
         self.bytes_in_flight = 0
 
     def run(self, inputs: Inputs) -> None:
-        """Start calls as there is room for them, and write their results as they end."""
+        """Start calls up to the in-flight limits, and write results as calls finish."""
         try:
             try:
                 for line, arguments in inputs.calls:
                     self.counts.lines += 1
                     self.start(line, arguments)
-                    while len(self.in_flight) >= self.runner.room or self.bytes_in_flight > IN_FLIGHT_BYTES:
+                    while (
+                        len(self.in_flight) >= self.runner.in_flight_max
+                        or self.bytes_in_flight > IN_FLIGHT_BYTES
+                    ):
                         self.collect()
-            except InputProblem:
-                # The calls before the place where the input cannot be read are right.
+            except InputError:
+                # The calls before the unreadable part of the input are still valid.
                 self.collect_all()
                 raise
             self.collect_all()
         except KeyboardInterrupt:
-            self.write_ended()
+            self.write_finished()
             raise
 
     def start(self, line: int, arguments: Arguments | MalformedLine) -> None:
-        """Begin the call of a line, unless its result is there already."""
+        """Start a line's call, unless an earlier run recorded its result."""
         from noria.work.archive import ArchiveTooLarge
         from noria.work.guest.kinds import UnencodableValue
 
@@ -266,7 +276,7 @@ class _Map:
                 raise arguments
             archive = self.called.call(*arguments)
         except (MalformedLine, UnencodableValue, ArchiveTooLarge) as error:
-            if self.results.found(line, ""):
+            if self.results.lookup(line, ""):
                 self.counts.earlier += 1
             else:
                 failure = {"type": type(error).__name__, "message": one_line(str(error))}
@@ -274,7 +284,7 @@ class _Map:
             self.counts.finished += 1
             self.counts.failed += 1
             return
-        earlier = self.results.found(line, self.runner.name(archive).hex())
+        earlier = self.results.lookup(line, self.runner.unit_id(archive).hex())
         if earlier is not None:
             self.counts.finished += 1
             self.counts.earlier += 1
@@ -285,27 +295,27 @@ class _Map:
         self.bytes_in_flight += len(archive)
 
     def collect_all(self) -> None:
-        """Wait for all calls to end, and write their results."""
+        """Wait for all calls to finish, and write their results."""
         while self.in_flight:
             self.collect()
 
     def collect(self) -> None:
-        """Wait a little for calls to end, and write their results."""
+        """Wait up to one refresh interval for calls to finish, and write their results."""
         wait(self.in_flight, REFRESH_SECONDS, FIRST_COMPLETED)
-        self.write_ended()
+        self.write_finished()
         total = f"{self.counts.finished:,} lines, {self.counts.failed:,} failed"
         self.runner.show(self.display, self.counts.finished, total)
 
-    def write_ended(self) -> None:
-        """Write the results of the calls that have ended."""
+    def write_finished(self) -> None:
+        """Write the results of finished calls."""
         for future in [future for future in self.in_flight if future.done()]:
-            # Out of the list first: an interruption in between must not write a result twice.
+            # Remove the call first, so that an interrupt cannot cause its result to be written twice.
             line, size = self.in_flight.pop(future)
             self.bytes_in_flight -= size
             try:
                 answer = future.result()
             except self.runner.failures as error:
-                # No result: another run may have more luck.
+                # Record nothing, so that the next run retries the line.
                 self.counts.not_run += 1
                 print(f"line {line} was not run: {one_line(str(error.args[-1]))}", file=sys.stderr)
                 continue

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 from noria.cli.errors import BadArgument
 from noria.cli.units import (
     ADVICE,
-    ENDINGS,
-    Display,
-    Limits,
+    STATUS_NAMES,
+    ProgressDisplay,
+    UnitLimits,
     UnitNotOk,
     await_unit,
     read_input,
@@ -31,16 +31,16 @@ INPUT_BYTES_MAX: Final = 256 << 20
 
 
 def run_program(
-    path: Path, input_file: str | None, output: Path | None, limits: Limits, *, as_json: bool
+    path: Path, input_file: str | None, output: Path | None, limits: UnitLimits, *, as_json: bool
 ) -> None:
     """Run a program once and write its output.
 
     Raises
     ------
     UnitNotOk
-        If it ended with another status than ok.
+        If the unit's status is not ok.
     InvalidProgram, MachineFailure, CacheFailure
-        If it did not run.
+        If the program could not run.
     """
     from noria.work.folders import compiled_folder
     from noria.work.ids import program_id
@@ -52,7 +52,7 @@ def run_program(
     with writer(output) as write:
         with (
             WorkerPool(1, cache=compiled_folder(), wall_seconds=limits.seconds) as pool,
-            Display(path.name) as display,
+            ProgressDisplay(path.name) as display,
         ):
             future = pool.submit(source, given, limits.fuel)
             outcome = await_unit(future, pool, display)
@@ -66,17 +66,17 @@ def run_program(
     if outcome.status != Status.OK:
         status = outcome.status
         raise UnitNotOk(
-            status, f"{path.name} ended with status {status:d} ({ENDINGS[status]}): {ADVICE[status]}"
+            status, f"{path.name} ended with status {status:d} ({STATUS_NAMES[status]}): {ADVICE[status]}"
         )
 
 
 def read_module(path: Path) -> bytes:
-    """Read a module, which may be as long as the sandbox takes."""
+    """Read a module of at most `MODULE_BYTES_MAX` bytes."""
     with path.open("rb") as stream:
         module = stream.read(MODULE_BYTES_MAX + 1)
     if len(module) > MODULE_BYTES_MAX:
         raise BadArgument(
-            f"{path} is longer than {MODULE_BYTES_MAX} bytes, which no program is: name another file"
+            f"{path} exceeds the program size limit of {MODULE_BYTES_MAX} bytes: pass a smaller module"
         )
     return module
 
@@ -86,7 +86,7 @@ def _report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: bool)
     assert record is not None
     report: dict[str, Any] = {
         "status": int(outcome.status),
-        "ending": ENDINGS[outcome.status],
+        "ending": STATUS_NAMES[outcome.status],
         "fuel": outcome.fuel,
         "seconds": round(outcome.seconds, 6),
         "program": future.program.id.hex(),
@@ -99,7 +99,7 @@ def _report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: bool)
 
 
 def output_fields(output: bytes) -> dict[str, str]:
-    """Say an output in JSON: as text if it is some."""
+    """Return the JSON field for an output: text if it is UTF-8, otherwise base64."""
     try:
         return {"output": output.decode()}
     except UnicodeDecodeError:

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 from noria.cli.errors import CommandError, one_line
 from noria.cli.units import (
     ADVICE,
-    ENDINGS,
-    Display,
-    Limits,
+    STATUS_NAMES,
+    ProgressDisplay,
+    UnitLimits,
     UnitNotOk,
     await_unit,
     show_log,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class CallFailure:
-    """Why a call has no result."""
+    """The error of a failed call."""
 
     type: str
     message: str
@@ -37,21 +37,21 @@ class CallFailure:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """What came of one call: a result, which may be None, or a failure."""
+class CallResult:
+    """The outcome of one call: a result, which may be None, or a failure."""
 
     result: Any
     failure: CallFailure | None
     log: str
 
 
-def run_script(path: Path, function: str, output: Path | None, limits: Limits, *, as_json: bool) -> None:
-    """Call a function without arguments; what it returns is the output, what it prints the log.
+def run_script(path: Path, function: str, output: Path | None, limits: UnitLimits, *, as_json: bool) -> None:
+    """Call a function without arguments. Its return value is the output and its printed text is the log.
 
     Raises
     ------
     CommandError
-        If it raised an exception, or the unit ended with another status than ok.
+        If the function raised an exception, or the unit's status is not ok.
     """
     from noria.work.folders import compiled_folder
     from noria.work.workers import WorkerPool
@@ -61,7 +61,7 @@ def run_script(path: Path, function: str, output: Path | None, limits: Limits, *
     with writer(output) as write:
         with (
             WorkerPool(1, cache=compiled_folder(), wall_seconds=limits.seconds) as pool,
-            Display(path.name) as display,
+            ProgressDisplay(path.name) as display,
         ):
             future = pool.put(unit_of(runtime, called.call((), {}), limits.fuel))
             answer = await_unit(future, pool, display)
@@ -77,7 +77,7 @@ def run_script(path: Path, function: str, output: Path | None, limits: Limits, *
             show_log(answer.failure.traceback.encode(errors="backslashreplace"))
         ending = summary(record.status, record.fuel, record.seconds)
         if answer.failure is not None and record.status == Status.OK:
-            ending = ending.replace(ENDINGS[Status.OK], "raised an exception", 1)
+            ending = ending.replace(STATUS_NAMES[Status.OK], "raised an exception", 1)
         print(ending, file=sys.stderr)
     if answer.failure is not None:
         message = ": ".join(filter(None, (path.name, answer.failure.type, one_line(answer.failure.message))))
@@ -85,7 +85,7 @@ def run_script(path: Path, function: str, output: Path | None, limits: Limits, *
 
 
 def read_function(path: Path, function: str) -> ScriptFunction:
-    """Read a script, which is not executed here, and choose its function."""
+    """Read a script without executing it, and select a function."""
     from noria.work.scripts import read_script
 
     return read_script(path).function(function)
@@ -100,26 +100,28 @@ def python_runtime() -> ProgramSource:
     return ProgramSource(runtime.program_id, runtime.path)
 
 
-def unit_of(runtime: ProgramSource, archive: bytes, fuel: int) -> UnitFuture[Answer]:
-    """Make the unit of one call; its result tells a failed call like any other."""
+def unit_of(runtime: ProgramSource, archive: bytes, fuel: int) -> UnitFuture[CallResult]:
+    """Create the unit for one call. A failed call resolves to a `CallResult` instead of raising."""
     from noria.work.workers import UnitFuture
 
-    return UnitFuture(runtime, archive, fuel, conclude)
+    return UnitFuture(runtime, archive, fuel, decode_outcome)
 
 
-def conclude(outcome: Outcome) -> Answer:
-    """Make an answer of how a unit ended."""
+def decode_outcome(outcome: Outcome) -> CallResult:
+    """Decode a unit's outcome into a result or a failure."""
     from noria.work.functions import RemoteError, RemoteTraceback, decode_result
 
     log = outcome.log.decode(errors="replace")
     if outcome.status != Status.OK:
         name = outcome.status.name.title().replace("_", "")
-        return Answer(None, CallFailure(name, f"{ENDINGS[outcome.status]}: {ADVICE[outcome.status]}"), log)
+        return CallResult(
+            None, CallFailure(name, f"{STATUS_NAMES[outcome.status]}: {ADVICE[outcome.status]}"), log
+        )
     try:
-        return Answer(json.loads(decode_result(outcome.output)), None, log)
+        return CallResult(json.loads(decode_result(outcome.output)), None, log)
     except RemoteError as error:
         if error.kind == "builtins:SystemExit" and error.message in ("", "None", "0"):
-            return Answer(None, None, log)
+            return CallResult(None, None, log)
         kind, message, cause = (
             error.kind.removeprefix("builtins:").replace(":", "."),
             error.message,
@@ -130,18 +132,18 @@ def conclude(outcome: Outcome) -> Answer:
         if not type(error).__module__.startswith(("builtins", "noria.")):
             kind = f"{type(error).__module__}.{kind}"
     traceback = cause.text if isinstance(cause, RemoteTraceback) else None
-    return Answer(None, CallFailure(kind, message, traceback), log)
+    return CallResult(None, CallFailure(kind, message, traceback), log)
 
 
-def report_of(answer: Answer, future: UnitFuture[Answer]) -> dict[str, Any]:
-    """Say all about a call that is the same on every machine, in plain values."""
+def report_of(answer: CallResult, future: UnitFuture[CallResult]) -> dict[str, Any]:
+    """Return a local call's result record, which is identical on every machine."""
     record = future.record
     assert record is not None
-    return described(answer, record.fuel, record.unit_id.hex())
+    return result_record(answer, record.fuel, record.unit_id.hex())
 
 
-def described(answer: Answer, fuel: int, unit: str) -> dict[str, Any]:
-    """Say in plain values how a call ended, what it burned, and by which name its unit is known again."""
+def result_record(answer: CallResult, fuel: int, unit: str) -> dict[str, Any]:
+    """Return a call's result or error, fuel, unit id and log as JSON values."""
     report: dict[str, Any] = {}
     if answer.failure is None:
         report["result"] = answer.result

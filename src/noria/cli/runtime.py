@@ -1,4 +1,4 @@
-"""``noria runtime``: the pinned programs that run other people's code."""
+"""``noria runtime``: commands for the pinned language runtimes."""
 
 from __future__ import annotations
 
@@ -17,15 +17,13 @@ from noria.cli.help import examples
 if TYPE_CHECKING:
     from noria.work.runtimes import Progress
 
-app = typer.Typer(
-    help="Pinned programs that run other people's code, such as Python functions.", no_args_is_help=True
-)
+app = typer.Typer(help="Manage language runtimes, such as Python.", no_args_is_help=True)
 
 WheelOption = Annotated[
     Path | None,
     typer.Option(
         "--wheel",
-        help="The package's file, instead of fetching it.",
+        help="Use this wheel instead of downloading the package.",
         exists=True,
         dir_okay=False,
         show_default=False,
@@ -33,16 +31,11 @@ WheelOption = Annotated[
 ]
 
 
-@app.callback()
-def runtime() -> None:
-    """Pinned programs that run other people's code, such as Python functions."""
-
-
 @app.command("list", epilog=examples("noria runtime list", "noria runtime list --json"))
 def list_runtimes(
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
-    """Show the runtimes: what they are, where they come from, and whether they are installed here."""
+    """List the runtimes, their sources and their installation state."""
     from noria.work.runtimes import NAMES, RuntimeDamaged, RuntimeMissing, installed, pinned
 
     rows = []
@@ -79,58 +72,66 @@ def list_runtimes(
 
 @app.command("install", epilog=examples("noria runtime install", "noria runtime install --wheel FILE.whl"))
 def install_runtime(
-    name: Annotated[str, typer.Argument(help="Which one.")] = "python",
+    name: Annotated[str, typer.Argument(help="Runtime name.")] = "python",
     wheel: WheelOption = None,
 ) -> None:
-    """Fetch a runtime's package, take the snapshot, check its id, compile it. Does what is not done yet."""
+    """Download and install a runtime.
+
+    Fetches the package, builds the snapshot, checks its program id and compiles it. Completed steps are
+    skipped.
+    """
     from noria.work.runtimes import install
 
     began = time.monotonic()
-    with _shown() as progress:
+    with _progress_display() as progress:
         found = install(name, progress=progress, wheel=wheel)
     print(f"{found.name} is ready: program 0x{found.program_id.hex()} ({time.monotonic() - began:.1f} s)")
 
 
 @app.command("verify", epilog=examples("noria runtime verify", "noria runtime verify --rebuild"))
 def verify_runtime(
-    name: Annotated[str, typer.Argument(help="Which one.")] = "python",
+    name: Annotated[str, typer.Argument(help="Runtime name.")] = "python",
     rebuild_it: Annotated[
-        bool, typer.Option("--rebuild", help="Also make the snapshot anew from the package and compare.")
+        bool, typer.Option("--rebuild", help="Also rebuild the snapshot from the package and compare ids.")
     ] = False,
     wheel: WheelOption = None,
 ) -> None:
-    """Check that what is installed is the pinned program. The exit code is 1 if it is not."""
+    """Check an installed runtime against its pinned id.
+
+    The exit code is 1 if they differ.
+    """
     from noria.work.runtimes import installed, pinned, rebuild
 
     found = installed(name)
-    print(f"{found.path} is program 0x{found.program_id.hex()}, as pinned")
+    print(f"{found.path} matches the pinned program 0x{found.program_id.hex()}")
     if not (rebuild_it or wheel):
         return
-    with _shown() as progress:
+    with _progress_display() as progress:
         made = rebuild(name, progress=progress, wheel=wheel)
     pin = pinned(name)
     if made != pin.program_id:
         print(
-            f"error: made from {pin.package} {pin.version} here, it is program 0x{made.hex()} instead",
+            f"error: rebuilding from {pin.package} {pin.version} gives program 0x{made.hex()}, not the "
+            "pinned one",
             file=sys.stderr,
         )
         raise typer.Exit(EXIT_FAILURE)
-    print(f"made anew from {pin.package} {pin.version}, it is the same program")
+    print(f"rebuilding from {pin.package} {pin.version} gives the same program")
 
 
 @contextmanager
-def _shown() -> Iterator[Progress]:
-    """Show progress on standard error: a bar on a terminal, a line for each stage elsewhere."""
+def _progress_display() -> Iterator[Progress]:
+    """Show progress on standard error: a bar on a terminal, otherwise one line per stage."""
     if not sys.stderr.isatty():
         last = ""
 
-        def tell(stage: str, part: float) -> None:
+        def print_stage(stage: str, part: float) -> None:
             nonlocal last
             if stage != last:
                 last = stage
                 print(stage, file=sys.stderr, flush=True)
 
-        yield tell
+        yield print_stage
         return
     from rich.console import Console
     from rich.progress import BarColumn, SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -138,7 +139,7 @@ def _shown() -> Iterator[Progress]:
 
     columns = (SpinnerColumn(), TextColumn("{task.description}"), BarColumn(), TimeElapsedColumn())
     with Bar(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("looking", total=None)
+        task = bar.add_task("checking", total=None)
 
         def show(stage: str, part: float) -> None:
             bar.update(task, description=stage, total=None if part < 0 else 1.0, completed=max(part, 0.0))

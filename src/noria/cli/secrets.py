@@ -1,4 +1,4 @@
-"""Where secrets come from: a prompt or a file, never the command line, which other users can see."""
+"""Reading secrets from a prompt or a file, never from the command line, which other users can see."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ KeystoreOption = Annotated[
     typer.Option(
         "--keystore",
         envvar="NORIA_KEYSTORE",
-        help="Folder of encrypted key files; by default one in your data folder.",
+        help="Folder of encrypted key files. Defaults to the keystore in your data folder.",
         show_default=False,
     ),
 ]
@@ -25,14 +25,14 @@ PasswordFileOption = Annotated[
     Path | None,
     typer.Option(
         "--password-file",
-        help="File whose first line is the password; without it you are asked.",
+        help="File whose first line is the password. Prompts if omitted.",
         show_default=False,
     ),
 ]
 
 
 def keystore_folder(chosen: Path | None) -> Path:
-    """Return the chosen keystore folder, or the user's own."""
+    """Return the chosen keystore folder, or the default in the user's data folder."""
     if chosen is not None:
         return chosen
     from platformdirs import user_data_path
@@ -41,12 +41,12 @@ def keystore_folder(chosen: Path | None) -> Path:
 
 
 def read_password(file: Path | None, prompt: str, *, confirm: bool = False) -> str:
-    """Read a password from a file, or ask for it on the terminal without showing it."""
+    """Read a password from a file, or prompt for it without echo."""
     if file is not None:
         lines = read_secret_file(file, "--password-file").splitlines()
         return lines[0] if lines else ""
     if not sys.stdin.isatty():
-        raise CommandError("there is no terminal to ask for the password on: use --password-file")
+        raise CommandError("cannot prompt for a password without a terminal: use --password-file")
     return str(typer.prompt(prompt, hide_input=True, confirmation_prompt=confirm, err=True))
 
 
@@ -59,7 +59,7 @@ def read_secret_file(path: Path, option: str) -> str:
         raise CommandError(f"{option} {path}: {error.strerror}") from None
     if len(data) > MAX_SECRET_FILE_BYTES:
         raise CommandError(
-            f"{option} {path}: larger than {MAX_SECRET_FILE_BYTES} bytes, which no key or password is"
+            f"{option} {path}: too large for a key or password (over {MAX_SECRET_FILE_BYTES} bytes)"
         )
     try:
         return data.decode()

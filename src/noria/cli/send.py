@@ -1,4 +1,4 @@
-"""``noria send``: pay somebody, or call a contract, and wait until it is in a block."""
+"""``noria send``: sends a payment or a contract call and waits for its inclusion."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ LONGEST_PAUSE_SECONDS: Final = 1.0
 
 def send(
     to: Annotated[
-        str, typer.Option("--to", help="Receiver: 0x and 40 hexadecimal digits.", metavar="ADDRESS")
+        str, typer.Option("--to", help="Recipient: 0x followed by 40 hexadecimal digits.", metavar="ADDRESS")
     ],
     value: Annotated[
         str, typer.Option("--value", help='Amount with its unit: "1.5 NOR", "20 gwei", "7 wei".')
@@ -41,24 +41,28 @@ def send(
         typer.Option(
             "--from",
             metavar="ADDRESS",
-            help="Sender: an account of the keystore, or one that the node holds unlocked (noria dev).",
+            help="Sender: an account in the keystore, or one unlocked by `noria dev`.",
         ),
     ] = None,
     private_key_file: Annotated[
         Path | None, typer.Option(help="Text file with the sender's private key, 64 hexadecimal digits.")
     ] = None,
-    data: Annotated[str, typer.Option(help="Call data, 0x…", metavar="HEX")] = "0x",
+    data: Annotated[
+        str, typer.Option(help="Call data in hexadecimal, starting with 0x.", metavar="HEX")
+    ] = "0x",
     rpc: Annotated[str, typer.Option("--rpc", envvar="NORIA_RPC", help="The node's HTTP URL.")] = DEFAULT_URL,
     wait_seconds: Annotated[
-        float, typer.Option("--wait", min=0, max=86_400, help="Longest wait for the block; 0 does not wait.")
+        float,
+        typer.Option("--wait", min=0, max=86_400, help="Seconds to wait for inclusion; 0 returns at once."),
     ] = 120.0,
     json_output: Annotated[bool, typer.Option("--json", help="Print the receipt as JSON.")] = False,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
-    """Send a payment or a call, signed on this machine, and wait until it is in a block.
+    """Send a payment or call a contract.
 
-    Nonce, gas limit and fees are asked from the node. The exit code is 1 if the transaction failed.
+    Gets the nonce, gas limit and fees from the node, signs the transaction locally, and waits until a block
+    includes it. The exit code is 1 if the transaction fails.
     """
     from noria.primitives.addresses import checksum_address, parse_address
     from noria.primitives.amounts import parse_amount
@@ -74,7 +78,7 @@ def send(
     except ValueError as error:
         raise BadArgument(str(error)) from None
     if expected is None and private_key_file is None:
-        raise BadArgument("say who sends: --from ADDRESS or --private-key-file FILE")
+        raise BadArgument("no sender: pass --from ADDRESS or --private-key-file FILE")
     node = Endpoint(rpc)
     private_key = private_key_of(expected, private_key_file, keystore, password_file)
     if private_key is None:
@@ -88,15 +92,13 @@ def send(
     receipt = await_receipt(node, transaction_hash, wait_seconds)
     print(json.dumps(receipt, indent=2) if json_output else _summary(receipt, transaction_hash))
     if receipt.get("status") != "0x1":
-        raise CommandError(
-            f"the transaction {transaction_hash} is in a block, but it failed and changed nothing"
-        )
+        raise CommandError(f"the transaction {transaction_hash} was included in a block but reverted")
 
 
 def private_key_of(
     sender: bytes | None, private_key_file: Path | None, keystore: Path | None, password_file: Path | None
 ) -> bytes | None:
-    """Find the sender's key on this machine; ``None`` where only the node may have it."""
+    """Return the sender's private key, or None if it is not on this machine."""
     from noria.execution.accounts import Keystore, key_address, parse_private_key
     from noria.primitives.addresses import checksum_address
 
@@ -104,14 +106,15 @@ def private_key_of(
         key = parse_private_key(read_secret_file(private_key_file, "--private-key-file"))
         if sender is not None and key_address(key) != sender:
             raise BadArgument(
-                f"the key in {private_key_file} is of {checksum_address(key_address(key))}, not of --from"
+                f"the key in {private_key_file} belongs to {checksum_address(key_address(key))}, not to the "
+                "--from account"
             )
         return key
     assert sender is not None
     store = Keystore(keystore_folder(keystore))
     for account in store.list():
         if account.address == sender:
-            password = read_password(password_file, f"Password of {checksum_address(account.address)}")
+            password = read_password(password_file, f"Password for {checksum_address(account.address)}")
             return store.unlock(account.address, password)
     return None
 
@@ -122,7 +125,7 @@ def _send_unlocked(node: Endpoint, sender: bytes, transaction: dict[str, Any]) -
     if not isinstance(held, list) or account not in [str(each).lower() for each in held]:
         raise CommandError(
             f"{account} is neither in the keystore nor unlocked by the node: "
-            "`noria account import`, or --private-key-file"
+            "run `noria account import`, or pass --private-key-file"
         )
     return _hash_of(
         node.call("eth_sendTransaction", {**transaction, "from": account, "value": hex(transaction["value"])})
@@ -149,14 +152,14 @@ def send_signed(node: Endpoint, private_key: bytes, transaction: dict[str, Any])
         **transaction,
         "chainId": node.quantity("eth_chainId"),
         "nonce": node.quantity("eth_getTransactionCount", account, "pending"),
-        # A payment costs the same everywhere; what a call finds may differ in the block that takes it.
+        # A payment's gas is fixed. A call's gas depends on state that may change before inclusion.
         "gas": with_margin(gas, data) if data else gas,
-        # Twice the base fee stays enough for five full blocks in a row.
+        # Twice the base fee covers five consecutive full blocks.
         "maxFeePerGas": 2 * base_fee + tip,
         "maxPriorityFeePerGas": tip,
         "type": 2,
     }
-    # Imported late: it takes longer than everything else together.
+    # Imported lazily: this import takes longer than the rest of the command.
     from eth_account import Account
 
     signed = Account.sign_transaction(filled, private_key)
@@ -170,21 +173,22 @@ def _hash_of(answer: object) -> str:
 
 
 def await_receipt(node: Endpoint, transaction_hash: str, wait_seconds: float) -> dict[str, Any]:
-    """Ask for the receipt until it is there."""
+    """Poll for a transaction's receipt for up to `wait_seconds`."""
     deadline = time.monotonic() + wait_seconds
     pause = FIRST_PAUSE_SECONDS
-    told = False
+    announced = False
     while True:
         receipt = node.call("eth_getTransactionReceipt", transaction_hash)
         if isinstance(receipt, dict):
             return receipt
-        if not told:
-            typer.echo(f"waiting for a block with {transaction_hash}, at most {wait_seconds:g} s", err=True)
-            told = True
+        if not announced:
+            typer.echo(f"waiting for a block with {transaction_hash} (up to {wait_seconds:g} s)", err=True)
+            announced = True
         left = deadline - time.monotonic()
         if left <= 0:
             raise CommandError(
-                f"{transaction_hash} was sent, but no block has it after {wait_seconds:g} s; one still may"
+                f"{transaction_hash} was sent but not included within {wait_seconds:g} s; a later block may "
+                "still include it"
             )
         time.sleep(min(pause, left))
         pause = min(2 * pause, LONGEST_PAUSE_SECONDS)

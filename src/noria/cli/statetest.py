@@ -1,4 +1,4 @@
-"""Running state-test files in worker processes, so that no file can take the run down with it."""
+"""Runs state-test files in worker processes, so that one crash cannot end the whole run."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from pathlib import Path
 from typing import Any, Final
 
 MAX_FILE_BYTES: Final = 256 * 1024 * 1024
-"""Larger files are refused: a worker holds the parsed file in memory. The official ones are far below."""
+"""File size limit, because a worker holds the parsed file in memory. Official tests are far smaller."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
-    """One line of output and whether it tells of a success."""
+class CaseResult:
+    """A test case's line of output and whether the case passed."""
 
     text: str
     passed: bool
 
 
 def find_files(paths: Sequence[Path]) -> list[Path]:
-    """List the files named, and every ``*.json`` below the folders named, sorted; hidden folders are skipped.
+    """List the given files and, sorted, every ``*.json`` in the given folders. Skip hidden folders.
 
-    A path that does not exist stays in the list, so that its failure is reported like any other.
+    A missing path stays in the list and is reported as a failure.
     """
     found: dict[Path, None] = {}
     for path in paths:
@@ -43,11 +43,11 @@ def find_files(paths: Sequence[Path]) -> list[Path]:
     return list(found)
 
 
-def run_files(files: Sequence[Path], forks: Sequence[str] | None, jobs: int) -> Iterator[list[Line]]:
+def run_files(files: Sequence[Path], forks: Sequence[str] | None, jobs: int) -> Iterator[list[CaseResult]]:
     """Run every file and yield its lines, in the order of ``files``.
 
-    If a worker dies, the files that were in flight are run again one by one, each in a process of its own,
-    so that the fault is reported for the file that caused it and for no other.
+    If a worker dies, each file in flight runs again in its own process, so that only the file that caused the
+    crash fails.
     """
     workers = min(jobs or os.cpu_count() or 1, len(files))
     chosen = list(forks) if forks else None
@@ -55,7 +55,7 @@ def run_files(files: Sequence[Path], forks: Sequence[str] | None, jobs: int) -> 
     while rest:
         with _pool(workers) as pool:
             # Only a few files are in flight, so that a long run holds few results in memory.
-            running: deque[tuple[Path, Future[list[Line]]]] = deque()
+            running: deque[tuple[Path, Future[list[CaseResult]]]] = deque()
             suspects: list[Path] = []
             while rest or running:
                 try:
@@ -74,8 +74,8 @@ def run_files(files: Sequence[Path], forks: Sequence[str] | None, jobs: int) -> 
             yield _run_alone(path, chosen)
 
 
-def run_file(path: Path, forks: list[str] | None) -> list[Line]:
-    """Run one file in this process; any failure to read or understand it is its single line."""
+def run_file(path: Path, forks: list[str] | None) -> list[CaseResult]:
+    """Run one file in this process. An unreadable or malformed file gives a single failed line."""
     from noria._core import run_state_test
 
     try:
@@ -87,12 +87,12 @@ def run_file(path: Path, forks: list[str] | None) -> list[Line]:
     except OSError as error:
         return [_failure(path, error.strerror or str(error))]
     except Exception as error:
-        # Whatever a foreign file does to the engine is a failed line, not the end of the run.
+        # Any engine error fails this file, not the whole run.
         return [_failure(path, str(error.args[-1]) if error.args else type(error).__name__)]
     return [_line(path, row) for row in rows]
 
 
-def _run_alone(path: Path, forks: list[str] | None) -> list[Line]:
+def _run_alone(path: Path, forks: list[str] | None) -> list[CaseResult]:
     with _pool(1) as pool:
         try:
             return pool.submit(run_file, path, forks).result()
@@ -110,17 +110,17 @@ def _start_worker() -> None:
 
     # One worker per core already: the engine's own thread pool would only add contention.
     os.environ["RAYON_NUM_THREADS"] = "1"
-    # Ctrl-C ends a worker at once and without a traceback; the parent tells the user.
+    # Ctrl-C kills a worker at once, without a traceback. The parent handles the interruption.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
-def _line(path: Path, row: dict[str, Any]) -> Line:
+def _line(path: Path, row: dict[str, Any]) -> CaseResult:
     record = {"file": str(path)} | {
         key: row[key] for key in ("name", "fork", "index", "pass", "stateRoot", "error")
     }
-    return Line(json.dumps(record), bool(row["pass"]))
+    return CaseResult(json.dumps(record), bool(row["pass"]))
 
 
-def _failure(path: Path, reason: str) -> Line:
+def _failure(path: Path, reason: str) -> CaseResult:
     row = {"name": None, "fork": None, "index": None, "pass": False, "stateRoot": None, "error": reason}
     return _line(path, row)

@@ -1,4 +1,4 @@
-"""What all commands that run units share: limits, progress, files, and words for how units end."""
+"""Limits, progress display, file handling and status messages for the commands that run units."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ T = TypeVar("T")
 STDIO: Final = "-"
 REFRESH_SECONDS: Final = 0.1
 FIRST_EXIT_CODE: Final = 10
-"""A unit's status is added to it."""
+"""A failed unit's exit code is this value plus its status."""
 
-ENDINGS: Final = {
+STATUS_NAMES: Final = {
     Status.OK: "ok",
     Status.FAILED: "failed",
     Status.OUT_OF_FUEL: "out of fuel",
@@ -46,43 +46,43 @@ ADVICE: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
-    """What one unit may use: fuel, and seconds by the clock."""
+class UnitLimits:
+    """A unit's fuel limit and wall-clock limit."""
 
     fuel: int
     seconds: float
 
 
 class UnitNotOk(CommandError):
-    """A unit ended with another status than ok."""
+    """A unit ended with a status other than ok."""
 
     def __init__(self, status: Status, message: str) -> None:
         super().__init__(message)
         self.exit_code = FIRST_EXIT_CODE + status
 
 
-class Display:
-    """Progress on standard error, if that is a terminal; nothing otherwise.
+class ProgressDisplay:
+    """A progress bar on standard error, shown only on a terminal.
 
     Parameters
     ----------
     title
-        What runs.
+        Label of the bar.
     total
-        Of how many units; None for one, or if it is not known.
-    is_wanted
-        Whether to show anything at all.
+        Number of units, or None for a single unit or an unknown number.
+    is_enabled
+        False hides the bar even on a terminal.
     """
 
-    def __init__(self, title: str, total: int | None = None, *, is_wanted: bool = True) -> None:
+    def __init__(self, title: str, total: int | None = None, *, is_enabled: bool = True) -> None:
         self._title = title
         self._total = total
-        self._is_wanted = is_wanted and sys.stderr.isatty()
+        self._is_enabled = is_enabled and sys.stderr.isatty()
         self._progress: Progress | None = None
         self._task: TaskID | None = None
 
     def __enter__(self) -> Self:
-        if self._is_wanted:
+        if self._is_enabled:
             from rich.console import Console
             from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
@@ -94,7 +94,7 @@ class Display:
                 TimeElapsedColumn(),
                 console=Console(stderr=True),
                 transient=True,
-                # What is printed to standard output must get there, wherever it leads.
+                # Otherwise rich would divert results from standard output to the terminal.
                 redirect_stdout=False,
             )
             self._progress.start()
@@ -108,7 +108,7 @@ class Display:
             self._progress.stop()
 
     def update(self, done: int, note: str, stage: str = "") -> None:
-        """Show how many units have ended, and what is going on."""
+        """Show the number of finished units, a note and the current stage."""
         if self._progress is None or self._task is None:
             return
         description = f"{self._title}: {stage}" if stage else self._title
@@ -117,7 +117,7 @@ class Display:
         )
 
     def show(self, pool: WorkerPool, done: int = 0, note: str = "") -> None:
-        """Show how far things are: the compilation of the program if that is under way, else the units."""
+        """Show the progress of the compilation if one is running, otherwise of the units."""
         if self._progress is None or self._task is None:
             return
         load = pool.loading()
@@ -134,8 +134,8 @@ class Display:
             self.update(done, note, "" if load is None else load.stage)
 
 
-def await_unit(future: Future[T], pool: WorkerPool, display: Display) -> T:
-    """Wait for one unit; the pool's own limits end the wait."""
+def await_unit(future: Future[T], pool: WorkerPool, display: ProgressDisplay) -> T:
+    """Wait for one unit. The pool's limits bound the wait."""
     while not wait([future], REFRESH_SECONDS).done:
         display.show(pool)
     return future.result()
@@ -169,18 +169,18 @@ def _opened(name: str) -> Iterator[BinaryIO]:
 
 @contextmanager
 def writer(output: Path | None) -> Iterator[Callable[[bytes], None]]:
-    """Open where the output goes before anything runs; a file appears whole or not at all.
+    """Open the output before any unit runs. A regular file is replaced atomically.
 
     Yields
     ------
     Callable
-        To be called at most once.
+        A function that writes the output. Call it at most once.
     """
     if output is None:
         yield _to_stdout
         return
     if output.is_dir():
-        raise BadArgument(f"--output {output} is a folder: name a file")
+        raise BadArgument(f"--output {output} is a folder: pass a file")
     if output.exists() and not output.is_file():
         with output.open("wb", buffering=0) as stream:
             yield lambda data: _write_all(stream.fileno(), data)
@@ -214,7 +214,7 @@ def _to_stdout(data: bytes) -> None:
             text = data.decode()
         except UnicodeDecodeError:
             raise CommandError(
-                f"the output, {len(data)} bytes, is not text: name a file with --output"
+                f"cannot print {len(data)} bytes of binary output to a terminal: use --output FILE"
             ) from None
         sys.stdout.write(printable(text))
         if text and not text.endswith("\n"):
@@ -232,7 +232,7 @@ def _write_all(descriptor: int, data: bytes) -> None:
 
 
 def show_log(log: bytes) -> None:
-    """Pass a unit's log on to standard error; a terminal gets nothing that could steer it."""
+    """Copy a unit's log to standard error, escaping control characters on a terminal."""
     if not log:
         return
     text = log.decode(errors="replace")
@@ -243,5 +243,5 @@ def show_log(log: bytes) -> None:
 
 
 def summary(status: Status, fuel: int, seconds: float) -> str:
-    """Say in one line how a unit ended."""
-    return f"{ENDINGS[status]}, {fuel:,} fuel, {seconds:.3g} s"
+    """Return a one-line summary of a unit's run."""
+    return f"{STATUS_NAMES[status]}, {fuel:,} fuel, {seconds:.3g} s"

@@ -9,31 +9,29 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, account, connected, money
+from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option, connected
 
 if TYPE_CHECKING:
     from noria.primitives.types import Address, Wei
 
-app = typer.Typer(help="The account that pays for jobs.", no_args_is_help=True)
+app = typer.Typer(
+    help="Manage the account that pays for jobs.\n\nThe wallet is created on first use and stored, "
+    "encrypted, in your data folder. Set `NORIA_WALLET` to use another folder, or `NORIA_PASSWORD_FILE` to "
+    "use your own password.",
+    no_args_is_help=True,
+)
 
 AddressArgument = Annotated[
-    str | None, typer.Argument(help="Another account.", metavar="ADDRESS", show_default="the wallet's")
+    str | None, typer.Argument(help="Account to query.", metavar="ADDRESS", show_default="the wallet")
 ]
-
-
-@app.callback()
-def wallet() -> None:
-    """Show and fill the account that pays for jobs.
-
-    It is made at its first use and kept encrypted in your data folder.
-
-    `NORIA_WALLET` names another folder, `NORIA_PASSWORD_FILE` a file with a password of your own.
-    """
 
 
 @app.command("new", epilog=examples("noria wallet new", "NORIA_WALLET=./wallet noria wallet new"))
 def new(json_output: JsonOption = False) -> None:
-    """Make a wallet, and print its address. There is one for each folder, and none is ever overwritten."""
+    """Create a wallet and print its address.
+
+    Each folder holds one wallet. An existing wallet is never overwritten.
+    """
     from noria.client.wallet import new_wallet
 
     made = new_wallet()
@@ -46,7 +44,7 @@ def new(json_output: JsonOption = False) -> None:
 
 @app.command("address", epilog=examples("noria wallet address"))
 def address(json_output: JsonOption = False) -> None:
-    """Print the wallet's address; make the wallet if there is none."""
+    """Print the wallet's address, creating the wallet if needed."""
     from noria.client.wallet import open_wallet
 
     opened = open_wallet()
@@ -58,15 +56,20 @@ def address(json_output: JsonOption = False) -> None:
     epilog=examples("noria wallet balance", "noria wallet balance 0x… --node http://127.0.0.1:8545"),
 )
 def balance(owner: AddressArgument = None, node: NodeOption = None, json_output: JsonOption = False) -> None:
-    """Print what an account has. Budgets of jobs that run are not in it: see `noria job list`."""
+    """Print an account's balance.
+
+    The balance excludes the budgets of running jobs; see `noria job list`.
+    """
     from noria.client.wallet import open_wallet
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
 
-    who = open_wallet().address if owner is None else account(owner, "ADDRESS")
-    wei = asyncio.run(_balance(node, who))
+    holder = open_wallet().address if owner is None else address_option(owner, "ADDRESS")
+    wei = asyncio.run(_balance(node, holder))
     if json_output:
-        print(json.dumps({"address": checksum_address(who), "balance": format_amount(wei), "wei": str(wei)}))
+        print(
+            json.dumps({"address": checksum_address(holder), "balance": format_amount(wei), "wei": str(wei)})
+        )
     else:
         print(format_amount(wei))
 
@@ -75,23 +78,29 @@ def balance(owner: AddressArgument = None, node: NodeOption = None, json_output:
     "faucet", epilog=examples("noria wallet faucet", "noria wallet faucet --amount '5 NOR' --to 0x…")
 )
 def faucet(
-    amount: Annotated[str, typer.Option(help="How much.", metavar="AMOUNT")] = "100 NOR",
+    amount: Annotated[str, typer.Option(help="Amount to request.", metavar="AMOUNT")] = "100 NOR",
     to: Annotated[
-        str | None, typer.Option("--to", help="Who gets it.", metavar="ADDRESS", show_default="the wallet")
+        str | None, typer.Option("--to", help="Recipient.", metavar="ADDRESS", show_default="the wallet")
     ] = None,
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Get money on a local network, whose development accounts have plenty; elsewhere there is none."""
+    """Get free NOR on a local network.
+
+    The funds come from the network's development accounts. Other networks have no faucet.
+    """
     from noria.client.wallet import open_wallet
 
-    wei = money(amount, "--amount")
-    receiver = open_wallet().address if to is None else account(to, "--to")
+    wei = amount_option(amount, "--amount")
+    receiver = open_wallet().address if to is None else address_option(to, "--to")
     answer = asyncio.run(_faucet(node, receiver, wei))
     if json_output:
         print(json.dumps(answer))
     else:
-        print(f"{answer['address']} got {answer['amount']} in block {answer['block']}: {answer['balance']}")
+        print(
+            f"{answer['address']} received {answer['amount']} in block {answer['block']}; balance "
+            f"{answer['balance']}"
+        )
 
 
 async def _balance(node: str | None, owner: Address) -> Wei:
@@ -100,12 +109,12 @@ async def _balance(node: str | None, owner: Address) -> Wei:
 
 
 async def _faucet(node: str | None, receiver: Address, amount: Wei) -> dict[str, Any]:
-    from noria.client.wallet import faucet as give
+    from noria.client.wallet import faucet as request_funds
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
 
     async with connected(node) as access:
-        result = await give(access, receiver, amount)
+        result = await request_funds(access, receiver, amount)
         left = await access.balance(receiver)
     return {
         "address": checksum_address(receiver),

@@ -1,7 +1,7 @@
-"""What the cells of a table's column are: numbers, true or false, or text.
+"""Type inference for table columns: numbers, booleans or text.
 
-All cells of a column decide together, so that a postal code is text in every row if one of them begins with a
-zero. Where that leaves a doubt, the table is not read.
+A column's type depends on all its cells. For example, postal codes are text in every row if one of them
+starts with a zero. An ambiguous table is rejected.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from noria.cli.inputs.problems import InputProblem
+from noria.cli.inputs.errors import InputError
 
 SHOWN_CHARACTERS: Final = 40
 NUMBER_MAX: Final = 4000
-"""Longest number; Python reads no integer of more than 4,300 digits."""
+"""Maximum length of a number. Python does not parse integers of more than 4,300 digits."""
 
 _FORMS: Final = re.compile(
     r"""
@@ -37,24 +37,24 @@ _NUMBERS: Final = ("plain", "point", "point_group", "comma", "comma_group", "gro
 
 @dataclass(slots=True)
 class Column:
-    """A column, and what was seen in it.
+    """A column and statistics about its cells.
 
     Attributes
     ----------
     name
-        As the header has it; empty if it has none.
+        The name in the header, or an empty string.
     argument
-        The name by which its cells are passed.
+        The keyword argument that receives the cells, or an empty string if the column is unused.
     seen
-        For each form of a cell: how many there are, and row and content of the first.
+        For each cell format: the count, and the row and text of the first occurrence.
     """
 
     name: str
     argument: str
     seen: dict[str, tuple[int, int, str]] = field(default_factory=dict)
 
-    def note(self, row: int, cell: str) -> None:
-        """Take a cell that is not empty into account."""
+    def record(self, row: int, cell: str) -> None:
+        """Record a non-empty cell."""
         form = form_of(cell)
         count, first, example = self.seen.get(form) or (0, row, cell[:SHOWN_CHARACTERS])
         self.seen[form] = count + 1, first, example
@@ -64,18 +64,18 @@ class Column:
         return sum(self.seen[form][0] for form in forms if form in self.seen)
 
     def example(self, forms: Iterable[str]) -> str:
-        """Show the first cell that has one of these forms, and where it is."""
+        """Quote the first cell that has one of these forms, with its row."""
         row, cell = min(self.seen[form][1:] for form in forms if form in self.seen)
         return f"{cell!r} in row {row}"
 
     @property
-    def is_of_numbers(self) -> bool:
-        """Whether every cell may be a number."""
+    def is_numeric(self) -> bool:
+        """Whether every cell could be a number."""
         return bool(self.seen) and self.count(_NUMBERS) == self.count(self.seen)
 
 
 def form_of(cell: str) -> str:
-    """Say how a cell is written: a name of `_FORMS`, or ``text``."""
+    """Classify a cell: return a group name of `_FORMS`, or ``text``."""
     found = _FORMS.fullmatch(cell) if len(cell) <= NUMBER_MAX else None
     if found is None or found.lastgroup is None:
         return "text"
@@ -85,16 +85,16 @@ def form_of(cell: str) -> str:
 
 
 def decimal_mark(columns: Sequence[Column], separator: str) -> str:
-    """Find out whether a table writes 2.5 or 2,5.
+    """Detect whether a table writes 2.5 or 2,5.
 
     Raises
     ------
-    InputProblem
-        If it may be either, and a number depends on it.
+    InputError
+        If the mark is ambiguous and affects a number's value.
     """
     if separator == ",":
         return "."
-    numbers = [column for column in columns if column.is_of_numbers]
+    numbers = [column for column in columns if column.is_numeric]
     clear = [(mark, column) for column in numbers for mark in _OF_MARK if _OF_MARK[mark][0] in column.seen]
     marks = {mark for mark, _ in clear}
     if len(marks) == 1:
@@ -107,33 +107,33 @@ def decimal_mark(columns: Sequence[Column], separator: str) -> str:
             next(column.example([_OF_MARK[mark][0]]) for each, column in clear if each == mark)
             for mark in sorted(marks)
         )
-        raise InputProblem(f"the table has {shown}: name its decimal mark with --decimal . or --decimal ,")
+        raise InputError(f"the table has {shown}: set the decimal mark with --decimal . or --decimal ,")
     assert unclear is not None
-    raise InputProblem(
+    raise InputError(
         f"column {unclear.name!r}: {unclear.example(['point_group', 'comma_group'])} may have a decimal mark"
         " or a thousands separator: pass --decimal . or --decimal ,"
     )
 
 
-def reader_of(column: Column, mark: str) -> tuple[str, Callable[[str], Any]]:
-    """Choose how the cells of a column become values.
+def choose_parser(column: Column, mark: str) -> tuple[str, Callable[[str], Any]]:
+    """Infer a column's type and choose a parser for its cells.
 
     Parameters
     ----------
     column
-        With all its cells noted.
+        The column, with all its cells recorded.
     mark
-        The decimal mark.
+        The decimal mark, ``.`` or ``,``.
 
     Returns
     -------
     tuple
-        ``numbers``, ``true or false`` or ``text``; and what makes a value of a cell that is not empty.
+        The type (``numbers``, ``true or false`` or ``text``) and a parser for non-empty cells.
 
     Raises
     ------
-    InputProblem
-        If most cells are numbers and others are not, or numbers are written in another way.
+    InputError
+        If most but not all cells are numbers, or the numbers use a different format.
     """
     total = column.count(column.seen)
     if column.count(["truth"]) == total:
@@ -144,10 +144,10 @@ def reader_of(column: Column, mark: str) -> tuple[str, Callable[[str], Any]]:
     if column.count(own) == total:
         return "numbers", _number
     others = [form for form in column.seen if form in _NUMBERS and form not in own]
-    if column.is_of_numbers:
-        raise InputProblem(
-            f"column {column.name!r}: {column.example(others)} has another decimal mark or a thousands"
-            " separator: name the decimal mark with --decimal, save the numbers without thousands separators,"
+    if column.is_numeric:
+        raise InputError(
+            f"column {column.name!r}: {column.example(others)} has a different decimal mark or a thousands"
+            " separator: set the decimal mark with --decimal, save the numbers without thousands separators,"
             f" or read the column as text with --text {column.name!r}"
         )
     typed = [form for form in column.seen if form != "text"]
@@ -155,7 +155,7 @@ def reader_of(column: Column, mark: str) -> tuple[str, Callable[[str], Any]]:
         return "text", str
     rest = ["text"] if "text" in column.seen else ["truth"]
     values = [form for form in typed if form not in rest]
-    raise InputProblem(
+    raise InputError(
         f"column {column.name!r} has {column.example(values)} and {column.example(rest)}: read it as text"
         f" with --text {column.name!r}, or correct the cells (an empty cell is a missing value)"
     )

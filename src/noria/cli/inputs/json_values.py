@@ -1,4 +1,4 @@
-"""Arguments from JSON: one value a line, or the elements of a document."""
+"""Call arguments from JSON Lines or from the elements of a JSON document."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, TextIO, TypeAlias
 
-from noria.cli.inputs.encodings import UTF8, EncodingWatch, as_text, wrong_encoding
-from noria.cli.inputs.parameters import Parameters
-from noria.cli.inputs.problems import LINE_BYTES_MAX, InputProblem, MalformedLine
+from noria.cli.inputs.encodings import UTF8, Utf8Detector, as_text, wrong_encoding
+from noria.cli.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine
+from noria.cli.inputs.parameters import FunctionParameters
 
 Arguments: TypeAlias = tuple[list[Any], dict[str, Any]]
 """Positional and named arguments of one call."""
@@ -16,7 +16,7 @@ Arguments: TypeAlias = tuple[list[Any], dict[str, Any]]
 READ_BYTES: Final = 1 << 16
 _BLANK: Final = " \t\r\n"
 _WORD_MAX: Final = 12
-"""Longest word or escape of JSON that reading may cut, like ``Infinity``."""
+"""Upper bound on the length of a JSON keyword or escape that a read may split, such as ``Infinity``."""
 
 
 def parse_arguments(data: bytes) -> Arguments:
@@ -30,7 +30,7 @@ def parse_arguments(data: bytes) -> Arguments:
     Raises
     ------
     MalformedLine
-        If it is none.
+        If the line is too long or is not valid JSON.
     """
     if len(data) > LINE_BYTES_MAX:
         raise MalformedLine(f"the line is longer than {LINE_BYTES_MAX} bytes: split the work")
@@ -46,43 +46,43 @@ def parse_arguments(data: bytes) -> Arguments:
 
 
 def arguments_of(value: Any) -> Arguments:
-    """Make arguments of a JSON value: an array is positional ones, an object named ones."""
+    """Convert a JSON value to arguments: an array is positional, an object gives keywords."""
     if isinstance(value, list):
         return value, {}
     return ([], value) if isinstance(value, dict) else ([value], {})
 
 
 def read_lines(
-    stream: BinaryIO, name: str, encoding: str, watch: EncodingWatch, *, has_old_ends: bool = False
+    stream: BinaryIO, name: str, encoding: str, detector: Utf8Detector, *, has_cr_newlines: bool = False
 ) -> Iterator[tuple[int, Arguments | MalformedLine]]:
     """Read JSON Lines as they arrive.
 
     Parameters
     ----------
     stream
-        After the byte-order mark.
+        The input, positioned after any byte-order mark.
     name, encoding
-        Of the file.
-    watch
-        What is known about the encoding.
-    has_old_ends
-        Whether lines end with a carriage return alone.
+        The file's name, for error messages, and its encoding.
+    detector
+        The state of the file's UTF-8 check.
+    has_cr_newlines
+        Whether lines end with a bare carriage return.
 
     Yields
     ------
     tuple
-        The number of a line that is not blank, and its arguments or what is wrong with it.
+        The number of each non-blank line, and its arguments or its error.
 
     Raises
     ------
-    InputProblem
+    InputError
         If a line shows that the whole input is in another encoding.
     """
-    if encoding == UTF8 and not has_old_ends:
+    if encoding == UTF8 and not has_cr_newlines:
         for number, data in _lines(stream.readline):
-            watch.look(number, data)
-            if watch.problem is not None and not watch.is_utf8:
-                raise watch.problem
+            detector.feed(number, data)
+            if detector.problem is not None and not detector.is_utf8:
+                raise detector.problem
             yield number, _parsed(data)
         return
     with as_text(stream, encoding) as text:
@@ -94,12 +94,12 @@ def read_lines(
 
 
 def read_document(stream: BinaryIO, name: str, encoding: str) -> Iterator[tuple[int, Arguments]]:
-    """Read the elements of a JSON array, or values one after the other, and number them from 1.
+    """Read the elements of a JSON array, or concatenated JSON values, numbered from 1.
 
     Raises
     ------
-    InputProblem
-        Where it is not JSON. What came before is right.
+    InputError
+        At the first invalid JSON. The elements already yielded are valid.
     """
     with as_text(stream, encoding) as text:
         document = _Document(text, name, encoding)
@@ -118,14 +118,14 @@ def read_document(stream: BinaryIO, name: str, encoding: str) -> Iterator[tuple[
                 document.skip()
         if is_array:
             if document.next() != "]":
-                raise InputProblem(f"{name} is not JSON: a comma or ] is missing after element {number}")
+                raise InputError(f"{name} is not JSON: a comma or ] is missing after element {number}")
             document.skip()
             if document.next():
-                raise InputProblem(f"{name} has more after its array: put all elements into one array")
+                raise InputError(f"{name} has extra data after its array: put all elements into one array")
 
 
 def is_unfinished(line: str) -> bool:
-    """Whether a line is the beginning of a JSON value that goes on in the next."""
+    """Whether a line starts a JSON value that continues on the next line."""
     line = line.strip(_BLANK)
     try:
         _DECODER.decode(line)
@@ -145,8 +145,8 @@ def is_json(line: str) -> bool:
     return True
 
 
-def is_one_call_or_several(text: str, parameters: Parameters | None) -> bool:
-    """Whether a line is an array that may hold the arguments of one call, or a call in each element."""
+def is_ambiguous_array(text: str, parameters: FunctionParameters | None) -> bool:
+    """Whether an array could be either one call's arguments or a list of calls."""
     try:
         value = _DECODER.decode(text.strip(_BLANK))
     except (ValueError, RecursionError):
@@ -157,8 +157,8 @@ def is_one_call_or_several(text: str, parameters: Parameters | None) -> bool:
     return not all(isinstance(element, dict) for element in value)
 
 
-def is_too_long_a_call(text: str, parameters: Parameters | None) -> bool:
-    """Whether text begins with an array of more objects than a function takes arguments by position."""
+def exceeds_one_call(text: str, parameters: FunctionParameters | None) -> bool:
+    """Whether the text starts with an array of more objects than the function has positional parameters."""
     if parameters is None or parameters.positional is None or not text.lstrip(_BLANK).startswith("["):
         return False
     at = text.index("[") + 1
@@ -179,63 +179,61 @@ def _skip_blank(text: str, at: int) -> int:
 
 
 class _Document:
-    """The text of a document, of which one element at a time is in memory."""
+    """A streaming JSON reader that keeps one element in memory at a time."""
 
     def __init__(self, stream: TextIO, name: str, encoding: str) -> None:
         self._stream, self._name, self._encoding = stream, name, encoding
         self._text, self._at = "", 0
-        self._is_over = False
+        self._at_eof = False
 
     def next(self) -> str:
-        """Return the next character that is not blank, without taking it; empty at the end."""
+        """Peek at the next non-blank character. Return an empty string at the end."""
         while True:
             while self._at < len(self._text):
                 if self._text[self._at] not in _BLANK:
                     return self._text[self._at]
                 self._at += 1
-            if self._is_over:
+            if self._at_eof:
                 return ""
             self._more(READ_BYTES)
 
     def skip(self) -> None:
-        """Take the character that `next` has returned."""
+        """Consume the character that `next` returned."""
         self._at += 1
 
     def value(self, number: int) -> Any:
-        """Take a value."""
+        """Consume and return one value."""
         while True:
             try:
                 value, end = _DECODER.raw_decode(self._text, self._at)
             except RecursionError:
-                raise InputProblem(
-                    f"{self._name}: element {number} is nested too deeply: flatten it"
-                ) from None
+                raise InputError(f"{self._name}: element {number} is nested too deeply: flatten it") from None
             except json.JSONDecodeError as error:
-                # Text that was cut off is an error at its end, or in a string without an end.
+                # Truncated text fails near its end, or in an unterminated string.
                 is_cut = error.pos > len(self._text) - _WORD_MAX or error.msg.startswith("Unterminated")
-                if self._is_over or not is_cut:
+                if self._at_eof or not is_cut:
                     raise self._not_json(number, error.msg) from None
             except ValueError as error:
                 raise self._not_json(number, str(error)) from None
             else:
-                # A number at the end of what was read may go on.
-                if end < len(self._text) or self._is_over:
+                # A number at the end of the buffer may be incomplete.
+                if end < len(self._text) or self._at_eof:
                     self._at = end
                     return value
             if len(self._text) - self._at > LINE_BYTES_MAX:
-                raise self._not_json(number, f"it has no end within {LINE_BYTES_MAX} bytes")
-            # Twice as much each time, so that the cost stays in proportion to the length.
+                raise self._not_json(number, f"it does not end within {LINE_BYTES_MAX} bytes")
+            # Double the buffer each time to keep the total cost linear.
             self._more(max(READ_BYTES, len(self._text) - self._at))
 
-    def _not_json(self, number: int, problem: str) -> InputProblem:
-        return InputProblem(f"{self._name}: element {number} is not JSON: {problem}")
+    def _not_json(self, number: int, problem: str) -> InputError:
+        return InputError(f"{self._name}: element {number} is not JSON: {problem}")
 
     def _more(self, size: int) -> None:
         try:
             text = self._stream.read(size)
         except UnicodeDecodeError:
             raise wrong_encoding(self._name, self._encoding) from None
-        self._is_over = not text
+        self._at_eof = not text
         self._text, self._at = self._text[self._at :] + text, 0
 
 
@@ -247,7 +245,7 @@ def _parsed(data: bytes) -> Arguments | MalformedLine:
 
 
 def _lines(readline: Callable[[int], bytes]) -> Iterator[tuple[int, bytes]]:
-    """Yield number and content of the lines that are not blank; of one that is too long, its beginning."""
+    """Yield the number and content of each non-blank line, truncating overlong lines."""
     number = 0
     while data := readline(LINE_BYTES_MAX + 1):
         number += 1

@@ -1,4 +1,4 @@
-"""What a script's function takes by name, read from its source."""
+"""The parameters of a script's function, read from its source."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from pathlib import Path
 
 
 @dataclass(frozen=True, slots=True)
-class Parameters:
+class FunctionParameters:
     """The parameters of a function.
 
     Attributes
     ----------
     function
-        Its name.
+        Name of the function.
     names
-        What it takes by name.
+        Parameters that accept keyword arguments.
     required
-        Those that have no default.
+        Parameters without a default.
     positional
-        How many arguments it takes by position; None if it has ``*others``.
+        Maximum number of positional arguments, or None if the function takes ``*args``.
     takes_others
-        Whether it has ``**others``.
+        Whether the function takes ``**kwargs``.
     """
 
     function: str
@@ -36,7 +36,7 @@ class Parameters:
     takes_others: bool = False
 
     def find(self, column: str) -> str | None:
-        """Find the parameter that a column's name stands for; case, spaces and hyphens may differ."""
+        """Return the parameter that matches a column name, ignoring case, spaces and hyphens."""
         if column in self.names:
             return column
         alike = [name for name in self.names if _folded(name) == _folded(column)]
@@ -45,10 +45,10 @@ class Parameters:
         return column if self.takes_others else None
 
     def fit(self, columns: Sequence[str]) -> bool:
-        """Whether these columns, of which some may have no name, are arguments of a call.
+        """Whether these columns, some possibly unnamed, form a valid call.
 
-        Other columns may stand among them if each parameter has its own: then none of them can be meant by
-        another name.
+        Extra columns are allowed only if every parameter has a column. Otherwise an extra column could be a
+        misspelt parameter.
         """
         found = [name for name in map(self.find, filter(None, columns)) if name is not None]
         is_call = len(set(found)) == len(found) and self.required.issubset(found)
@@ -64,17 +64,17 @@ class Parameters:
         return [name for name in self.names if name not in found]
 
     def __str__(self) -> str:
-        """Show the function as it is called."""
+        """Format the function's signature."""
         others = ["**others"] if self.takes_others else []
         return f"{self.function}({', '.join([*self.names, *others])})"
 
 
-def read_parameters(path: Path, function: str) -> Parameters | None:
+def read_parameters(path: Path, function: str) -> FunctionParameters | None:
     """Read the parameters of a function at a script's top level.
 
     Returns
     -------
-    Parameters or None
+    FunctionParameters or None
         None if only running the script would show them, as for a decorated or imported function.
     """
     with warnings.catch_warnings(action="ignore"):
@@ -89,7 +89,7 @@ def read_parameters(path: Path, function: str) -> Parameters | None:
     required = positional[: len(positional) - len(arguments.defaults)] + [
         name for name, default in zip(named, arguments.kw_defaults, strict=True) if default is None
     ]
-    return Parameters(
+    return FunctionParameters(
         function,
         (*positional, *named),
         frozenset(required),
@@ -99,7 +99,7 @@ def read_parameters(path: Path, function: str) -> Parameters | None:
 
 
 def _bound(statement: ast.stmt) -> set[str]:
-    """Return every name that a statement may bind; the names within functions and classes are their own."""
+    """Return the names that a statement may bind, excluding the locals of a function or class."""
     match statement:
         case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
             return {name}

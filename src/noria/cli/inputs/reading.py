@@ -1,4 +1,4 @@
-"""Opening the inputs of a map, whatever form they have."""
+"""Format detection and opening of a map's input."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from typing import Annotated, BinaryIO, Final, TypeAlias
 import typer
 
 from noria.cli.errors import BadArgument
-from noria.cli.inputs.encodings import UTF8, EncodingWatch, as_text, check_utf8, find_encoding
+from noria.cli.inputs.encodings import UTF8, Utf8Detector, as_text, check_utf8, find_encoding
+from noria.cli.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine
 from noria.cli.inputs.json_values import (
     Arguments,
+    exceeds_one_call,
+    is_ambiguous_array,
     is_json,
-    is_one_call_or_several,
-    is_too_long_a_call,
     is_unfinished,
     read_document,
     read_lines,
 )
-from noria.cli.inputs.parameters import Parameters
-from noria.cli.inputs.problems import LINE_BYTES_MAX, InputProblem, MalformedLine
+from noria.cli.inputs.parameters import FunctionParameters
 from noria.cli.inputs.tables import Table, find_layout
 from noria.cli.units import STDIO
 
@@ -34,40 +34,41 @@ HEAD_BYTES: Final = 1 << 16
 _LINES: Final = (".jsonl", ".ndjson", ".jl")
 _TABLES: Final = (".csv", ".tsv", ".tab")
 
+MAP_HELP: Final = (
+    "Call the function once per JSON line, JSON array element, or CSV or TSV row. Arrays give positional "
+    "arguments; objects and rows give keyword arguments; any other value is a single argument. Use - for "
+    "standard input."
+)
 EncodingOption: TypeAlias = Annotated[
     str | None,
     typer.Option(
         metavar="NAME",
-        help="Encoding of the --map file, like cp1252.",
+        help="Encoding of the --map file, such as cp1252.",
         show_default="its byte-order mark, or UTF-8",
     ),
 ]
 TextOption: TypeAlias = Annotated[
     list[str] | None,
-    typer.Option(
-        "--text", metavar="COLUMN", help="Read a column of a --map table as text. May be given several times."
-    ),
+    typer.Option("--text", metavar="COLUMN", help="Read a column of a --map table as text. May be repeated."),
 ]
 DecimalOption: TypeAlias = Annotated[
     str | None,
-    typer.Option(
-        metavar="MARK", help="Decimal mark of a --map table: . or ,", show_default="found from the numbers"
-    ),
+    typer.Option(metavar="MARK", help="Decimal mark of a --map table: '.' or ','.", show_default="detected"),
 ]
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
-    """What the user says about the form of the inputs.
+class InputFormat:
+    """The user's format options for a ``--map`` file.
 
     Attributes
     ----------
     encoding
-        Name of the encoding; None if the file shows it.
+        Name of the encoding, or None to detect it.
     texts
-        Columns of a table that are text, whatever is in them.
+        Table columns to read as text, regardless of their contents.
     decimal
-        The decimal mark of a table; None if its numbers show it.
+        The table's decimal mark, or None to detect it.
     """
 
     encoding: str | None = None
@@ -75,25 +76,25 @@ class Reading:
     decimal: str | None = None
 
 
-AS_IT_IS: Final = Reading()
+AUTO_FORMAT: Final = InputFormat()
 
 
-def reading_of(
+def parse_input_format(
     map_file: str | None, encoding: str | None, texts: Sequence[str] | None, decimal: str | None
-) -> Reading:
-    """Join the options that say how to read a ``--map`` file.
+) -> InputFormat:
+    """Validate and combine the format options of a ``--map`` file.
 
     Raises
     ------
     BadArgument
-        If there is no such file, or the decimal mark is none.
+        If an option is given without ``--map``, or the decimal mark is invalid.
     """
     given = {"--encoding": encoding, "--text": texts, "--decimal": decimal}
     if map_file is None and (unused := [option for option, value in given.items() if value]):
-        raise BadArgument(f"{unused[0]} says how to read a --map file: leave it out, or add --map")
+        raise BadArgument(f"{unused[0]} applies only to a --map file: remove the option, or add --map")
     if decimal not in (None, ".", ","):
-        raise BadArgument(f"--decimal {decimal} is no decimal mark: give . or ,")
-    return Reading(encoding, texts or (), decimal)
+        raise BadArgument(f"--decimal {decimal} is not a decimal mark: pass '.' or ','")
+    return InputFormat(encoding, texts or (), decimal)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +104,9 @@ class Inputs:
     Attributes
     ----------
     calls
-        The number of each line, row or element, and its arguments or what is wrong with it.
+        The number of each line, row or element, with its arguments or its error.
     total
-        How many there are, if that is known.
+        Number of calls, if known.
     """
 
     calls: Iterator[tuple[int, Arguments | MalformedLine]]
@@ -113,7 +114,9 @@ class Inputs:
 
 
 @contextmanager
-def open_inputs(name: str | None, parameters: Parameters | None, reading: Reading) -> Iterator[Inputs]:
+def open_inputs(
+    name: str | None, parameters: FunctionParameters | None, input_format: InputFormat
+) -> Iterator[Inputs]:
     """Open the inputs of a map.
 
     Parameters
@@ -121,25 +124,25 @@ def open_inputs(name: str | None, parameters: Parameters | None, reading: Readin
     name
         A file, ``-`` for standard input, or None for one call without arguments.
     parameters
-        What the function takes, if that is known.
-    reading
-        What the user says about their form.
+        The function's parameters, if known.
+    input_format
+        The user's format options for the input.
 
     Raises
     ------
-    BadArgument, InputProblem
-        If they cannot be read, or only by guessing.
+    BadArgument, InputError
+        If the input is unreadable or ambiguous.
     """
     if name is None:
         yield Inputs(iter([(1, ([], {}))]), 1)
         return
     if Path(name).is_dir():
-        raise BadArgument(f"--map {name} is a folder: name a file of inputs")
+        raise BadArgument(f"--map {name} is a folder: pass a file of inputs")
     with ExitStack() as stack:
         stream: BinaryIO
         stream = sys.stdin.buffer if name == STDIO else stack.enter_context(Path(name).open("rb"))
         shown = "standard input" if name == STDIO else PurePath(name).name
-        yield _read(stack, stream, shown, PurePath(name).suffix.lower(), parameters, reading)
+        yield _read(stack, stream, shown, PurePath(name).suffix.lower(), parameters, input_format)
 
 
 def _read(
@@ -147,56 +150,56 @@ def _read(
     stream: BinaryIO,
     name: str,
     suffix: str,
-    parameters: Parameters | None,
-    reading: Reading,
+    parameters: FunctionParameters | None,
+    input_format: InputFormat,
 ) -> Inputs:
     is_file = stream.seekable()
     start = stream.tell() if is_file else 0
     head = stream.read(HEAD_BYTES) if is_file else _first_lines(stream)
-    encoding, mark_bytes = find_encoding(head, reading.encoding, name)
+    encoding, mark_bytes = find_encoding(head, input_format.encoding, name)
     if is_file:
         stream.seek(start + mark_bytes)
     else:
-        stream = _Rest(head[mark_bytes:], stream)
+        stream = _PushbackReader(head[mark_bytes:], stream)
     sample = io.IncrementalNewlineDecoder(None, translate=True).decode(
         head[mark_bytes:].decode(encoding, "replace"), final=True
     )
     kind = _kind_of(sample, suffix, parameters)
     if kind == "table" and not is_file:
-        # The cells of a column decide together what they are, so all must be there.
+        # A column's type depends on all its cells, so buffer the whole table.
         pipe, stream = stream, stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         shutil.copyfileobj(pipe, stream)
         stream.seek(0)
         is_file = True
-    watch = check_utf8(stream, name) if is_file and encoding == UTF8 else EncodingWatch(name)
-    if watch.problem is not None and (kind != "lines" or not watch.is_utf8):
-        raise watch.problem
+    detector = check_utf8(stream, name) if is_file and encoding == UTF8 else Utf8Detector(name)
+    if detector.problem is not None and (kind != "lines" or not detector.is_utf8):
+        raise detector.problem
     if kind == "table":
-        table = Table(stream, name, encoding, parameters, reading.texts, reading.decimal)
+        table = Table(stream, name, encoding, parameters, input_format.texts, input_format.decimal)
         if table.summary:
             print(f"{name}: {table.rows} rows; {table.summary}", file=sys.stderr)
         return Inputs(table.calls(), table.rows)
-    if reading.texts or reading.decimal:
-        option = "--text" if reading.texts else "--decimal"
-        raise BadArgument(f"{option} is for tables, and {name} is JSON: leave it out")
+    if input_format.texts or input_format.decimal:
+        option = "--text" if input_format.texts else "--decimal"
+        raise BadArgument(f"{option} is for tables, but {name} is JSON: remove the option")
     if kind == "lines" and suffix == ".json" and is_file and _is_one_array(stream, encoding):
-        if is_one_call_or_several(sample, parameters):
-            raise InputProblem(
-                f"{name} may be one call or a call for each element: name it .jsonl for one call, or write"
-                " each element on a line of its own"
+        if is_ambiguous_array(sample, parameters):
+            raise InputError(
+                f"{name} could be one call or one call per element: rename it to .jsonl for one call, or "
+                "put each element on its own line"
             )
         kind = "document"
-    elif kind == "lines" and suffix not in _LINES and is_too_long_a_call(sample, parameters):
+    elif kind == "lines" and suffix not in _LINES and exceeds_one_call(sample, parameters):
         kind = "document" if not is_file or _is_one_array(stream, encoding) else kind
     if kind == "document":
         return Inputs(read_document(stream, name, encoding))
-    has_old_ends = b"\r" in head and b"\n" not in head
+    has_cr_newlines = b"\r" in head and b"\n" not in head
     total = _count_lines(stream) if is_file and encoding == UTF8 else None
-    return Inputs(read_lines(stream, name, encoding, watch, has_old_ends=has_old_ends), total)
+    return Inputs(read_lines(stream, name, encoding, detector, has_cr_newlines=has_cr_newlines), total)
 
 
-def _kind_of(sample: str, suffix: str, parameters: Parameters | None) -> str:
-    """Tell ``lines`` of JSON, a JSON ``document``, and a ``table`` from each other by how they begin."""
+def _kind_of(sample: str, suffix: str, parameters: FunctionParameters | None) -> str:
+    """Classify a sample as JSON ``lines``, a JSON ``document`` or a ``table``."""
     lines = [line for line in sample.split("\n") if line.strip()]
     if not lines:
         return "lines"
@@ -209,19 +212,19 @@ def _kind_of(sample: str, suffix: str, parameters: Parameters | None) -> str:
     if suffix == ".json" and len(lines) > 1 and not is_json(first):
         return "lines" if any(map(_is_call, lines[1:])) else "document"
     if is_json(first):
-        # A number cannot be a column's name; text in quotation marks can.
+        # A quoted string can be a column name, but a number cannot.
         return "table" if suffix in _TABLES and first[0] == '"' else "lines"
     if suffix in _TABLES:
         return "table"
     layout = find_layout(sample, parameters)
     if parameters is not None and parameters.fit(layout.names):
         return "table"
-    # JSON Lines whose first line is wrong.
+    # The input may be JSON Lines with a malformed first line.
     return "lines" if len(layout.names) < 2 or any(map(is_json, lines[1:])) else "table"
 
 
 def _is_call(line: str) -> bool:
-    """Whether a line is an array or object of its own."""
+    """Whether a line is a complete JSON array or object."""
     return line.lstrip()[:1] in ("[", "{") and is_json(line)
 
 
@@ -241,7 +244,7 @@ def _is_one_array(stream: BinaryIO, encoding: str) -> bool:
 
 
 def _first_lines(stream: BinaryIO) -> bytes:
-    """Read no more of a pipe than shows its form: its writer may wait for the first results."""
+    """Read just enough of a pipe to detect its format: the writer may be waiting for results."""
     head = b""
     while len(head) < HEAD_BYTES and (data := stream.readline(HEAD_BYTES - len(head))):
         head += data
@@ -250,8 +253,8 @@ def _first_lines(stream: BinaryIO) -> bytes:
     return head
 
 
-class _Rest(io.BufferedReader):
-    """A pipe with what was read of it put back."""
+class _PushbackReader(io.BufferedReader):
+    """A pipe with the bytes already read pushed back."""
 
     def __init__(self, head: bytes, stream: BinaryIO) -> None:
         super().__init__(_Joined(head, stream), HEAD_BYTES)
@@ -268,14 +271,14 @@ class _Joined(io.RawIOBase):
         if self._head:
             data, self._head = self._head[: len(buffer)], self._head[len(buffer) :]
         else:
-            # No more than there is: a line must not wait for the next one.
+            # Read only the available bytes, so that a line never waits for the next one.
             data = self._stream.read1(len(buffer))  # type: ignore[attr-defined]
         buffer[: len(data)] = data
         return len(data)
 
 
 def _count_lines(stream: BinaryIO) -> int | None:
-    """Count the lines of a file, for the display alone."""
+    """Count a file's non-blank lines if a progress bar needs the total."""
     if not sys.stderr.isatty():
         return None
     start = stream.tell()

@@ -11,39 +11,39 @@ from dataclasses import dataclass
 from typing import Any, BinaryIO, Final, TextIO
 
 from noria.cli.errors import BadArgument
-from noria.cli.inputs.columns import SHOWN_CHARACTERS, Column, decimal_mark, reader_of
+from noria.cli.inputs.columns import SHOWN_CHARACTERS, Column, choose_parser, decimal_mark
 from noria.cli.inputs.encodings import as_text, wrong_encoding
+from noria.cli.inputs.errors import LINE_BYTES_MAX, InputError
 from noria.cli.inputs.json_values import Arguments
-from noria.cli.inputs.parameters import Parameters
-from noria.cli.inputs.problems import LINE_BYTES_MAX, InputProblem
+from noria.cli.inputs.parameters import FunctionParameters
 
 SAMPLE_CHARACTERS: Final = 1 << 16
 HEADER_ROWS_MAX: Final = 50
-"""Rows within which a header is looked for."""
+"""Number of rows searched for the header."""
 BLOCK_ROWS: Final = 16
-"""Excel leaves out the empty last columns of this many rows at a time."""
+"""Excel omits empty trailing columns in blocks of this many rows."""
 SPACES: Final = " \t\u00a0"
-"""What is no part of a cell at its ends."""
+"""Characters stripped from both ends of a cell."""
 ONE_COLUMN: Final = "\x1f"
-"""Separator of a table of one column: no text has it."""
+"""Placeholder separator for single-column tables. It does not occur in text."""
 _SEPARATORS: Final = ",;\t|"
 _HINT: Final = re.compile(r'"?sep=([^\w\s"]|\t)"?\s*\n', re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
-    """How a table is written.
+class TableLayout:
+    """A table's separator and header.
 
     Attributes
     ----------
     separator
-        Between cells.
+        The character between cells.
     has_hint
-        Whether its first line names the separator, for Excel.
+        Whether the first line is Excel's ``sep=`` hint.
     header
-        Number of the row that names the columns.
+        Row number of the header, counted from 1.
     names
-        Of the columns; empty for those without one.
+        Column names, with an empty string for an unnamed column.
     """
 
     separator: str
@@ -53,32 +53,32 @@ class Layout:
 
 
 class Table:
-    """A table whose every cell has been looked at.
+    """A table that has been fully scanned and validated.
 
     Parameters
     ----------
     stream
-        A file at its first character.
+        A seekable file, positioned at its first character.
     name, encoding
-        Of the file.
+        The file's name, for error messages, and its encoding.
     parameters
-        What the function takes, if that is known.
+        The function's parameters, if known.
     texts
-        Columns that are text, whatever is in them.
+        Columns to read as text, regardless of their contents.
     decimal
-        The decimal mark, if the user names it.
+        The decimal mark, or None to detect it.
 
     Attributes
     ----------
     rows
-        How many there are that are not empty.
+        Number of non-empty data rows.
     summary
-        What the columns were taken for.
+        A description of the inferred column types.
 
     Raises
     ------
-    InputProblem
-        If the table cannot be read without guessing.
+    InputError
+        If the table is malformed or ambiguous.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Table:
         stream: BinaryIO,
         name: str,
         encoding: str,
-        parameters: Parameters | None,
+        parameters: FunctionParameters | None,
         texts: Sequence[str] = (),
         decimal: str | None = None,
     ) -> None:
@@ -99,21 +99,21 @@ class Table:
         for text_name in texts:
             if not any(text_name in (each.name, each.argument) for each in self._columns):
                 known = ", ".join(self._layout.names)
-                raise BadArgument(f"--text {text_name}: {name} has no such column, but {known}")
-        self.rows = self._survey()
+                raise BadArgument(f"--text {text_name}: {name} has no such column; choose from {known}")
+        self.rows = self._scan()
         self._values: list[Callable[[str], Any]] = []
         kinds: dict[str, list[str]] = {}
-        looked_at = [c for c in self._columns if c.argument and not {c.name, c.argument}.intersection(texts)]
+        inferred = [c for c in self._columns if c.argument and not {c.name, c.argument}.intersection(texts)]
         try:
-            mark = decimal or decimal_mark(looked_at, self._layout.separator)
+            mark = decimal or decimal_mark(inferred, self._layout.separator)
             for column in self._columns:
-                kind, value = reader_of(column, mark) if column in looked_at else ("text", str)
+                kind, value = choose_parser(column, mark) if column in inferred else ("text", str)
                 self._values.append(value)
                 if column.name:
                     kind = "not used" if not column.argument else kind if column.seen else "empty"
                     kinds.setdefault(kind, []).append(column.argument or column.name)
-        except InputProblem as problem:
-            raise InputProblem(f"{name}: {problem}") from None
+        except InputError as problem:
+            raise InputError(f"{name}: {problem}") from None
         self._empty = [None if value is not str else "" for value in self._values]
         self.summary = "; ".join(f"{kind}: {', '.join(names)}" for kind, names in sorted(kinds.items()))
 
@@ -132,8 +132,8 @@ class Table:
             }
             yield number, ([], named)
 
-    def _name_columns(self, parameters: Parameters | None) -> list[Column]:
-        """Find the argument that each column stands for."""
+    def _name_columns(self, parameters: FunctionParameters | None) -> list[Column]:
+        """Match each column to a parameter."""
         names = self._layout.names
         where = f"{self._name}, row {self._layout.header}"
         missing = parameters.missing(names) if parameters else []
@@ -141,24 +141,25 @@ class Table:
         numbers = [name for name in names if re.fullmatch(r"[-+\d.,]+", name)]
         if numbers and (unknown or len(numbers) == sum(map(bool, names))):
             takes = f" of {parameters}" if parameters else ""
-            raise InputProblem(f"{where} has no names: write those of the arguments{takes} above the data")
+            raise InputError(f"{where} is not a header: add a row that names the arguments{takes}")
         if unknown:
-            raise InputProblem(
-                f"{where}: column {unknown[0]!r} is no argument of {parameters}, and {missing[0]!r} has no"
+            raise InputError(
+                f"{where}: column {unknown[0]!r} is not an argument of {parameters}, and {missing[0]!r} has "
+                "no"
                 " column: rename or remove the column"
             )
         columns = [Column(n, (parameters.find(n) if parameters else n) or "") for n in names]
         arguments = [column.argument for column in columns if column.argument]
         twice = next((name for name in arguments if arguments.count(name) > 1), None)
         if twice is not None:
-            raise InputProblem(f"{where} names {twice!r} twice: rename or remove one of the columns")
+            raise InputError(f"{where} names {twice!r} twice: rename or remove one of the columns")
         needed = [name for name in missing if parameters and name in parameters.required]
         if needed:
-            raise InputProblem(f"{where} has no column {needed[0]!r}, which {parameters} needs")
+            raise InputError(f"{where} has no column {needed[0]!r}, which {parameters} needs")
         return columns
 
-    def _survey(self) -> int:
-        """Look at all rows, so that a table is refused before its first call; return how many there are."""
+    def _scan(self) -> int:
+        """Validate and count all rows, so that a bad table fails before its first call."""
         width = len(self._columns)
         found = 0
         last = 0, width
@@ -174,22 +175,22 @@ class Table:
             found += 1
             lengths.add(min(len(cells), width))
             if any(cells[width:]) or len(lengths) > 1:
-                raise InputProblem(
-                    f"{self._name}, row {number}: the number of its cells is {len(cells)}, of columns"
-                    f" {width}: write empty cells too, and quote cells that contain separators or line breaks"
+                raise InputError(
+                    f"{self._name}, row {number}: expected {width} cells, found {len(cells)}: include empty "
+                    "cells, and quote cells that contain separators or line breaks"
                 )
             for column, cell in zip(self._columns, cells, strict=False):
                 if cell:
                     if not column.name:
-                        raise InputProblem(
+                        raise InputError(
                             f"{self._name}, row {number}: {cell[:SHOWN_CHARACTERS]!r} is in a column without"
                             f" a name: name it in row {self._layout.header}"
                         )
-                    column.note(number, cell)
+                    column.record(number, cell)
             last = number, len(cells)
         if last[1] < width and not self._ends_a_line():
-            raise InputProblem(
-                f"{self._name} ends within row {last[0]}: copy it again, or write the row's other cells too"
+            raise InputError(
+                f"{self._name} is truncated in row {last[0]}: copy the file again, or complete the row"
             )
         return found
 
@@ -210,7 +211,7 @@ class Table:
                 try:
                     cells = self._decoded(lambda: next(rows, None))
                 except csv.Error as error:
-                    raise InputProblem(
+                    raise InputError(
                         f"{self._name}, row {number} cannot be read ({error}): close each quotation mark, and"
                         " double those within a cell"
                     ) from None
@@ -225,18 +226,18 @@ class Table:
             raise wrong_encoding(self._name, self._encoding) from None
 
 
-def find_layout(sample: str, parameters: Parameters | None) -> Layout:
-    """Find separator and header in the beginning of a table.
+def find_layout(sample: str, parameters: FunctionParameters | None) -> TableLayout:
+    """Detect a table's separator and header.
 
     Parameters
     ----------
     sample
-        Its first characters.
+        The first characters of the table.
     parameters
-        What the function takes, if that is known: a row that names it is the header.
+        The function's parameters, if known. A row that matches them is the header.
     """
     hint = _HINT.match(sample)
-    best: tuple[tuple[bool, float, int], Layout] | None = None
+    best: tuple[tuple[bool, float, int], TableLayout] | None = None
     for separator in hint[1] if hint else [*_SEPARATORS, ONE_COLUMN]:
         rows = _sample_rows(sample[hint.end() if hint else 0 :], separator)
         header = _find_header(rows, parameters)
@@ -245,7 +246,7 @@ def find_layout(sample: str, parameters: Parameters | None) -> Layout:
         names = rows[header] if header < len(rows) else []
         is_fit = parameters is not None and parameters.fit(names)
         share = count / widths.total() if width > 1 else 0.0
-        layout = Layout(separator, hint is not None, header + 1, tuple(names))
+        layout = TableLayout(separator, hint is not None, header + 1, tuple(names))
         if best is None or (is_fit, share, width) > best[0]:
             best = (is_fit, share, width), layout
     assert best is not None
@@ -261,18 +262,18 @@ def read_rows(text: TextIO, separator: str) -> Iterator[list[str]]:
         If quotation marks do not match, or a row is too long.
     """
     csv.field_size_limit(LINE_BYTES_MAX)
-    taken = 0
+    row_length = 0
 
     def lines() -> Iterator[str]:
-        nonlocal taken
+        nonlocal row_length
         while line := text.readline(LINE_BYTES_MAX + 1):
-            taken += len(line)
-            if taken > LINE_BYTES_MAX:
+            row_length += len(line)
+            if row_length > LINE_BYTES_MAX:
                 raise csv.Error(f"it is longer than {LINE_BYTES_MAX} characters")
             yield line
 
     for row in csv.reader(lines(), delimiter=separator, skipinitialspace=True, strict=True):
-        taken = 0
+        row_length = 0
         yield [cell.strip(SPACES) for cell in row]
 
 
@@ -282,20 +283,20 @@ def _sample_rows(sample: str, separator: str) -> list[list[str]]:
         for row in read_rows(io.StringIO(sample), separator):
             rows.append(row)
     except csv.Error:
-        # The sample ends within a row, or it is the wrong separator.
+        # The sample ends inside a row, or the separator is wrong.
         return rows
     return rows[:-1] if len(sample) >= SAMPLE_CHARACTERS and len(rows) > 1 else rows
 
 
-def _find_header(rows: Sequence[Sequence[str]], parameters: Parameters | None) -> int:
-    """Return the place of the row that names the columns: titles and notes may stand above it."""
+def _find_header(rows: Sequence[Sequence[str]], parameters: FunctionParameters | None) -> int:
+    """Return the index of the header row, skipping any titles and notes above it."""
     if parameters is not None:
-        for place, row in enumerate(rows[:HEADER_ROWS_MAX]):
+        for index, row in enumerate(rows[:HEADER_ROWS_MAX]):
             if parameters.fit(row):
-                return place
+                return index
     width = max((sum(map(bool, row)) for row in rows), default=0)
-    for place, row in enumerate(rows[:HEADER_ROWS_MAX]):
+    for index, row in enumerate(rows[:HEADER_ROWS_MAX]):
         filled = sum(map(bool, row))
         if filled and not row[0].startswith("#") and (filled > 1 or width == 1):
-            return place
+            return index
     return 0
