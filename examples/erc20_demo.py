@@ -1,11 +1,10 @@
-"""A token on a development chain, told step by step.
+"""Deploy and use an ERC-20 token on a development chain, step by step.
 
-Starts ``noria dev``, and then does what anybody would do with any Ethereum node: web3.py deploys an ERC-20
-contract, mints, transfers, approves, reads events, meets a revert and looks at a trace. Every answer is
-checked.
+The demo starts ``noria dev`` and uses it like any Ethereum node. With web3.py it deploys a contract, mints,
+transfers, approves, reads events, triggers a revert and fetches a trace. It checks every response.
 
-Run it with ``.venv/bin/python examples/erc20_demo.py``. It exits 0 when everything was as it must be, and 1
-with one line when not.
+Run it with ``.venv/bin/python examples/erc20_demo.py``. It exits with 0 if all checks pass, and otherwise
+with 1 and a one-line error.
 """
 
 import json
@@ -44,7 +43,7 @@ console = Console(highlight=False)
 
 
 class DemoFailed(Exception):
-    """Something was not as it must be; the message is one line."""
+    """A check failed. The message is one line."""
 
 
 def expect(what: str, actual: object, expected: object) -> None:
@@ -66,9 +65,9 @@ def fact(text: str) -> None:
 
 @contextmanager
 def development_node() -> Iterator[str]:
-    """Run ``noria dev`` on any free port; yield its address and stop it whatever happens."""
+    """Run ``noria dev`` on a free port, yield its URL, and always stop it afterwards."""
     if not NORIA.exists():
-        raise DemoFailed(f"{NORIA} is missing: make build")
+        raise DemoFailed(f"{NORIA} is missing: run `make build`")
     process = subprocess.Popen(
         [NORIA, "dev", "--port", "0"],
         stdin=subprocess.DEVNULL,
@@ -90,7 +89,7 @@ def development_node() -> Iterator[str]:
 
 
 class _Output(threading.Thread):
-    """Reads what the node prints, all its life, so that the node never waits for a reader."""
+    """Drains the node's output so that the node never blocks on a full pipe."""
 
     def __init__(self, stream: IO[str] | None) -> None:
         super().__init__(daemon=True)
@@ -119,11 +118,11 @@ class _Output(threading.Thread):
         return address
 
 
-# ---------------------------------------------------------------- the story
+# ---------------------------------------------------------------- the steps
 
 
-def people() -> dict[str, LocalAccount]:
-    """Return the first three accounts of every development chain, whose keys everybody knows."""
+def dev_accounts() -> dict[str, LocalAccount]:
+    """Return the first three development accounts, whose keys are public."""
     Account.enable_unaudited_hdwallet_features()
     return {
         name: Account.from_mnemonic(MNEMONIC, account_path=f"m/44'/60'/0'/0/{index}")
@@ -132,7 +131,7 @@ def people() -> dict[str, LocalAccount]:
 
 
 def send(web3: Web3, sender: LocalAccount, call: Any, **fields: Any) -> TxReceipt:
-    """Sign a contract call on this side, send it raw, and wait until it is in a block."""
+    """Sign a contract call locally, send it, and wait for its receipt."""
     transaction = cast(
         TxParams,
         call.build_transaction(
@@ -145,10 +144,10 @@ def send(web3: Web3, sender: LocalAccount, call: Any, **fields: Any) -> TxReceip
     )
 
 
-def meet(web3: Web3, who: dict[str, LocalAccount]) -> None:
+def check_chain(web3: Web3, accounts: dict[str, LocalAccount]) -> None:
     step("The chain")
     fact(f"{web3.client_version}, chain id {web3.eth.chain_id}")
-    for name, account in who.items():
+    for name, account in accounts.items():
         balance = web3.eth.get_balance(account.address)
         expect(f"{name}'s balance", balance, 10_000 * 10**18)
         fact(f"{name} is {account.address} and has 10,000 NOR")
@@ -195,9 +194,9 @@ def transfer(web3: Web3, token: Contract, alice: LocalAccount, bob: LocalAccount
     return web3.to_hex(receipt["transactionHash"])
 
 
-def allow(web3: Web3, token: Contract, who: dict[str, LocalAccount]) -> None:
+def spend_allowance(web3: Web3, token: Contract, accounts: dict[str, LocalAccount]) -> None:
     step("Alice lets Carol spend 100 NUT; Carol moves 60 of them to Bob")
-    alice, bob, carol = who["Alice"], who["Bob"], who["Carol"]
+    alice, bob, carol = accounts["Alice"], accounts["Bob"], accounts["Carol"]
     send(web3, alice, token.functions.approve(carol.address, 100 * TOKEN))
     expect("allowance", token.functions.allowance(alice.address, carol.address).call(), 100 * TOKEN)
     receipt = send(web3, carol, token.functions.transferFrom(alice.address, bob.address, 60 * TOKEN))
@@ -207,30 +206,30 @@ def allow(web3: Web3, token: Contract, who: dict[str, LocalAccount]) -> None:
     fact("40 NUT of the allowance are left")
 
 
-def overdraw(web3: Web3, token: Contract, who: dict[str, LocalAccount]) -> None:
-    step("Carol tries to take 50 NUT more than she may")
-    alice, carol = who["Alice"], who["Carol"]
+def overdraw(web3: Web3, token: Contract, accounts: dict[str, LocalAccount]) -> None:
+    step("Carol tries to take 50 NUT more than her allowance")
+    alice, carol = accounts["Alice"], accounts["Carol"]
     call = token.functions.transferFrom(alice.address, carol.address, 90 * TOKEN)
     try:
         call.call({"from": carol.address})
     except ContractLogicError as error:
         if "Token: allowance is too small" not in str(error):
             raise DemoFailed(f"the call reverted with another reason: {error}") from error
-        fact('asked first: reverted, "Token: allowance is too small"')
+        fact('eth_call reverts with "Token: allowance is too small"')
     else:
         raise DemoFailed("a call beyond the allowance did not revert")
     before = token.functions.balanceOf(carol.address).call()
     receipt = send(web3, carol, call, gas=200_000)
     expect("status of the forced transaction", receipt["status"], 0)
     expect("Carol's tokens afterwards", token.functions.balanceOf(carol.address).call(), before)
-    fact(f"sent all the same: failed in block {receipt['blockNumber']}, nothing moved, gas was paid")
+    fact(f"sent anyway: reverted in block {receipt['blockNumber']}, no tokens moved, gas was paid")
 
 
-def history(token: Contract, who: dict[str, LocalAccount]) -> None:
+def history(token: Contract, accounts: dict[str, LocalAccount]) -> None:
     step("The token's history, from the node's logs")
     events = token.events.Transfer().get_logs(from_block=0)
     expect("number of Transfer events", len(events), 3)
-    names = {account.address: name for name, account in who.items()} | {"0x" + "00" * 20: "nobody (minted)"}
+    names = {account.address: name for name, account in accounts.items()} | {"0x" + "00" * 20: "(minted)"}
     table = Table("block", "from", "to", "NUT")
     for event in events:
         arguments = event["args"]
@@ -243,7 +242,7 @@ def history(token: Contract, who: dict[str, LocalAccount]) -> None:
 
 
 def trace(web3: Web3, token: Contract, transaction: HexStr, alice: LocalAccount) -> None:
-    step("What the transfer did, traced")
+    step("A trace of the transfer")
     answer = web3.provider.make_request(
         RPCEndpoint("debug_traceTransaction"), [transaction, {"tracer": "callTracer"}]
     )
@@ -257,7 +256,7 @@ def trace(web3: Web3, token: Contract, transaction: HexStr, alice: LocalAccount)
 
 
 def randomness(web3: Web3) -> None:
-    step("The chain's own contract remembers each block's randomness")
+    step("A system contract stores each block's randomness")
     artifact = json.loads(
         (HERE.parent / "src/noria/execution/artifacts/Consensus.json").read_text(encoding="utf-8")
     )
@@ -265,51 +264,51 @@ def randomness(web3: Web3) -> None:
     block = web3.eth.get_block(1)
     remembered = consensus.functions.prev_randao(1).call()
     expect("prevRandao of block 1", web3.to_hex(remembered), web3.to_hex(block["mixHash"]))
-    fact(f"Consensus.prev_randao(1) is block 1's: {web3.to_hex(remembered)[:18]}…")
+    fact(f"Consensus.prev_randao(1) matches block 1: {web3.to_hex(remembered)[:18]}…")
 
 
-def settle(token: Contract, who: dict[str, LocalAccount]) -> None:
-    step("Who has what")
+def check_balances(token: Contract, accounts: dict[str, LocalAccount]) -> None:
+    step("Final balances")
     expected = {"Alice": 690, "Bob": 310, "Carol": 0}
     table = Table("", "NUT")
-    for name, account in who.items():
+    for name, account in accounts.items():
         balance = token.functions.balanceOf(account.address).call()
         expect(f"{name}'s tokens", balance, expected[name] * TOKEN)
         table.add_row(name, f"{balance // TOKEN:,}")
     console.print(table)
 
 
-def tell(address: str) -> None:
+def run_steps(address: str) -> None:
     web3 = Web3(Web3.HTTPProvider(address))
-    who = people()
-    meet(web3, who)
-    token = deploy(web3, who["Alice"])
-    mint(web3, token, who["Alice"])
-    transaction = transfer(web3, token, who["Alice"], who["Bob"])
-    allow(web3, token, who)
-    overdraw(web3, token, who)
-    history(token, who)
-    trace(web3, token, transaction, who["Alice"])
+    accounts = dev_accounts()
+    check_chain(web3, accounts)
+    token = deploy(web3, accounts["Alice"])
+    mint(web3, token, accounts["Alice"])
+    transaction = transfer(web3, token, accounts["Alice"], accounts["Bob"])
+    spend_allowance(web3, token, accounts)
+    overdraw(web3, token, accounts)
+    history(token, accounts)
+    trace(web3, token, transaction, accounts["Alice"])
     randomness(web3)
-    settle(token, who)
+    check_balances(token, accounts)
 
 
 def main() -> int:
-    """Tell the story on a fresh chain; return the exit status."""
+    """Run the demo on a fresh chain and return the exit code."""
     # Ending the demo must also end the node.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     started = time.monotonic()
     console.print("[bold]noria dev --port 0[/]")
     try:
         with development_node() as address:
-            tell(address)
+            run_steps(address)
     except DemoFailed as error:
         print(f"demo failed: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
     except Exception as error:
-        # A library's complaint about an answer of the node, or a lost connection.
+        # A library rejected a response, or the connection was lost.
         line = " ".join(str(error).split())[:300]
         print(f"demo failed: {type(error).__name__}: {line}", file=sys.stderr)
         return 1

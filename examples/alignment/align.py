@@ -1,9 +1,9 @@
-"""Compare all proteins of a family: Smith–Waterman in plain Python, each pair a task in the sandbox.
+"""Compare all proteins of a family with Smith–Waterman in plain Python, one task per pair.
 
     python -m examples.alignment.align
     python -m examples.alignment.align --local --check
 
-Nothing here is made for Noria but one line: its executor stands where `ProcessPoolExecutor` would.
+Only one line is specific to Noria: its executor replaces `ProcessPoolExecutor`.
 """
 
 import argparse
@@ -16,17 +16,17 @@ from dataclasses import dataclass
 from itertools import combinations_with_replacement
 from pathlib import Path
 
-from examples.where import add_options, chosen_executor, stop_on_errors
+from examples.options import add_options, function_executor, stop_on_errors
 
 HERE = Path(__file__).resolve().parent
 FAMILY = HERE / "luxc.fasta"
 GAP_OPEN, GAP_EXTEND = 12, 1
-"""BLAST's choice for BLOSUM62: a gap of n residues costs 11 + n."""
-MANY_RESIDUES = 5000
+"""BLAST's defaults for BLOSUM62: a gap of n residues costs 11 + n."""
+RESIDUES_MAX = 5000
 
 
 class BadFamily(ValueError):
-    """A file that holds no proteins to compare; the message says why."""
+    """The file is not a valid protein family."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class Comparison:
 
 
 def read_matrix(path: Path) -> dict[str, dict[str, int]]:
-    """Read a substitution matrix as NCBI writes it."""
+    """Read a substitution matrix in NCBI format."""
     rows = [line.split() for line in path.read_text().splitlines() if line and not line.startswith("#")]
     columns, scores = rows[0], rows[1:]
     return {row[0]: dict(zip(columns, map(int, row[1:]), strict=True)) for row in scores}
@@ -59,7 +59,7 @@ def read_family(path: Path) -> list[Protein]:
     Raises
     ------
     BadFamily
-        If there are none, or something in the file is no protein.
+        If the file has no proteins or an invalid record.
     """
     proteins: list[Protein] = []
     for record in path.read_text().split(">")[1:]:
@@ -70,15 +70,15 @@ def read_family(path: Path) -> list[Protein]:
         if not name or not residues or unknown:
             what = f"unknown residues {' '.join(unknown)}" if unknown else "no name or no residues"
             raise BadFamily(
-                f"{path.name}: protein {len(proteins) + 1} has {what}: FASTA of proteins is needed"
+                f"{path.name}: protein {len(proteins) + 1} has {what}: expected proteins in FASTA format"
             )
-        if len(residues) > MANY_RESIDUES:
+        if len(residues) > RESIDUES_MAX:
             raise BadFamily(
-                f"{path.name}: {name} has {len(residues)} residues, and at most {MANY_RESIDUES} are compared"
+                f"{path.name}: {name} has {len(residues)} residues, but at most {RESIDUES_MAX} are supported"
             )
         proteins.append(Protein(name, residues))
     if not proteins:
-        raise BadFamily(f"{path.name} holds no protein: FASTA of proteins is needed")
+        raise BadFamily(f"{path.name} contains no proteins: expected proteins in FASTA format")
     return proteins
 
 
@@ -130,7 +130,7 @@ def compare_all(proteins: Sequence[Protein], executor: Executor) -> list[Compari
 
 
 def similarities(comparisons: Sequence[Comparison]) -> dict[tuple[str, str], float]:
-    """Score of each pair by the lower of the scores that its proteins have with themselves."""
+    """Return each pair's score divided by the lower of the two self-alignment scores."""
     own = {one.first: one.score for one in comparisons if one.first == one.second}
     found = {}
     for one in comparisons:
@@ -140,7 +140,7 @@ def similarities(comparisons: Sequence[Comparison]) -> dict[tuple[str, str], flo
 
 
 def biopython_score(first: Protein, second: Protein) -> int:
-    """The same by Biopython's aligner, in C and with its own copy of the matrix."""
+    """Score a pair with Biopython's aligner, which is written in C and has its own copy of the matrix."""
     from Bio.Align import PairwiseAligner, substitution_matrices
 
     aligner = PairwiseAligner(mode="local", open_gap_score=-GAP_OPEN, extend_gap_score=-GAP_EXTEND)
@@ -149,19 +149,19 @@ def biopython_score(first: Protein, second: Protein) -> int:
 
 
 def check(proteins: Sequence[Protein], comparisons: Sequence[Comparison]) -> int:
-    """Count the scores on which Biopython does not agree."""
+    """Print and count the scores that differ from Biopython's."""
     known = {protein.name: protein for protein in proteins}
     wrong = 0
     for one in comparisons:
         expected = biopython_score(known[one.first], known[one.second])
         if one.score != expected:
             wrong += 1
-            print(f"{one.first} with {one.second}: {one.score}, but Biopython says {expected}")
+            print(f"{one.first} with {one.second}: {one.score}, but Biopython gives {expected}")
     return wrong
 
 
 def table(names: Sequence[str], similar: dict[tuple[str, str], float]) -> str:
-    """Write how similar all are to each other, in percent."""
+    """Format the pairwise similarities as a table of percentages."""
     width = max(map(len, names))
     rows = [" " * (width + 3) + "".join(f"{i:>5}" for i in range(1, len(names) + 1))]
     for i, name in enumerate(names, start=1):
@@ -176,10 +176,10 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--output", type=Path, help="write all scores to this CSV file")
     parser.add_argument("--check", action="store_true", help="compare the scores with Biopython's")
     add_options(parser)
-    chosen = parser.parse_args(arguments)
-    proteins = read_family(chosen.family)
+    options = parser.parse_args(arguments)
+    proteins = read_family(options.family)
     began = time.monotonic()
-    with chosen_executor(chosen) as executor:
+    with function_executor(options) as executor:
         comparisons = compare_all(proteins, executor)
     seconds = time.monotonic() - began
     similar = similarities(comparisons)
@@ -191,12 +191,12 @@ def main(arguments: list[str]) -> int:
             closeness, other = max(others)
             print(f"{name:<18} is closest to {other:<18} {100 * closeness:5.1f} %")
     print(f"{len(comparisons)} comparisons in {seconds:.1f} s")
-    if chosen.output is not None:
-        with chosen.output.open("w", newline="") as stream:
+    if options.output is not None:
+        with options.output.open("w", newline="") as stream:
             csv.writer(stream).writerows(
                 [("first", "second", "score"), *((c.first, c.second, c.score) for c in comparisons)]
             )
-    if chosen.check:
+    if options.check:
         wrong = check(proteins, comparisons)
         print(f"Biopython agrees on {len(comparisons) - wrong} of {len(comparisons)} scores")
         return min(wrong, 1)

@@ -4,7 +4,7 @@
 """
 @title Token
 @license Apache-2.0
-@notice A plain ERC-20 whose owner may mint: what `make demo` deploys.
+@notice A plain ERC-20 whose owner may mint. `erc20_demo.py` deploys it.
 """
 
 from ethereum.ercs import IERC20
@@ -34,8 +34,8 @@ def __init__(token_name: String[32], token_symbol: String[8]):
 def mint(to: address, amount: uint256):
     """
     @notice Create new tokens.
-    @param to Who gets them.
-    @param amount How many, in the smallest unit.
+    @param to Recipient of the new tokens.
+    @param amount Number of tokens, in the smallest unit.
     """
     assert msg.sender == owner, "Token: only the owner may mint"
     self.totalSupply += amount

@@ -1,10 +1,10 @@
-"""The main job from beginning to end, on this machine: work, results, money, and a block earned by that work.
+"""Run a job end to end on this machine, from the request to a block earned by its work.
 
     python -m examples.demo.demo --output build/noria.png
 
-Starts a network of four miners, each a process with its own keys and store; lets a separate process render a
-picture on them; waits until the chain has paid, and until a block that shows a unit of this very job is
-final; and runs that unit again. Ends with an error if any of that does not happen in time.
+The demo starts four miners, each a process with its own keys and store. A separate requester process renders
+a picture on them. The demo then waits for payment and for a final block whose work certificate is a unit of
+this job, and re-executes that unit. It fails if any step times out.
 """
 
 import argparse
@@ -19,14 +19,14 @@ from typing import Any, Final
 import msgspec
 from rich.console import Console
 
-from examples.where import stop_on_errors
+from examples.options import stop_on_errors
 from noria.cli.endpoint import Endpoint
 from noria.market.contract_events import PAID_TOPIC, job_topic
 from noria.primitives.amounts import format_amount
 
 NODES: Final = 4
-UNITS_OF_GENESIS: Final = 8
-"""Units that each miner runs before the chain begins: some, so that its first blocks show work too."""
+GENESIS_UNITS: Final = 8
+"""Units that each miner runs before genesis, so that its first blocks also carry certificates."""
 PAID_SECONDS: Final = 90.0
 BLOCK_SECONDS: Final = 180.0
 POLL_SECONDS: Final = 0.5
@@ -35,7 +35,7 @@ console = Console(highlight=False, soft_wrap=True)
 
 
 class DemoFailed(Exception):
-    """What was promised did not happen; the message says what."""
+    """A step of the demo failed or timed out."""
 
 
 def heading(text: str) -> None:
@@ -43,35 +43,35 @@ def heading(text: str) -> None:
 
 
 def noria(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run a command as anybody would; what it says goes to the terminal."""
+    """Run a ``noria`` command with its output on the terminal."""
     return subprocess.run([sys.executable, "-m", "noria.cli.main", *arguments], check=True, text=True)
 
 
-def wait_for(what: Callable[[], str], found: Callable[[], Any], limit_seconds: float) -> Any:
-    """Ask again and again until there is something; say meanwhile what is waited for."""
+def wait_for(describe: Callable[[], str], found: Callable[[], Any], limit_seconds: float) -> Any:
+    """Poll until there is a result, showing a status line meanwhile."""
     end = time.monotonic() + limit_seconds
-    said = ""
+    previous = ""
     with console.status("") as status:
         while True:
             result = found()
             if result is not None:
                 return result
-            words = what()
-            status.update(words)
-            if not console.is_terminal and words != said:
-                console.print(words)
-            said = words
+            message = describe()
+            status.update(message)
+            if not console.is_terminal and message != previous:
+                console.print(message)
+            previous = message
             if time.monotonic() > end:
-                raise DemoFailed(f"after {limit_seconds:.0f} s: {words}")
+                raise DemoFailed(f"after {limit_seconds:.0f} s: {message}")
             time.sleep(POLL_SECONDS)
 
 
-class Watch:
-    """What the chain says of one job."""
+class JobWatcher:
+    """Follows one job's payments and certificates on chain."""
 
     def __init__(self, node: Endpoint, job: int) -> None:
         self.node, self.job = node, job
-        self._height = 0
+        self.height = 0
 
     def paid(self) -> int:
         """Return the wei that the chain has paid for the job's batches."""
@@ -79,43 +79,43 @@ class Watch:
         found = self.node.call(
             "eth_getLogs", {"fromBlock": "earliest", "toBlock": "latest", "topics": topics}
         )
-        # A batch's price is the last word of what is logged.
+        # The batch's price is the last word of the log data.
         return sum(int(log["data"][-64:], 16) for log in found)
 
     def first_block(self) -> dict[str, Any] | None:
         """Return the first block whose certificate is a unit of the job."""
         head = self.node.call("noria_status")["headHeight"]
-        while self._height < head:
-            self._height += 1
-            found = self.node.call("noria_getCertificate", hex(self._height))
+        while self.height < head:
+            self.height += 1
+            found = self.node.call("noria_getCertificate", hex(self.height))
             certificate = found["certificate"]
             if certificate is not None and int(certificate["receipt"]["job"]) == self.job:
-                return {"height": self._height, **found}
+                return {"height": self.height, **found}
         return None
 
 
 def show_report(report: dict[str, Any], output: Path) -> None:
-    """Print what was done, by whom, for how much, and what speaks for its being right."""
+    """Print each miner's work, the cost, and how the results were verified."""
     console.print(f"job {report['job']}  {'miner':<42} {'units':>5} {'fuel':>15}  earned")
     for row in report["miners"]:
         earned = format_amount(int(row["wei"]))
         console.print(f"       {row['miner']} {row['units']:>5,} {row['fuel']:>15,}  {earned}")
     console.print(f"picture     {output}")
-    console.print(f"cost        {format_amount(int(report['spent_wei']))}; what is left comes back")
+    console.print(f"cost        {format_amount(int(report['spent_wei']))}; the rest is refunded")
     console.print(
-        f"verified    {report['agreed']:,} of {report['units']:,} tiles came sealed from two drawn miners"
-        f" each and agree; {report['own']:,} of them this machine rendered again"
+        f"verified    two independent miners agreed on each of {report['agreed']:,} of {report['units']:,} "
+        f"tiles; {report['own']:,} were also re-executed locally"
     )
 
 
 def run(folder: Path, output: Path) -> None:
     began = time.monotonic()
-    heading(f"A network of {NODES} miners, each a process of its own")
-    up = ("network", "up", "--nodes", str(NODES), "--units", str(UNITS_OF_GENESIS), "--dir", str(folder))
+    heading(f"Start a network of {NODES} miners, one process each")
+    up = ("network", "up", "--nodes", str(NODES), "--units", str(GENESIS_UNITS), "--dir", str(folder))
     noria(*up, "--until", "blocks")
     node = Endpoint(_first_node(folder))
 
-    heading("A job: a picture, rendered in tiles by drawn miners")
+    heading("Render a picture in tiles on randomly drawn miners")
     report_file, receipt = folder / "report.json", output.with_suffix(".receipt.json")
     client = (
         "--node",
@@ -131,35 +131,37 @@ def run(folder: Path, output: Path) -> None:
     report = msgspec.json.decode(report_file.read_bytes())
     show_report(report, output)
 
-    heading("One tile's receipt, checked without any node")
+    heading("Verify one tile's receipt offline")
     noria("receipt", "verify", str(receipt))
 
-    heading("The chain pays")
-    watch = Watch(node, report["job"])
+    heading("Wait for the chain to pay the miners")
+    watch = JobWatcher(node, report["job"])
     spent = int(report["spent_wei"])
     wait_for(
         lambda: f"paid so far: {format_amount(watch.paid())} of {format_amount(spent)}",
         lambda: True if watch.paid() == spent else None,
         PAID_SECONDS,
     )
-    console.print(f"all {format_amount(spent)} are paid, {spent} wei to the last one")
+    console.print(f"paid in full: {format_amount(spent)} (exactly {spent} wei)")
 
-    heading("A block earned by this job")
+    heading("Wait for a block earned by this job")
     block = wait_for(
         lambda: (
-            f"block {watch._height}: paid work counts from the second epoch after its credit on;"
-            f" it is epoch {node.call('noria_epoch')}"
+            f"block {watch.height}, epoch {node.call('noria_epoch')}: paid work enters the lottery two "
+            "epochs after it is credited"
         ),
         watch.first_block,
         BLOCK_SECONDS,
     )
     certificate = block["certificate"]["receipt"]
     console.print(
-        f"block {block['height']} of {block['proposer']} shows"
+        f"block {block['height']} by {block['proposer']} certifies"
         f" unit {certificate['unit']} of job {report['job']}"
     )
     wait_for(
-        lambda: f"not final yet: epoch {node.call('noria_finality')['finalised']['epoch']} is",
+        lambda: (
+            f"waiting for finality (finalised epoch: {node.call('noria_finality')['finalised']['epoch']})"
+        ),
         lambda: node.call("noria_getBlock", hex(block["height"]))["final"] or None,
         BLOCK_SECONDS,
     )
@@ -167,10 +169,10 @@ def run(folder: Path, output: Path) -> None:
         int(node.call("noria_getCertificate", hex(block["height"]))["certificate"]["receipt"]["job"])
         != report["job"]
     ):
-        raise DemoFailed(f"block {block['height']} has been replaced by another: run the demonstration again")
-    console.print("it is final; here is its work, run again:")
+        raise DemoFailed(f"block {block['height']} was replaced in a reorganisation: run the demo again")
+    console.print("the block is final; re-executing its unit:")
     noria("chain", "verify", "--dir", str(folder), "--block", str(block["height"]))
-    console.print(f"\nAll of it took {time.monotonic() - began:.0f} s. The picture is {output}.")
+    console.print(f"\nFinished in {time.monotonic() - began:.0f} s. The picture is in {output}.")
 
 
 def _first_node(folder: Path) -> str:
@@ -183,16 +185,16 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--output", type=Path, default=Path("noria.png"))
     parser.add_argument("--dir", type=Path, default=Path("demo-network"), help="folder for the network")
     parser.add_argument("--keep", action="store_true", help="leave the network running")
-    chosen = parser.parse_args(arguments)
-    if (chosen.dir / "network.json").exists():
-        noria("network", "down", "--dir", str(chosen.dir), "--remove")
-    elif chosen.dir.exists():
-        shutil.rmtree(chosen.dir)
+    options = parser.parse_args(arguments)
+    if (options.dir / "network.json").exists():
+        noria("network", "down", "--dir", str(options.dir), "--remove")
+    elif options.dir.exists():
+        shutil.rmtree(options.dir)
     try:
-        run(chosen.dir, chosen.output)
+        run(options.dir, options.output)
     finally:
-        if not chosen.keep and (chosen.dir / "network.json").exists():
-            noria("network", "down", "--dir", str(chosen.dir))
+        if not options.keep and (options.dir / "network.json").exists():
+            noria("network", "down", "--dir", str(options.dir))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Scenes: the one that comes with the example, and those of a JSON file."""
+"""The built-in scene and a reader for JSON scene files."""
 
 import json
 from math import cos, isfinite, pi, sin
@@ -12,7 +12,7 @@ FILE_BYTES_MAX = 1 << 20
 
 
 class BadScene(ValueError):
-    """A file that holds no scene; the message says what is wrong with it."""
+    """The file is not a valid scene."""
 
 
 def wheel() -> Scene:
@@ -21,9 +21,9 @@ def wheel() -> Scene:
     balls = [Ball(centre, 0.85, (0.92, 0.90, 0.86), 0.75)]
     for i in range(count):
         angle = 2 * pi * i / count
-        place = (radius * cos(angle), centre[1] + radius * sin(angle), 0.18 * sin(3 * angle))
+        point = (radius * cos(angle), centre[1] + radius * sin(angle), 0.18 * sin(3 * angle))
         shade = 0.5 + 0.5 * cos(angle)
-        balls.append(Ball(place, 0.34, (0.78, 0.08 + 0.42 * shade, 0.05 + 0.08 * (1 - shade)), 0.18))
+        balls.append(Ball(point, 0.34, (0.78, 0.08 + 0.42 * shade, 0.05 + 0.08 * (1 - shade)), 0.18))
     balls += [
         Ball((-2.6, 0.55, 1.3), 0.55, (0.06, 0.16, 0.45), 0.30),
         Ball((2.5, 0.42, 1.7), 0.42, (0.08, 0.30, 0.16), 0.15),
@@ -40,7 +40,7 @@ def read_scene(path: Path) -> Scene:
     Raises
     ------
     BadScene
-        If the file holds none.
+        If the file is not a valid scene.
     """
     with path.open("rb") as stream:
         data = stream.read(FILE_BYTES_MAX + 1)
@@ -53,14 +53,14 @@ def read_scene(path: Path) -> Scene:
     members = _members(path.name, found, {"balls", "eye", "target", "sun"}, {"view"})
     balls = members["balls"]
     if not isinstance(balls, list) or not 1 <= len(balls) <= BALLS_MAX:
-        raise BadScene(f"{path.name}: balls is no list of 1 to {BALLS_MAX}")
+        raise BadScene(f"{path.name}: balls must be a list of 1 to {BALLS_MAX} items")
     eye, target = (_vector(f"{path.name}: {name}", members[name]) for name in ("eye", "target"))
     across = minus(target, eye)
     if across[0] == across[2] == 0:
-        raise BadScene(f"{path.name}: target is straight above or below eye, or at the same place")
+        raise BadScene(f"{path.name}: target is straight above or below eye, or at the same position")
     sun = _vector(f"{path.name}: sun", members["sun"])
     if dot(sun, sun) == 0:
-        raise BadScene(f"{path.name}: sun is no direction")
+        raise BadScene(f"{path.name}: sun must not be the zero vector")
     return Scene(
         tuple(_ball(f"{path.name}: ball {i}", ball) for i, ball in enumerate(balls, start=1)),
         eye=eye,
@@ -83,23 +83,25 @@ def _ball(name: str, found: object) -> Ball:
 
 def _members(name: str, found: object, needed: set[str], possible: set[str]) -> dict[str, Any]:
     if not isinstance(found, dict):
-        raise BadScene(f"{name} is no object")
+        raise BadScene(f"{name} must be an object")
     for member in sorted(needed - found.keys()):
         raise BadScene(f"{name} has no {member}")
     for member in sorted(found.keys() - needed - possible):
-        raise BadScene(f"{name}: {member!r} is unknown: there are {', '.join(sorted(needed | possible))}")
+        raise BadScene(
+            f"{name}: {member!r} is unknown: expected one of {', '.join(sorted(needed | possible))}"
+        )
     return found
 
 
-def _number(name: str, found: object, least: float, most: float) -> float:
-    if isinstance(found, bool) or not isinstance(found, int | float) or not least <= found <= most:
-        raise BadScene(f"{name} {found!r:.40} is no number from {least:g} to {most:g}")
+def _number(name: str, found: object, minimum: float, maximum: float) -> float:
+    if isinstance(found, bool) or not isinstance(found, int | float) or not minimum <= found <= maximum:
+        raise BadScene(f"{name} {found!r:.40} is not a number from {minimum:g} to {maximum:g}")
     return float(found)
 
 
 def _vector(name: str, found: object) -> Vector:
     if not isinstance(found, list) or len(found) != 3:
-        raise BadScene(f"{name} is no list of three numbers")
+        raise BadScene(f"{name} must be a list of three numbers")
     x, y, z = (_number(name, part, -1e6, 1e6) for part in found)
     assert isfinite(x + y + z)
     return (x, y, z)

@@ -1,7 +1,7 @@
-"""A small ray tracer of ordinary Python functions: balls that mirror, a chequered floor, sun and shadows.
+"""A small ray tracer in plain Python: reflective balls, a chequered floor, sun and shadows.
 
-`render_tile` is all that leaves the machine: a scene and a rectangle go in, the pixels of that rectangle come
-out. It knows nothing of where it runs.
+`render_tile` is the task sent to miners. It takes a scene and a rectangle, returns that rectangle's pixels,
+and does not depend on where it runs.
 """
 
 from math import floor, sqrt
@@ -12,11 +12,11 @@ Vector = tuple[float, float, float]
 BOUNCES = 2
 HORIZON: Vector = (0.95, 0.52, 0.26)
 NEAR = 1e-4
-"""Nearer hits are the surface that the ray leaves."""
+"""Minimum hit distance, which stops a ray from hitting the surface that it leaves."""
 
 
 class Ball(NamedTuple):
-    """A ball; `mirror` is how much of what it shows is a reflection, from 0 to 1."""
+    """A sphere. `mirror` is its reflectivity, from 0 to 1."""
 
     centre: Vector
     radius: float
@@ -25,7 +25,7 @@ class Ball(NamedTuple):
 
 
 class Scene(NamedTuple):
-    """Balls above a floor at height 0, the eye, what it looks at, and the direction to the sun."""
+    """Balls above a floor at height 0, the camera's position and target, and the direction to the sun."""
 
     balls: tuple[Ball, ...]
     eye: Vector
@@ -69,12 +69,12 @@ def cross(a: Vector, b: Vector) -> Vector:
 
 
 def mixed(a: Vector, b: Vector, share: float) -> Vector:
-    """Return so much of `b` and the rest of `a`."""
+    """Interpolate linearly from `a` to `b`."""
     return (a[0] + share * (b[0] - a[0]), a[1] + share * (b[1] - a[1]), a[2] + share * (b[2] - a[2]))
 
 
 def nearest(scene: Scene, origin: Vector, direction: Vector) -> tuple[float, Ball | None]:
-    """Return how far away the first ball is that a ray meets; infinitely far and none if it meets none."""
+    """Return the distance to the first ball that a ray hits and that ball, or infinity and None."""
     ox, oy, oz = origin
     dx, dy, dz = direction
     best, found = float("inf"), None
@@ -102,32 +102,32 @@ def sky(scene: Scene, direction: Vector) -> Vector:
 
 
 def colour(scene: Scene, origin: Vector, direction: Vector, bounces: int = BOUNCES) -> Vector:
-    """Return the colour that comes back along a ray."""
+    """Trace a ray and return its colour."""
     distance, ball = nearest(scene, origin, direction)
     if ball is None:
         if direction[1] >= -1e-6:
             return sky(scene, direction)
         distance = -origin[1] / direction[1]
-        place = along(origin, direction, distance)
+        point = along(origin, direction, distance)
         normal, mirror = (0.0, 1.0, 0.0), 0.15
-        dark = (floor(place[0]) + floor(place[2])) % 2 == 0
+        dark = (floor(point[0]) + floor(point[2])) % 2 == 0
         own = (0.04, 0.05, 0.08) if dark else (0.55, 0.50, 0.44)
     else:
-        place = along(origin, direction, distance)
-        normal, mirror, own = unit(minus(place, ball.centre)), ball.mirror, ball.colour
+        point = along(origin, direction, distance)
+        normal, mirror, own = unit(minus(point, ball.centre)), ball.mirror, ball.colour
     facing = dot(normal, scene.sun)
     light = 0.0
-    if facing > 0 and nearest(scene, along(place, normal, NEAR), scene.sun)[1] is None:
+    if facing > 0 and nearest(scene, along(point, normal, NEAR), scene.sun)[1] is None:
         light = facing
     above = 0.5 + 0.5 * normal[1]
     shade = (0.12 * above + 1.10 * light, 0.14 * above + 0.85 * light, 0.22 * above + 0.55 * light)
     seen = (own[0] * shade[0], own[1] * shade[1], own[2] * shade[2])
     if mirror > 0 and bounces > 0:
         back = unit(along(direction, normal, -2.0 * dot(direction, normal)))
-        # What is seen at a flat angle mirrors more (Schlick).
+        # Surfaces reflect more at grazing angles (Schlick's approximation).
         share = mirror + (1.0 - mirror) * (1.0 + min(0.0, dot(direction, normal))) ** 5
-        seen = mixed(seen, colour(scene, along(place, normal, NEAR), back, bounces - 1), share)
-    # Far away everything takes the colour of the horizon.
+        seen = mixed(seen, colour(scene, along(point, normal, NEAR), back, bounces - 1), share)
+    # Distant objects fade to the colour of the horizon.
     return mixed(seen, HORIZON, 1.0 - 1.0 / (1.0 + 0.0006 * distance * distance))
 
 
@@ -148,6 +148,6 @@ def render_tile(scene: Scene, tile: Tile) -> bytes:
                 r, g, b = colour(scene, scene.eye, unit(ray))
                 red, green, blue = red + r, green + g, blue + b
             for value in (red, green, blue):
-                # As eyes see brightness: 2 is what monitors undo, nearly.
+                # Gamma correction, with 2 as an approximation of a monitor's gamma.
                 pixels.append(int(255.0 * sqrt(min(1.0, max(0.0, value / (samples * samples)))) + 0.5))
     return bytes(pixels)

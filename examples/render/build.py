@@ -1,7 +1,7 @@
-"""Compile the path tracer: ``python -m examples.render.build [FILE]``; the same bytes on every machine.
+"""Compile the path tracer reproducibly: ``python -m examples.render.build [FILE]``.
 
-The module beside this file is what this command made. A program is named by the hash of its bytes, so a test
-compiles it again and compares.
+This command built the checked-in ``pathtracer.wasm``. A program's id is the hash of its bytes, so a test
+rebuilds the module and compares the two.
 """
 
 import subprocess
@@ -20,7 +20,7 @@ def build(target: Path) -> None:
     done = subprocess.run(command, cwd=HERE, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         hint = "; pip install ziglang==0.17.1" if "No module named" in done.stderr else ""
-        raise SystemExit(f"error: the path tracer was not compiled: {done.stderr.strip()}{hint}")
+        raise SystemExit(f"error: cannot compile the path tracer: {done.stderr.strip()}{hint}")
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
 /*
  * A path tracer that renders one tile of a picture: scene and tile on stdin, pixels on stdout.
  *
- * The same bytes come out of every build, WebAssembly or native, as long as the compiler keeps IEEE 754
- * doubles apart (-ffp-contract=off): the only operations are + - * / and sqrt, which are exact everywhere, and the random
- * numbers are our own. Each pixel draws from a sequence of its own, so a picture does not depend on its tiling.
+ * Every build, WebAssembly or native, gives the same output as long as the compiler does not fuse IEEE 754
+ * operations (-ffp-contract=off). The code uses only + - * / and sqrt, which round identically everywhere, and its own
+ * random number generator. Each pixel has its own sequence, so a picture does not depend on its tiling.
  *
  * Input, little-endian, made by scene.py:
  *   "NRND" 01 00 00 00
@@ -32,14 +32,14 @@ typedef struct { double x, y, z; } vec;
 typedef struct { vec low, high; } box;
 typedef struct { vec from, to; } ray;
 
-/* A capsule from a to b; a sphere where both are the same. */
+/* A capsule from a to b, or a sphere if the two are equal. */
 typedef struct {
     uint32_t material;
     vec a, b, colour;
     double radius, roughness;
 } shape;
 
-/* A node of the tree of boxes: a leaf if count > 0, else its children are at first and first + 1. */
+/* A node of the bounding volume hierarchy: a leaf if count > 0, else its children are at first and first + 1. */
 typedef struct {
     box bounds;
     uint32_t first, count;
@@ -162,7 +162,7 @@ static vec normal_of(const shape *s, vec point) {
     return unit(subtract(o, scale(axis, lesser(1, greater(0, place)))));
 }
 
-/* ------------------------------------------------------------------ tree of boxes */
+/* ------------------------------------------------------------------ bounding volume hierarchy */
 
 static double component(vec v, int axis) { return axis == 0 ? v.x : axis == 1 ? v.y : v.z; }
 static double centre_of(const shape *s, int axis) { return component(s->a, axis) + component(s->b, axis); }
@@ -200,7 +200,7 @@ static double box_distance(const ray *r, vec inverse, const box *b, double limit
 
 static double inverse_of(double x) { return x < 1e-12 && x > -1e-12 ? (x < 0 ? -1e12 : 1e12) : 1 / x; }
 
-/* The nearest shape on a ray; for a shadow any shape but glass, which lets the sun through. */
+/* Find the nearest shape on a ray. A shadow ray stops at any shape except glass. */
 static const shape *nearest(const ray *r, double *distance, int shadow) {
     vec inverse = {inverse_of(r->to.x), inverse_of(r->to.y), inverse_of(r->to.z)};
     uint32_t stack[64], top = 0, current = 0;
@@ -300,7 +300,7 @@ static vec sunlight(vec point, vec normal, random_state *random) {
 
 static vec radiance(ray r, random_state *random) {
     vec light = {0, 0, 0}, through = {1, 1, 1};
-    /* Small lights found by chance after a dull surface would be noise: there, only the sun is asked for. */
+    /* After a diffuse bounce, sample only the sun: random hits on small lights would add noise. */
     int sees_lights = 1;
     for (uint32_t bounce = 0; bounce < picture.bounces; bounce++) {
         hit h;
@@ -386,7 +386,7 @@ static void render_pixel(uint32_t x, uint32_t y, uint8_t *out) {
     for (uint32_t i = 0; i < picture.samples; i++) {
         double px = (x + chance(&random)) / picture.width * 2 - 1, py = 1 - (y + chance(&random)) / picture.height * 2;
         vec light = radiance(camera_ray(px, py, &random), &random);
-        /* A path of little chance and great light would be a lone white dot. */
+        /* Clamp rare, very bright paths, which would appear as white dots (fireflies). */
         sum = add(sum, vector(lesser(light.x, 12), lesser(light.y, 12), lesser(light.z, 12)));
     }
     sum = scale(sum, 1.0 / picture.samples);

@@ -1,10 +1,10 @@
-"""Render a picture with a path tracer in C that runs as WebAssembly, one unit of work for each tile.
+"""Render a picture with a C path tracer compiled to WebAssembly, one unit per tile.
 
     python -m examples.render.render --output noria.png
     python -m examples.render.render --local --output noria.png
 
-The tiles are rendered by a network's miners or in this machine's sandbox. What comes out is the same on every
-machine, and so is the fuel: the root that `--local` prints is a promise about all of it.
+The tiles run on miners or in the local sandbox. Pixels and fuel are identical on every machine. The receipts
+root that `--local` prints commits to both.
 """
 
 import argparse
@@ -21,8 +21,8 @@ from PIL import Image
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 
+from examples.options import add_options, program_executor, stop_on_errors
 from examples.render.scene import Picture, Tile, noria
-from examples.where import add_options, program_executor, stop_on_errors
 from noria import ProgramExecutor
 from noria.client.errors import UnitFailed
 from noria.primitives.amounts import format_amount
@@ -36,30 +36,30 @@ from noria.work.workers import Outcome, ProgramSource, UnitFuture, WorkerPool
 MODULE = Path(__file__).resolve().parent / "pathtracer.wasm"
 TILE_WIDTH, TILE_HEIGHT = 16, 9
 FUEL_LIMIT = 2 * 10**9
-"""Ten times what a tile takes at the default size."""
+"""About ten times the fuel of a tile at the default size."""
 
 
 class RenderFailed(Exception):
-    """A tile that has no pixels; the message says why."""
+    """A tile failed to render."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rendered:
-    """A picture and what it took."""
+    """A rendered picture with its receipts and run time."""
 
     image: Image.Image
     receipts: list[Receipt]
-    """In the order of the tiles."""
+    """One receipt per tile, in tile order."""
     busy_seconds: float
-    """Of all workers together."""
+    """Total run time over all workers."""
 
     @property
     def fuel(self) -> int:
         return sum(receipt.fuel for receipt in self.receipts)
 
     def batches(self) -> list[Batch]:
-        """Join the receipts: each batch has a root that proves every tile in it."""
-        # On a network each batch would be a draw of a job, with indices of its own.
+        """Group the receipts into batches. Each batch's root commits to its tiles."""
+        # On a network each batch would belong to one assignment, with its own receipt indices.
         return [
             build_batch(self.receipts[i : i + BATCH_RECEIPTS_MAX])
             for i in range(0, len(self.receipts), BATCH_RECEIPTS_MAX)
@@ -72,7 +72,7 @@ def render(picture: Picture, pool: WorkerPool, *, quiet: bool = False) -> Render
     Raises
     ------
     RenderFailed
-        If a tile's unit did not end well.
+        If a tile's unit failed.
     """
     source = ProgramSource(program_id(MODULE.read_bytes()), MODULE)
     tiles = picture.tiles(TILE_WIDTH, TILE_HEIGHT)
@@ -100,7 +100,7 @@ def render_by_miners(picture: Picture, executor: ProgramExecutor, *, quiet: bool
     Raises
     ------
     RenderFailed
-        If a tile's unit did not end well.
+        If a tile's unit failed.
     """
     tiles = picture.tiles(TILE_WIDTH, TILE_HEIGHT)
     image = Image.new("RGB", (picture.width, picture.height))
@@ -138,7 +138,7 @@ def _failed(tile: Tile, status: Status, log: str) -> RenderFailed:
 
 
 def _receipt(index: int, future: UnitFuture[Outcome]) -> Receipt:
-    """Make the receipt that a miner would; nobody pays here, so chain, job and miner are zeros."""
+    """Build a receipt as a miner would. A local run has no chain, job or miner, so these are zero."""
     record = future.record
     assert record is not None
     return Receipt(
@@ -159,50 +159,50 @@ def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="render", description="Render the noria with WebAssembly units.")
     parser.add_argument("--width", type=int, default=640)
     parser.add_argument("--height", type=int, default=360)
-    parser.add_argument("--samples", type=int, default=32, help="paths for each pixel: more is smoother")
+    parser.add_argument("--samples", type=int, default=32, help="paths per pixel; more reduce noise")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--output", type=Path, default=Path("noria.png"))
     add_options(parser)
-    chosen = parser.parse_args(arguments)
-    chosen.workers = len(os.sched_getaffinity(0)) if chosen.workers is None else chosen.workers
-    for name, least, most in (
+    options = parser.parse_args(arguments)
+    options.workers = len(os.sched_getaffinity(0)) if options.workers is None else options.workers
+    for name, minimum, maximum in (
         ("width", 1, 8192),
         ("height", 1, 8192),
         ("samples", 1, 10_000),
         ("workers", 1, 256),
     ):
-        if not least <= getattr(chosen, name) <= most:
-            parser.error(f"--{name} is from {least} to {most}")
-    if not chosen.output.resolve().parent.is_dir() or chosen.output.is_dir():
-        parser.error(f"--output {chosen.output} is no file that could be written")
-    picture = noria(chosen.width, chosen.height, chosen.samples, chosen.seed)
-    size = f"{picture.width} × {picture.height} pixels of {picture.samples} paths"
+        if not minimum <= getattr(options, name) <= maximum:
+            parser.error(f"--{name} must be from {minimum} to {maximum}")
+    if not options.output.resolve().parent.is_dir() or options.output.is_dir():
+        parser.error(f"--output {options.output} must be a file in an existing folder")
+    picture = noria(options.width, options.height, options.samples, options.seed)
+    size = f"{picture.width} × {picture.height} pixels, {picture.samples} paths per pixel,"
     print(f"{size} in {len(picture.tiles(TILE_WIDTH, TILE_HEIGHT)):,} tiles")
-    image = _by_miners(picture, chosen) if not chosen.local else _here(picture, chosen.workers)
-    image.save(chosen.output)
-    print(f"wrote {chosen.output}")
+    image = _by_miners(picture, options) if not options.local else _render_locally(picture, options.workers)
+    image.save(options.output)
+    print(f"wrote {options.output}")
 
 
-def _by_miners(picture: Picture, chosen: argparse.Namespace) -> Image.Image:
+def _by_miners(picture: Picture, options: argparse.Namespace) -> Image.Image:
     began = time.monotonic()
-    with program_executor(chosen, MODULE, FUEL_LIMIT) as executor:
+    with program_executor(options, MODULE, FUEL_LIMIT) as executor:
         image = render_by_miners(picture, executor)
         seconds = time.monotonic() - began
     view = executor.stats()
-    miners = sum(place.done > 0 for place in view.places)
+    miners = sum(assignment.done > 0 for assignment in view.places)
     cost = format_amount(Wei(int(view.spent)))
     print(f"{view.fuel:,} fuel, {cost} for {view.replicas} replicas of each tile")
     print(f"{seconds:.1f} s on {miners} miners, job {view.job}")
     return image
 
 
-def _here(picture: Picture, workers: int) -> Image.Image:
+def _render_locally(picture: Picture, workers: int) -> Image.Image:
     began = time.monotonic()
     with WorkerPool(workers, cache=compiled_folder()) as pool:
         rendered = render(picture, pool)
     seconds = time.monotonic() - began
-    most = max(receipt.fuel for receipt in rendered.receipts)
-    print(f"{rendered.fuel:,} fuel, at most {most:,} in a unit")
+    maximum = max(receipt.fuel for receipt in rendered.receipts)
+    print(f"{rendered.fuel:,} fuel, at most {maximum:,} in a unit")
     rate = 1e9 * rendered.busy_seconds / rendered.fuel
     print(f"{seconds:.1f} s on {workers} workers, {rate:.3f} ns per fuel")
     for batch in rendered.batches():

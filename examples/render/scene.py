@@ -1,4 +1,4 @@
-"""The scene: a noria at dusk, the wheel that lifts a river into the fields; and its bytes for the tracer."""
+"""The scene, a noria (an irrigation water wheel) at dusk, and its encoding for the path tracer."""
 
 import math
 import struct
@@ -20,7 +20,7 @@ HILL = (0.10, 0.13, 0.09)
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """A rod with round ends from `a` to `b`; a ball where both are the same."""
+    """A capsule from `a` to `b`, or a sphere if the two are equal."""
 
     material: int
     a: Vector
@@ -47,7 +47,7 @@ class Tile:
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """What is to be rendered, before it is cut into tiles."""
+    """A scene and its render settings, before tiling."""
 
     width: int
     height: int

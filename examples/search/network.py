@@ -1,7 +1,7 @@
-"""A small neural network in plain Python, and how well it does with given hyper-parameters.
+"""A small neural network in plain Python, and its evaluation for given hyper-parameters.
 
-`evaluate` is all that leaves the machine: it trains a network on a part of the samples and counts what it
-gets right on the others.
+`evaluate` is the task sent to miners. It trains a network on some samples and counts its correct predictions
+on the others.
 """
 
 from collections.abc import Sequence
@@ -11,11 +11,11 @@ from random import Random
 from typing import NamedTuple
 
 Sample = tuple[tuple[float, ...], int]
-"""What was measured, each between about -3 and 3, and the class."""
+"""Standardised features, each between about -3 and 3, and the class label."""
 
 
-class Choice(NamedTuple):
-    """Hyper-parameters: size of the hidden layer, speed of learning and how it falls, decay of weights."""
+class Hyperparameters(NamedTuple):
+    """Hidden layer size, learning rate, its decay factor per epoch (`cooling`), and weight decay."""
 
     hidden: int
     rate: float
@@ -24,58 +24,58 @@ class Choice(NamedTuple):
 
 
 class Split(NamedTuple):
-    """Which samples, by number, teach the network, how often, and which test it."""
+    """Indices of the training and test samples, the number of epochs and the random seed."""
 
-    taught: tuple[int, ...]
-    tested: tuple[int, ...]
+    training: tuple[int, ...]
+    testing: tuple[int, ...]
     epochs: int
     seed: int
 
 
 class Score(NamedTuple):
-    """How many of the tested samples were told right, and how far off the mean answer was, from 0 to 1."""
+    """Correct predictions, test samples, and the mean probability given to wrong classes (`doubt`)."""
 
     right: int
     tried: int
     doubt: float
 
 
-def evaluate(samples: Sequence[Sample], choice: Choice, split: Split) -> Score:
+def evaluate(samples: Sequence[Sample], choice: Hyperparameters, split: Split) -> Score:
     """The task: train a network on some samples, and test it on others."""
     classes = 1 + max(label for _, label in samples)
-    # All chance comes from the seed: a task that is run again comes to the same result.
-    dice = Random(split.seed)
-    inner = _layer(dice, choice.hidden, len(samples[0][0]))
-    outer = _layer(dice, classes, choice.hidden)
-    taught, rate = [samples[number] for number in split.taught], choice.rate
+    # All randomness comes from the seed, so the task is deterministic.
+    rng = Random(split.seed)
+    inner = _layer(rng, choice.hidden, len(samples[0][0]))
+    outer = _layer(rng, classes, choice.hidden)
+    training, rate = [samples[number] for number in split.training], choice.rate
     for _ in range(split.epochs):
-        dice.shuffle(taught)
-        for values, label in taught:
+        rng.shuffle(training)
+        for values, label in training:
             _learn(inner, outer, values, label, rate, rate * choice.decay)
         rate *= choice.cooling
     right, doubt = 0, 0.0
-    for number in split.tested:
+    for number in split.testing:
         values, label = samples[number]
-        shares = _shares(outer, _activity(inner, values))
-        right += max(range(classes), key=shares.__getitem__) == label
-        doubt += 1.0 - shares[label]
-    return Score(right, len(split.tested), doubt / len(split.tested))
+        probabilities = _softmax(outer, _activations(inner, values))
+        right += max(range(classes), key=probabilities.__getitem__) == label
+        doubt += 1.0 - probabilities[label]
+    return Score(right, len(split.testing), doubt / len(split.testing))
 
 
-def _layer(dice: Random, outputs: int, inputs: int) -> list[list[float]]:
+def _layer(rng: Random, outputs: int, inputs: int) -> list[list[float]]:
     """Return small random weights; the last of each row is the bias."""
-    return [[dice.gauss(0.0, (inputs + 1) ** -0.5) for _ in range(inputs + 1)] for _ in range(outputs)]
+    return [[rng.gauss(0.0, (inputs + 1) ** -0.5) for _ in range(inputs + 1)] for _ in range(outputs)]
 
 
-def _activity(inner: list[list[float]], values: tuple[float, ...]) -> list[float]:
+def _activations(inner: list[list[float]], values: tuple[float, ...]) -> list[float]:
     return [tanh(row[-1] + sum(map(mul, row, values))) for row in inner]
 
 
-def _shares(outer: list[list[float]], activity: list[float]) -> list[float]:
-    """How likely each class is (softmax)."""
-    powers = [row[-1] + sum(map(mul, row, activity)) for row in outer]
-    top = max(powers)
-    likely = [exp(power - top) for power in powers]
+def _softmax(outer: list[list[float]], activations: list[float]) -> list[float]:
+    """Return the class probabilities (softmax)."""
+    logits = [row[-1] + sum(map(mul, row, activations)) for row in outer]
+    top = max(logits)
+    likely = [exp(power - top) for power in logits]
     total = sum(likely)
     return [each / total for each in likely]
 
@@ -88,20 +88,20 @@ def _learn(
     rate: float,
     decay: float,
 ) -> None:
-    """Take one step down the slope of the loss (backpropagation)."""
-    activity = _activity(inner, values)
-    errors = _shares(outer, activity)
+    """Take one gradient descent step (backpropagation)."""
+    activations = _activations(inner, values)
+    errors = _softmax(outer, activations)
     errors[label] -= 1.0
-    back = [0.0] * len(activity)
+    back = [0.0] * len(activations)
     keep = 1.0 - decay
     for row, error in zip(outer, errors, strict=True):
         step = rate * error
-        for i, active in enumerate(activity):
+        for i, active in enumerate(activations):
             back[i] += error * row[i]
             row[i] = keep * row[i] - step * active
         row[-1] -= step
     for i, row in enumerate(inner):
-        step = rate * back[i] * (1.0 - activity[i] ** 2)
+        step = rate * back[i] * (1.0 - activations[i] ** 2)
         bias = row[-1] - step
         row[:] = [keep * weight - step * value for weight, value in zip(row, values, strict=False)]
         row.append(bias)

@@ -1,10 +1,10 @@
-"""Find good hyper-parameters of a small neural network: every training is a task of its own.
+"""Search for good hyper-parameters of a small neural network, one task per training run.
 
     python -m examples.search.search
     python -m examples.search.search --local --trials 100
 
-Random search with cross-validation over 178 wines of three growers: which of them made a wine, going by
-thirteen measurements?
+The example uses random search with cross-validation. The network classifies 178 wines into three classes from
+thirteen measurements.
 """
 
 import argparse
@@ -19,46 +19,46 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from examples.search.network import Choice, Sample, Score, Split, evaluate
-from examples.where import add_options, chosen_executor, stop_on_errors
+from examples.options import add_options, function_executor, stop_on_errors
+from examples.search.network import Hyperparameters, Sample, Score, Split, evaluate
 
 WINES = Path(__file__).resolve().parent / "wine.csv"
-HELD_SHARE = 5
-"""One in so many samples is kept for the end; the search never sees it."""
+HOLDOUT_DIVISOR = 5
+"""One fifth of the samples is held out for the final test."""
 SHOWN = 10
 SAMPLES_MAX = 20_000
 
 
 class BadTable(ValueError):
-    """A file without samples to learn from; the message says why."""
+    """The file is not a valid table of samples."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """What came of one choice: shares of right answers, one for each part that was left out, and doubt."""
+    """The result for one set of hyper-parameters: the accuracy on each fold, and the mean `doubt`."""
 
-    choice: Choice
-    shares: tuple[float, ...]
+    choice: Hyperparameters
+    accuracies: tuple[float, ...]
     doubt: float
 
     @property
     def mean(self) -> float:
-        return sum(self.shares) / len(self.shares)
+        return sum(self.accuracies) / len(self.accuracies)
 
     @property
     def deviation(self) -> float:
-        return math.sqrt(sum((share - self.mean) ** 2 for share in self.shares) / len(self.shares))
+        return math.sqrt(sum((share - self.mean) ** 2 for share in self.accuracies) / len(self.accuracies))
 
 
 def read_table(path: Path) -> tuple[Sample, ...]:
-    """Read samples from CSV: numbers, the last of which is the class from 0; the first line is a heading.
+    """Read samples from a CSV file with a header. The last column is the class, counted from 0.
 
-    Measurements are scaled to mean 0 and deviation 1.
+    Features are scaled to mean 0 and standard deviation 1.
 
     Raises
     ------
     BadTable
-        If there are none, or a line is not of this form.
+        If there are too few or too many samples, or a line is malformed.
     """
     with path.open(newline="") as stream:
         rows = list(csv.reader(stream))[1:]
@@ -70,12 +70,12 @@ def read_table(path: Path) -> tuple[Sample, ...]:
             values, label = [float(text) for text in row[:-1]], int(row[-1])
         except (ValueError, IndexError):
             raise BadTable(
-                f"{path.name}: line {line} is not all numbers, with a whole one at its end"
+                f"{path.name}: line {line} must contain only numbers and end with an integer class"
             ) from None
         if not values or len(values) != len(rows[0]) - 1 or not all(map(math.isfinite, values)):
-            raise BadTable(f"{path.name}: line {line} has not {len(rows[0]) - 1} measurements and a class")
+            raise BadTable(f"{path.name}: line {line} must have {len(rows[0]) - 1} measurements and a class")
         if not 0 <= label < 100:
-            raise BadTable(f"{path.name}: line {line} is of class {label}: classes are 0 to 99")
+            raise BadTable(f"{path.name}: line {line} has class {label}: classes must be from 0 to 99")
         samples.append((values, label))
     columns = list(zip(*(values for values, _ in samples), strict=True))
     means = [sum(column) / len(column) for column in columns]
@@ -89,15 +89,15 @@ def read_table(path: Path) -> tuple[Sample, ...]:
     )
 
 
-def choices(count: int, seed: int) -> list[Choice]:
-    """Draw choices: better than a grid, for most parameters matter little (Bergstra and Bengio 2012)."""
-    dice = Random(seed)
+def choices(count: int, seed: int) -> list[Hyperparameters]:
+    """Draw random hyper-parameters. This beats a grid because few matter (Bergstra and Bengio 2012)."""
+    rng = Random(seed)
     return [
-        Choice(
-            hidden=dice.choice((2, 3, 4, 6)),
-            rate=_rounded(10 ** dice.uniform(-2.5, 0)),
-            cooling=_rounded(dice.uniform(0.5, 1)),
-            decay=_rounded(10 ** dice.uniform(-5, -1)),
+        Hyperparameters(
+            hidden=rng.choice((2, 3, 4, 6)),
+            rate=_rounded(10 ** rng.uniform(-2.5, 0)),
+            cooling=_rounded(rng.uniform(0.5, 1)),
+            decay=_rounded(10 ** rng.uniform(-5, -1)),
         )
         for _ in range(count)
     ]
@@ -105,21 +105,21 @@ def choices(count: int, seed: int) -> list[Choice]:
 
 def search(
     samples: Sequence[Sample],
-    drawn: Sequence[Choice],
+    drawn: Sequence[Hyperparameters],
     executor: Executor,
     *,
     parts: int,
     epochs: int,
     seed: int,
 ) -> tuple[list[Trial], Score]:
-    """Try all choices; return the trials, the best first, and how the best does on what no trial has seen."""
+    """Run all trials. Return them, best first, and the best one's score on the held-out samples."""
     order = list(range(len(samples)))
     Random(seed).shuffle(order)
-    held, known = order[: len(order) // HELD_SHARE], order[len(order) // HELD_SHARE :]
+    held, known = order[: len(order) // HOLDOUT_DIVISOR], order[len(order) // HOLDOUT_DIVISOR :]
     splits = [
         Split(
-            taught=tuple(number for i, number in enumerate(known) if i % parts != part),
-            tested=tuple(known[part::parts]),
+            training=tuple(number for i, number in enumerate(known) if i % parts != part),
+            testing=tuple(known[part::parts]),
             epochs=epochs,
             seed=seed,
         )
@@ -131,8 +131,8 @@ def search(
     trials = []
     for i, choice in enumerate(drawn):
         own = scores[i * parts : (i + 1) * parts]
-        shares = tuple(score.right / score.tried for score in own)
-        trials.append(Trial(choice, shares, sum(score.doubt for score in own) / parts))
+        accuracies = tuple(score.right / score.tried for score in own)
+        trials.append(Trial(choice, accuracies, sum(score.doubt for score in own) / parts))
     trials.sort(key=lambda trial: (-trial.mean, trial.doubt))
     final = Split(tuple(known), tuple(held), epochs, seed)
     return trials, executor.submit(task, trials[0].choice, final).result()
@@ -144,25 +144,23 @@ def _rounded(value: float) -> float:
 
 def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="search", description="Find good hyper-parameters of a network.")
-    parser.add_argument("--trials", type=int, default=40, help="choices to try (default: 40)")
-    parser.add_argument("--parts", type=int, default=5, help="parts of the cross-validation (default: 5)")
-    parser.add_argument(
-        "--epochs", type=int, default=8, help="times that a training sees its samples (default: 8)"
-    )
+    parser.add_argument("--trials", type=int, default=40, help="parameter sets to try (default: 40)")
+    parser.add_argument("--parts", type=int, default=5, help="cross-validation folds (default: 5)")
+    parser.add_argument("--epochs", type=int, default=8, help="epochs per training run (default: 8)")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--data", type=Path, default=WINES, help="CSV of numbers, the class last")
+    parser.add_argument("--data", type=Path, default=WINES, help="numeric CSV file with the class last")
     parser.add_argument("--output", type=Path, help="write all trials to this CSV file")
     add_options(parser)
-    chosen = parser.parse_args(arguments)
-    for name, least, most in (("trials", 1, 10_000), ("parts", 2, 8), ("epochs", 1, 1000)):
-        if not least <= getattr(chosen, name) <= most:
-            parser.error(f"--{name} is from {least} to {most}")
-    samples = read_table(chosen.data)
-    drawn = choices(chosen.trials, chosen.seed)
+    options = parser.parse_args(arguments)
+    for name, minimum, maximum in (("trials", 1, 10_000), ("parts", 2, 8), ("epochs", 1, 1000)):
+        if not minimum <= getattr(options, name) <= maximum:
+            parser.error(f"--{name} must be from {minimum} to {maximum}")
+    samples = read_table(options.data)
+    drawn = choices(options.trials, options.seed)
     began = time.monotonic()
-    with chosen_executor(chosen) as executor:
+    with function_executor(options) as executor:
         trials, final = search(
-            samples, drawn, executor, parts=chosen.parts, epochs=chosen.epochs, seed=chosen.seed
+            samples, drawn, executor, parts=options.parts, epochs=options.epochs, seed=options.seed
         )
     print(f"{'right':>7} {'±':>6} {'doubt':>6}   {'hidden':>6} {'rate':>8} {'cooling':>8} {'decay':>9}")
     for trial in trials[:SHOWN]:
@@ -174,10 +172,10 @@ def main(arguments: list[str]) -> None:
     best = trials[0].choice
     print(f"best: hidden {best.hidden}, rate {best.rate:g}, cooling {best.cooling:g}, decay {best.decay:g}")
     wrong = final.tried - final.right
-    print(f"on {final.tried} wines that no trial has seen: {final.right} right, {wrong} wrong")
-    print(f"{len(trials) * chosen.parts + 1} trainings in {time.monotonic() - began:.1f} s")
-    if chosen.output is not None:
-        with chosen.output.open("w", newline="") as stream:
+    print(f"on {final.tried} held-out samples: {final.right} right, {wrong} wrong")
+    print(f"{len(trials) * options.parts + 1} training runs in {time.monotonic() - began:.1f} s")
+    if options.output is not None:
+        with options.output.open("w", newline="") as stream:
             writer = csv.writer(stream)
             writer.writerow(("hidden", "rate", "cooling", "decay", "right", "deviation", "doubt"))
             for t in trials:

@@ -1,4 +1,4 @@
-"""A process that runs one unit of each example and prints what came of it: ``python -m … ENGINE CACHE``."""
+"""Run one unit of each example and print the outcomes: ``python -m … ENGINE CACHE``."""
 
 import sys
 from pathlib import Path

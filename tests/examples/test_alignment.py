@@ -37,7 +37,7 @@ SMALL_SCORES = [
     Comparison("LUXC_ALIFS", "LUXC_ALIFS", 630),
 ]
 SMALL_FUEL = {"62be76632cc4217b": 1_684_719_097}
-"""By the runtime's id: another runtime, or other rules for fuel, are recorded here again."""
+"""Keyed by runtime id. Record new values if the runtime or the fuel rules change."""
 
 
 def test_the_family_is_the_one_of_the_package() -> None:
@@ -77,7 +77,7 @@ def test_a_wrong_score_would_be_noticed(capsys: pytest.CaptureFixture[str]) -> N
     first, second = SMALL[:2]
     right = biopython_score(first, second)
     assert check(SMALL, [Comparison(first.name, second.name, right + 1)]) == 1
-    assert f"Biopython says {right}" in capsys.readouterr().out
+    assert f"Biopython gives {right}" in capsys.readouterr().out
 
 
 def test_similarity_is_relative_to_a_protein_with_itself() -> None:
@@ -129,7 +129,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     assert rows[1:] == [f"{one.first},{one.second},{one.score}" for one in SMALL_SCORES]
 
 
-def test_mistakes_are_told_in_one_line(tmp_path: Path) -> None:
+def test_mistakes_are_reported_in_one_line(tmp_path: Path) -> None:
     done = run("--family", tmp_path / "missing")
     assert done.returncode == 1
     assert done.stderr.startswith("error: ")

@@ -1,4 +1,4 @@
-"""The demo tells its story on a real node, and fails in one line where it cannot."""
+"""The ERC-20 demo runs on a real node and reports failures in one line."""
 
 import os
 import subprocess
@@ -26,7 +26,9 @@ def test_the_demo_ends_well() -> None:
     assert "Everything as expected" in result.stdout
 
 
-def test_a_node_that_ends_early_is_told_in_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_ends_early_is_reported_in_one_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     broken = program(tmp_path / "noria", "print('error: no space left')\nraise SystemExit(1)")
     monkeypatch.setattr(erc20_demo, "NORIA", broken)
     with (
@@ -36,9 +38,9 @@ def test_a_node_that_ends_early_is_told_in_one_line(tmp_path: Path, monkeypatch:
         pass
 
 
-def test_a_node_that_was_not_built_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_was_not_built_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(erc20_demo, "NORIA", tmp_path / "noria")
-    with pytest.raises(DemoFailed, match="noria is missing: make build"), development_node():
+    with pytest.raises(DemoFailed, match="noria is missing: run `make build`"), development_node():
         pass
 
 

@@ -1,4 +1,4 @@
-"""The ray tracer in Python: the same picture however it is cut, wherever it runs; scenes that are none."""
+"""The Python ray tracer: the same picture for any tiling or executor, and invalid scenes."""
 
 import hashlib
 import json
@@ -56,7 +56,7 @@ def test_the_sandbox_gives_the_picture_and_each_tile_may_win_a_block() -> None:
     scene = wheel()
     with LocalExecutor(2, runtime=runtime) as executor:
         here = render(scene, 48, 27, 1, executor)
-        # The middle has the most mirrors: the dearest tiles of the picture at its usual size.
+        # The centre has the most reflections, and so the most expensive tiles at the default size.
         cut = tiles(240, 135, 1)
         dear = [tile for tile in cut if 100 <= tile.left < 140 and 50 <= tile.top < 70]
         futures = [executor.submit(render_tile, scene, tile) for tile in dear]
@@ -64,7 +64,7 @@ def test_the_sandbox_gives_the_picture_and_each_tile_may_win_a_block() -> None:
         assert max(future.fuel for future in futures) < DEVNET.unit_fuel_max
     with ThreadPoolExecutor(1) as executor:
         there = render(scene, 48, 27, 1, executor)
-    # C libraries differ in the last bits of their square roots' surroundings, hardly ever in a pixel.
+    # C maths libraries round differently, which very rarely changes a pixel.
     differences = sum(a != b for a, b in zip(here.tobytes(), there.tobytes(), strict=True))
     assert differences <= 10
     assert hashlib.sha256(here.tobytes()).hexdigest() == SMALL_SHA256
@@ -110,15 +110,15 @@ def test_a_scene_of_a_file(tmp_path: Path) -> None:
     [
         ("", "is not JSON"),
         ("[" * 5000, "is not JSON"),
-        ("[]", "is no object"),
+        ("[]", "must be an object"),
         ("{}", "has no balls"),
-        (json.dumps(ONE | {"balls": []}), "no list of 1 to 200"),
+        (json.dumps(ONE | {"balls": []}), "must be a list of 1 to 200"),
         (json.dumps(ONE | {"lamps": 1}), "'lamps' is unknown"),
-        (json.dumps(ONE | {"sun": [0, 0, 0]}), "sun is no direction"),
-        (json.dumps(ONE | {"sun": [0, 1]}), "sun is no list of three"),
+        (json.dumps(ONE | {"sun": [0, 0, 0]}), "sun must not be the zero vector"),
+        (json.dumps(ONE | {"sun": [0, 1]}), "sun must be a list of three"),
         (json.dumps(ONE | {"eye": [0, 9, 0]}), "straight above"),
-        (json.dumps(ONE | {"eye": [0, 1e999, 5]}), "eye inf is no number"),
-        (json.dumps(ONE | {"view": True}), "view True is no number"),
+        (json.dumps(ONE | {"eye": [0, 1e999, 5]}), "eye inf is not a number"),
+        (json.dumps(ONE | {"view": True}), "view True is not a number"),
         (json.dumps(ONE | {"balls": [BALL | {"radius": -1}]}), "ball 1: radius -1 is"),
         (json.dumps(ONE | {"balls": [{"centre": [0, 0, 0]}]}), "ball 1 has no colour"),
     ],
@@ -153,12 +153,12 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--width", "0"], "--width is from 1 to 8192"),
-        (["--output", "/nowhere/balls.png"], "/balls.png is no file"),
+        (["--width", "0"], "--width must be from 1 to 8192"),
+        (["--output", "/nowhere/balls.png"], "/balls.png must be a file"),
         (["--scene", "/nowhere/scene.json"], "No such file"),
     ],
 )
-def test_mistakes_are_told_in_one_line(arguments: list[str], words: str) -> None:
+def test_mistakes_are_reported_in_one_line(arguments: list[str], words: str) -> None:
     done = script(*arguments)
     assert done.returncode != 0
     assert words in done.stderr.strip().splitlines()[-1]

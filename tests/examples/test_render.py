@@ -1,4 +1,4 @@
-"""The path tracer: the same pixels as its native build, the fuel that was recorded, and named refusals."""
+"""The path tracer: pixels match the native build, fuel matches the record, and bad input is rejected."""
 
 import hashlib
 import shutil
@@ -168,11 +168,11 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--width", "0"], "--width is from 1 to 8192"),
-        (["--output", "/nowhere/noria.png"], "/noria.png is no file"),
+        (["--width", "0"], "--width must be from 1 to 8192"),
+        (["--output", "/nowhere/noria.png"], "/noria.png must be a file"),
     ],
 )
-def test_mistakes_are_told_in_one_line(tmp_path: Path, arguments: list[str], words: str) -> None:
+def test_mistakes_are_reported_in_one_line(tmp_path: Path, arguments: list[str], words: str) -> None:
     done = script("--height", 9, "--samples", 1, *arguments, folder=tmp_path)
     assert done.returncode != 0
     assert words in done.stderr.strip().splitlines()[-1]

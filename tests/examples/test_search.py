@@ -1,4 +1,4 @@
-"""The parameter search: real wines, the same result here and in the sandbox, tables that are none."""
+"""The parameter search: its data set, equal results natively and in the sandbox, and invalid tables."""
 
 import subprocess
 import sys
@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from examples.search import search as example
-from examples.search.network import Choice, Score, Split, evaluate
+from examples.search.network import Hyperparameters, Score, Split, evaluate
 from examples.search.search import WINES, BadTable, choices, read_table, search
 from noria import LocalExecutor
 from tests.client.runtime import python_runtime
 
 REPOSITORY = Path(example.__file__).resolve().parent.parent.parent
-GOOD = Choice(hidden=3, rate=0.08, cooling=0.9, decay=1e-4)
+GOOD = Hyperparameters(hidden=3, rate=0.08, cooling=0.9, decay=1e-4)
 NUMBERS = tuple(range(178))
 TAUGHT = tuple(number for number in NUMBERS if number % 4)
 TESTED = NUMBERS[::4]
@@ -37,7 +37,7 @@ def test_a_network_learns() -> None:
     assert after.doubt < 0.2 < before.doubt
 
 
-def test_what_is_tested_does_not_teach() -> None:
+def test_test_samples_are_not_used_for_training() -> None:
     samples = read_table(WINES)
     split = Split(TAUGHT, TESTED[:1], 2, 1)
     changed = tuple(
@@ -55,7 +55,7 @@ def test_the_sandbox_comes_to_the_same_result() -> None:
         there, held_there = search(samples, drawn, sandbox, parts=2, epochs=2, seed=1)
         here, held_here = search(samples, drawn, threads, parts=2, epochs=2, seed=1)
     assert [trial.choice for trial in there] == [trial.choice for trial in here]
-    assert [trial.shares for trial in there] == [trial.shares for trial in here]
+    assert [trial.accuracies for trial in there] == [trial.accuracies for trial in here]
     assert [trial.doubt for trial in there] == pytest.approx([trial.doubt for trial in here])
     assert (held_there.right, held_there.tried) == (held_here.right, held_here.tried)
     assert there[0].mean == max(trial.mean for trial in there)
@@ -73,12 +73,12 @@ def test_samples_of_the_end_are_not_among_those_of_the_search() -> None:
         search(read_table(WINES), choices(2, 1), executor, parts=4, epochs=1, seed=3)
     *trials, final = seen
     assert len(trials) == 8
-    known = set(final.taught)
-    assert len(final.tested) == 35
-    assert not known & set(final.tested)
+    known = set(final.training)
+    assert len(final.testing) == 35
+    assert not known & set(final.testing)
     for split in trials:
-        assert set(split.taught) | set(split.tested) == known
-        assert not set(split.taught) & set(split.tested)
+        assert set(split.training) | set(split.testing) == known
+        assert not set(split.training) & set(split.testing)
 
 
 def test_choices_are_drawn_from_the_seed() -> None:
@@ -94,12 +94,12 @@ ROWS = "".join(f"{i},{i * i},{i % 2}\n" for i in range(12))
     [
         ("", "has 0 samples"),
         (HEAD + "1,2,0\n", "has 1 samples"),
-        (HEAD + ROWS + "1,x,0\n", "line 14 is not all numbers"),
-        (HEAD + ROWS + "1,2\n", "line 14 has not 2 measurements"),
-        (HEAD + ROWS + "1,2,0.5\n", "line 14 is not all numbers"),
-        (HEAD + ROWS + "1,nan,0\n", "line 14 has not 2 measurements"),
-        (HEAD + ROWS + "1,2,-1\n", "line 14 is of class -1"),
-        (HEAD + ROWS + "\n", "line 14 is not all numbers"),
+        (HEAD + ROWS + "1,x,0\n", "line 14 must contain only numbers"),
+        (HEAD + ROWS + "1,2\n", "line 14 must have 2 measurements"),
+        (HEAD + ROWS + "1,2,0.5\n", "line 14 must contain only numbers"),
+        (HEAD + ROWS + "1,nan,0\n", "line 14 must have 2 measurements"),
+        (HEAD + ROWS + "1,2,-1\n", "line 14 has class -1"),
+        (HEAD + ROWS + "\n", "line 14 must contain only numbers"),
     ],
 )
 def test_a_file_without_samples_is_refused(tmp_path: Path, text: str, words: str) -> None:
@@ -124,7 +124,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     options = ("--trials", 2, "--parts", 2, "--epochs", 1)
     done = script("--data", tmp_path / "table.csv", *options, "--output", tmp_path / "trials.csv")
     assert (done.returncode, done.stderr) == (0, "")
-    assert "5 trainings in" in done.stdout
+    assert "5 training runs in" in done.stdout
     rows = (tmp_path / "trials.csv").read_text().splitlines()
     assert rows[0] == "hidden,rate,cooling,decay,right,deviation,doubt"
     assert len(rows) == 3
@@ -133,12 +133,12 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--trials", "0"], "--trials is from 1 to 10000"),
+        (["--trials", "0"], "--trials must be from 1 to 10000"),
         (["--data", "/nowhere/table.csv"], "No such file"),
-        (["--data", str(WINES.with_name("network.py"))], "is not all numbers"),
+        (["--data", str(WINES.with_name("network.py"))], "must contain only numbers"),
     ],
 )
-def test_mistakes_are_told_in_one_line(arguments: list[str], words: str) -> None:
+def test_mistakes_are_reported_in_one_line(arguments: list[str], words: str) -> None:
     done = script(*arguments)
     assert done.returncode != 0
     assert words in done.stderr.strip().splitlines()[-1]

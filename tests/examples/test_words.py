@@ -1,4 +1,4 @@
-"""The program of the documentation, in the languages of which a compiler is here."""
+"""The documented word counter, in each language whose compiler is installed."""
 
 import shutil
 import subprocess
