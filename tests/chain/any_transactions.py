@@ -1,4 +1,4 @@
-"""Transactions of every kind: money, contracts that do all sorts of things, contracts of the protocol."""
+"""Generates transactions of every kind: transfers, calls to test contracts and calls to system contracts."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.differential.assembly import STORE_INPUT, assemble, deployment, word
 RECORDER, KEEPER, REVERTER, BURNER, BREEDER, LEAVER = (Address(bytes([0xC0 + n]) * 20) for n in range(6))
 RECORDED_SLOTS: Final = 12
 CODES: Final = {
-    # Everything that a block decides, so that nothing about it can be another one.
+    # Record every value of the block context, so that any difference changes the state root.
     RECORDER: assemble(
         "COINBASE 0 SSTORE TIMESTAMP 1 SSTORE BASEFEE 2 SSTORE PREVRANDAO 3 SSTORE 1 NUMBER SUB BLOCKHASH 4"
         " SSTORE CALLER 5 SSTORE GASPRICE 6 SSTORE GAS 7 SSTORE COINBASE BALANCE 8 SSTORE NUMBER 9 SSTORE"
@@ -43,31 +43,31 @@ CODES: Final = {
     LEAVER: assemble("CALLER SELFDESTRUCT"),
 }
 _LATE: Final = range(4, 10)
-"""Accounts that are no miners at genesis."""
+"""Accounts that are not miners at genesis."""
 _JOBS: Final = 4
-"""Jobs that calls name."""
+"""Number of job ids that calls refer to."""
 
 
 def with_contracts(spec: ChainSpec) -> ChainSpec:
-    """The same chain with these contracts from genesis on."""
+    """Add the test contracts to a specification's genesis state."""
     codes = {address: GenesisAccount(nonce=1, code=code) for address, code in CODES.items()}
     return dataclasses.replace(spec, alloc={**spec.alloc, **codes})
 
 
 @dataclass
 class Writer:
-    """Makes transactions of any kind.
+    """Generates transactions of any kind.
 
     Attributes
     ----------
     genesis_root
-        Of the chain; registrations name it.
+        The chain identifier that registrations sign.
     leaver
-        The genesis miner that may take its bond out.
+        The genesis miner that may withdraw its bond.
     holders
-        Whoever may have wei.
+        All accounts that may have a balance.
     contracts
-        What was created, on whatever branch.
+        The contracts created on any branch.
     """
 
     genesis_root: Hash32
@@ -82,7 +82,7 @@ class Writer:
         return cls(genesis_root, leaver, holders)
 
     def write(self, kind: str, number: int, nonce_of: Callable[[int], int], salt: int) -> bytes:
-        """Return a transaction of an account; what else is to be decided, a number decides."""
+        """Return a transaction from an account. ``salt`` determines all remaining choices."""
         return KINDS[kind](self, number, nonce_of, salt)
 
 
@@ -151,7 +151,7 @@ def _record(writer: Writer, number: int, nonce_of: Nonces, salt: int) -> bytes:
 
 
 def _keep(writer: Writer, number: int, nonce_of: Nonces, salt: int) -> bytes:
-    # Every third one empties a slot.
+    # Every third call clears a storage slot.
     data = word(salt % 4) + word(salt if salt % 3 else 0)
     return transfer(_account(number), nonce_of(number), to=KEEPER, value=0, gas=100_000, data=data)
 
@@ -196,7 +196,7 @@ def _add_bond(writer: Writer, number: int, nonce_of: Nonces, salt: int) -> bytes
 
 
 def _unbond(writer: Writer, number: int, nonce_of: Nonces, salt: int) -> bytes:
-    """A little is what was added; all of it, and the miner leaves: that only one of genesis may."""
+    """Unbond an earlier top-up or the whole bond. Only one of the genesis miners may leave."""
     who = writer.leaver if salt % 2 else _LATE[salt % len(_LATE)]
     return _registry(who, nonce_of, unbond_call(4_000 * NOR if salt % 3 else 1))
 

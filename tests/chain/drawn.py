@@ -1,4 +1,4 @@
-"""Networks of drawn blocks in one process: real engines, stores and work, virtual time, links to cut."""
+"""In-process consensus networks with real engines, stores and work, virtual time and partitions."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def address(number: int) -> Address:
 
 
 class Machine:
-    """Runs units in this very process; `lie` makes an engine compute something else."""
+    """Runs units in this process. Engines listed in `broken` return wrong results."""
 
     def __init__(self, cache: Path) -> None:
         self._sandboxes = {engine: Sandbox(cache, engine) for engine in ("wasmtime", "pulley")}
@@ -83,14 +83,14 @@ def units_of(number: int, count: int = UNITS) -> list[bytes]:
 
 
 def claims_another_output(index: int, outcome: Outcome) -> Outcome:
-    """What a miner tells of a unit that it did not compute."""
+    """Falsify the output of a unit."""
     return dataclasses.replace(outcome, output=b"what it did not compute")
 
 
 def genesis_batch(
     machine: Machine, number: int, origin: Hash32, tell: Callable[[int, Outcome], Outcome] | None = None
 ) -> GenesisBatch:
-    """Units that were really run; `tell` makes a miner claim something else about one."""
+    """Run a miner's genesis units. `claim` can falsify their results."""
     limit, receipts, inputs = 10**7, [], units_of(number)
     for index, data in enumerate(inputs):
         outcome = machine.at_once(data, limit)
@@ -115,7 +115,7 @@ def genesis_batch(
 
 
 class Network:
-    """Nodes, and how long what they say takes from one to another."""
+    """A set of nodes and the message delays between them."""
 
     def __init__(
         self,
@@ -169,7 +169,7 @@ class Network:
     async def add(
         self, number: int | None = None, *, mines: bool = True, name: str = "", lag: float = 0.0
     ) -> Node:
-        """Start a node; it mines for the miner of its number. Its clock may lag, in seconds."""
+        """Start a node that runs miner ``number``. Its clock is ``lag`` seconds late."""
         node = Node(self, len(self.nodes) if number is None else number, mines, name, lag)
         self.nodes.append(node)
         await node.start()
@@ -184,7 +184,7 @@ class Network:
         await asyncio.sleep(slot + 0.9 - asyncio.get_running_loop().time())
 
     async def run_until(self, done: Callable[[], object], slots: int = 400) -> None:
-        """Let time pass slot by slot until something is so: what the lottery gives comes in some slot."""
+        """Advance slot by slot until a condition holds, because the lottery decides when it will."""
         first = int(asyncio.get_running_loop().time())
         for slot in range(first, first + slots):
             await self.run_to(slot)
@@ -200,7 +200,7 @@ class Network:
         ]
 
     def partition(self, *groups: Sequence[int]) -> None:
-        """Cut every link between nodes of different groups; without groups mend all."""
+        """Cut every link between the groups. Without groups, heal the partition."""
         self.cut = {
             frozenset((a, b))
             for i, group in enumerate(groups)
@@ -211,7 +211,7 @@ class Network:
 
 
 class Node:
-    """A node without a network: what it says reaches the others as function calls."""
+    """A node without a transport: its messages reach other nodes as function calls."""
 
     chain: ConsensusChain
     operations: OperationPool
@@ -286,7 +286,7 @@ class Node:
         self.chain.store.close()
         self.engine.close()
 
-    # ------------------------------------------------------------ what it says, and what it is asked
+    # ------------------------------------------------------------ messages and requests
 
     def publish_block(self, data: bytes) -> None:
         self._say("block", data)
@@ -339,16 +339,16 @@ class Node:
                 return
 
     async def catch_up(self, other: Node) -> None:
-        """Take what is missing of another node's chain in its order, as `noria.node.sync` would.
+        """Import the missing blocks of another node's chain in order, like `noria.node.sync`.
 
-        Block after block by the parent that is missing, no more than a source may have waiting are made good.
+        Parent lookups alone cannot close a gap longer than the import queue's limit per sender.
         """
         for block in chain_of(other):
             root = block.root(self.chain.rules.genesis_root)
             if self.chain.knows(root):
                 continue
             if other.chain.block_by_root(root) is None:
-                # It has left this chain meanwhile: take the one that it has now.
+                # The other node has reorganised: start again on its new chain.
                 return await self.catch_up(other)
             await self.chain.import_block(sent(other, root), str(other.number))
         return None
@@ -360,7 +360,7 @@ class Node:
 
 
 class FakeKey:
-    """A miner's key under the scheme that anybody can sign for; its public key is the real one."""
+    """A miner's key for the fake signature scheme, with the real public key."""
 
     def __init__(self, number: int) -> None:
         self.public_key = BlsPublicKey(key(number).public_key)
@@ -412,7 +412,7 @@ def chain_of(node: Node, root: Hash32 | None = None) -> list[Block]:
 
 
 def sent(node: Node, root: Hash32) -> bytes:
-    """A stored block as it travels."""
+    """A stored block in its wire encoding."""
     body = node.chain.block_by_root(root)
     assert body is not None
     return encode_sent_block(SentBlock(body.block, body.input))
@@ -438,7 +438,7 @@ def with_payload_header(block: Block, field: int, value: bytes) -> Block:
 
 
 def state_of(node: Node) -> ConsensusState:
-    """What the contracts hold after a node's head."""
+    """The contracts' state after a node's head."""
     view = node.chain.tree.view(node.chain.head.root)
     assert view is not None
     return view.state.contracts

@@ -1,9 +1,9 @@
-"""A miner in a process of its own, which is killed at a step that its parent has chosen.
+"""A miner process that is killed at a step chosen by its parent.
 
     python -m tests.chain.mining_by_lot FOLDER FIRST_SLOT LAST_SLOT STEP
 
-Everything it says goes, as a line of text, to ``FOLDER/said`` before the step after it. The last line of its
-output is where it stood at the end; with a STEP of 0 or more it ends by SIGKILL when it has come that far.
+It appends each published message to ``FOLDER/said`` before the next step. Its last output line is its final
+status. If STEP is 0 or more, it sends itself SIGKILL at that step.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from tests.virtual_time import VirtualLoop
 
 
 class Steps:
-    """Counts what is made durable or sent, and kills the process at one of these."""
+    """Counts durable writes and sent messages, and kills the process at one of them."""
 
     def __init__(self, last: int) -> None:
         self.left = last
 
     def around(self, owner: Any, name: str) -> None:
-        """Be killed before or after calls of a method."""
+        """Add a kill point before and after each call of a method."""
         inner: Callable[..., Any] = getattr(owner, name)
 
         def stepping(*arguments: Any, **options: Any) -> Any:
@@ -45,7 +45,7 @@ class Steps:
 
 
 class Engine:
-    """The engine with steps around what it writes."""
+    """An engine with kill points around its writes."""
 
     def __init__(self, engine: Any, steps: Steps) -> None:
         self._engine, self._steps = engine, steps

@@ -1,7 +1,7 @@
-"""Nodes that are killed between any two durable steps.
+"""Nodes that can be killed between any two durable steps.
 
-A kill is what ``kill -9`` leaves: the files as they are at this very step. The node goes on in memory, but
-nobody hears it, and what it writes is thrown away.
+A kill copies the files as ``kill -9`` would leave them. The node keeps running in memory, but its later
+messages and writes are discarded.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ JOURNAL_STEPS = ("propose", "vote")
 
 
 class SteppingEngine:
-    """An engine with a step before and after what it writes."""
+    """An engine with a step before and after each write."""
 
     def __init__(self, engine: Any, around: Callable[[Any], Any]) -> None:
         self._engine, self._around = engine, around
@@ -31,7 +31,7 @@ class SteppingEngine:
 
 
 class Pen:
-    """A miner's key that notes what it signs."""
+    """A miner's key that records the messages that it signs."""
 
     def __init__(self, number: int, note: Callable[[bytes], None]) -> None:
         self._key, self._note = FakeKey(number), note
@@ -51,10 +51,10 @@ class Mortal(Node):
         self.steps_left = NEVER
         self.dead = False
         self.failure: Exception | None = None
-        """Of what a test looks at while it lives; the node would only log it."""
+        """An assertion that failed in a callback. The node itself would only log it."""
         self.lives = 0
         self.slot = 0
-        """Of the block that is about to be signed."""
+        """The slot of the block that is about to be signed."""
         self.remains = network.folder / f"remains{number}"
         self.final: list[Hash32] = []
         self.wrap = lambda engine: SteppingEngine(engine, self.around)
@@ -87,7 +87,7 @@ class Mortal(Node):
         self.steps_left = max(NEVER, self.steps_left - 1)
 
     def kill(self) -> None:
-        """Keep the files as they are now, and fall silent."""
+        """Copy the files in their current state and stop publishing."""
         if not self.dead:
             self.dead, self.running = True, False
             shutil.copytree(self.folder, self.remains)
@@ -100,20 +100,20 @@ class Mortal(Node):
             self.step()
 
     async def bury(self) -> None:
-        """End what goes on in memory, and put the files back as they were."""
+        """Stop the in-memory node and restore the copied files."""
         self.running = True
         await self.stop()
         shutil.rmtree(self.folder)
         self.remains.rename(self.folder)
 
     async def rise(self, lag: float, steps: int) -> None:
-        """Start, and be killed after so many steps, perhaps before all is there."""
+        """Start the node and kill it after ``steps`` steps, possibly during start-up."""
         if self.remains.exists():
             await self.bury()
         self.lag, self.dead, self.steps_left, self.lives = lag, False, steps, self.lives + 1
         await self.start()
         assert self.miner is not None
-        # Settings may change at a restart: what is made a second time is another block.
+        # Change a setting at each restart, so that a repeated proposal would be a different block.
         self.miner._extra_data = bytes([self.lives])
         self.running = not self.dead
         if self.dead:

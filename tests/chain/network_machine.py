@@ -1,4 +1,4 @@
-"""What state machines over a network share: virtual time, nodes that are killed, a witness of blocks."""
+"""The base of the network state machines: virtual time, killable nodes and a block observer."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.virtual_time import VirtualLoop
 
 
 class WatchedNode(Mortal):
-    """A mortal node whose imported blocks somebody looks at as long as it lives."""
+    """A killable node whose imported blocks the test observes."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class WatchedNode(Mortal):
 
 
 class Witness:
-    """Hears of the blocks that a node takes in, its own included."""
+    """Observes the blocks that a node imports or produces."""
 
     def __init__(self, node: WatchedNode) -> None:
         self._node = node
@@ -48,7 +48,7 @@ class Witness:
         pass
 
     def imported(self, block: Block, known: KnownBlock) -> None:
-        # What a killed node still does in memory never happened.
+        # Ignore the in-memory activity of a killed node.
         if not self._node.dead:
             try:
                 self._node.look(self._node, block, known)
@@ -64,7 +64,7 @@ class Witness:
 
 
 class NetworkMachine(RuleBasedStateMachine):
-    """Plays with a network in virtual time, in a folder that is gone afterwards."""
+    """Runs a network in virtual time, in a temporary folder."""
 
     network: Network
 
@@ -86,29 +86,29 @@ class NetworkMachine(RuleBasedStateMachine):
 
     @property
     def slot(self) -> int:
-        """The slot that it is."""
+        """The current slot."""
         return int(self.loop.time())
 
     def running(self, numbers: Iterable[int]) -> list[Mortal]:
-        """Those of these nodes that run."""
+        """The running nodes among ``numbers``."""
         return [node for node in self.nodes if node.number in set(numbers) and node.running]
 
     @staticmethod
     def say(hearers: Iterable[Node], kind: str, messages: Iterable[bytes], source: Node) -> None:
-        """Let nodes hear something; nobody waits for what they find, which may take as long as a minute."""
+        """Deliver messages without awaiting their outcomes, which can take a minute."""
         for data in messages:
             for node in hearers:
                 node._spawn(node.hear(kind, data, source))
 
     async def to_slot(self, slot: int) -> None:
-        """Let time pass; the killed are buried."""
+        """Advance to a slot and clean up the killed nodes."""
         await self.network.run_to(slot)
         for node in self.nodes:
             if node.dead and node.remains.exists():
                 await node.bury()
 
     async def killed(self, node: Mortal, steps: int) -> None:
-        """Kill a node after so many steps, or at last after a few slots in which it has less to do."""
+        """Kill a node after ``steps`` steps, or after a few slots if it takes fewer steps."""
         node.steps_left = steps
         await self.to_slot(self.slot + 1 + steps // 4)
         if node.running:
@@ -116,7 +116,7 @@ class NetworkMachine(RuleBasedStateMachine):
             await self.to_slot(self.slot + 1)
 
     async def all_again(self) -> None:
-        """Mend the network, and start whoever does not run."""
+        """Heal the network and restart all stopped nodes."""
         self.network.partition()
         for node in self.nodes:
             node.lag, node.steps_left = 0.0, NEVER
@@ -128,7 +128,7 @@ class NetworkMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         try:
-            # What has failed is told, and not what follows from it.
+            # After a failure, skip the final checks so that they do not hide its cause.
             if self.nodes and sys.exception() is None:
                 self.end()
         finally:
@@ -141,5 +141,5 @@ class NetworkMachine(RuleBasedStateMachine):
             shutil.rmtree(self.folder)
 
     def end(self) -> None:
-        """Check what can be checked at the end alone, and stop the network."""
+        """Run the final checks and stop the network."""
         raise NotImplementedError

@@ -1,10 +1,10 @@
-"""Invariant 8 as a machine: whatever has happened, replay from genesis reaches the same at every block.
+"""State machine for invariant 8: replay from genesis reaches the same state at every block.
 
-Nodes make blocks of all kinds of transactions, are cut off from each other, stopped, killed and started
-again; miners join, leave, sleep and sign what they must not. Every node that takes a block in must carry on
-the same from it. At the end nodes that have seen nothing of it are given the blocks: one the branches that
-were left before the chain that has won, one that chain alone and several blocks at once, one by
-``noria chain verify``. All must say of every block what those say that were there.
+Nodes produce blocks with all kinds of transactions, and are partitioned, stopped, killed and restarted.
+Miners join, leave, become inactive and equivocate. Every node must derive the same state from a block. At the
+end, fresh nodes replay the history: one imports the abandoned branches before the canonical chain, one
+imports only the canonical chain in segments, and one runs ``noria chain verify``. All must agree with the
+original nodes on every block.
 """
 
 from __future__ import annotations
@@ -65,15 +65,16 @@ from tests.work.modules import SPIN
 
 MINERS = 4
 LEAVER, GUILTY = 2, 3
-"""The genesis miners that may take their bond out, and lose it: the others go on."""
+"""The genesis miner that may withdraw its bond, and the one that may be slashed."""
 PAST_SECONDS = 1_700_000_000
-"""Genesis: what is verified by the real clock must not lie in the future."""
+"""A genesis time in the past, because verification uses the real clock."""
 SMALL = replace(PARAMETERS, epoch_slots=8, window_epochs=5, leak_epochs=5, jail_epochs=2, grant_epochs=3)
-"""Credit leaves the window, grants fall, and who is silent falls asleep, all within a short run."""
+"""Credit expires, grants decay and silent miners become inactive within a short run."""
 EPOCH = SMALL.epoch_slots
 CUT_SLOTS = 3 * EPOCH
-"""How long a cut may last. Before it all have voted, and nobody is killed in it: parts that do not hear of
-each other for LEAK epochs go on by themselves for ever."""
+"""Maximum length of a partition. All miners vote before it and no node is killed during it, because groups
+that miss each other's votes for LEAK epochs diverge permanently.
+"""
 EPOCHS_LOST_MAX = 3
 TRACER = b'{"onlyTopCall": false, "withLog": true}'
 PROVEN = (RECORDER, CONSENSUS, MINER_REGISTRY, WORK_LEDGER, BEACON_ROOTS)
@@ -82,7 +83,7 @@ SLOTS = [slot.to_bytes(32, "big") for slot in range(RECORDED_SLOTS)]
 
 @dataclass(frozen=True)
 class Made:
-    """A block as it travels, and what the first node that had it carries on from it."""
+    """An encoded block, and the state that its first node derived from it."""
 
     data: bytes
     parent: Hash32
@@ -91,7 +92,7 @@ class Made:
 
 
 def read(contracts: ConsensusState, number: int) -> dict[str, object]:
-    """What consensus reads of the contracts after a block, which has a number."""
+    """The consensus data in the contracts after block ``number``."""
     epoch = contracts.randomness.epoch
     return {
         "miners": list(contracts.miners.values()),
@@ -106,7 +107,7 @@ def read(contracts: ConsensusState, number: int) -> dict[str, object]:
 
 
 def carried(node: Node, known: KnownBlock) -> dict[str, object]:
-    """What a node goes on with from a block, by way of all that it remembers."""
+    """The state that a node derives from a block, read through its caches."""
     tree, epoch = node.chain.tree, known.state.randomness.epoch
     view = tree.view(known.root)
     assert view is not None
@@ -119,7 +120,7 @@ def carried(node: Node, known: KnownBlock) -> dict[str, object]:
 
 
 def told(node: Node, state: BlockState, holders: list[Address]) -> dict[str, object]:
-    """What a node's engine says of a block: contents, receipts, and the state after it."""
+    """A block's contents, receipts and post-state according to a node's engine."""
     engine, block_hash = node.engine, state.payload.block_hash
     header = engine.header(block_hash)
     assert header is not None
@@ -143,7 +144,7 @@ def told(node: Node, state: BlockState, holders: list[Address]) -> dict[str, obj
 
 
 class Histories(NetworkMachine):
-    """Makes a history, and has others live it again."""
+    """Generates a history and replays it on fresh nodes."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -174,7 +175,7 @@ class Histories(NetworkMachine):
         self.compare(node, known)
 
     def compare(self, node: Node, known: KnownBlock) -> None:
-        """Compare what a node carries on from a block with what the first one did that had it."""
+        """Compare a node's state after a block with that of the first node that had the block."""
         if known.root == self.genesis.root:
             return
         made, found = self.made.get(known.root), carried(node, known)
@@ -189,7 +190,7 @@ class Histories(NetworkMachine):
             ]
 
     async def pass_slots(self, slots: int) -> None:
-        """Let time pass, in which people send transactions; a cut is mended before it has lasted too long."""
+        """Advance time while sending transactions. Heal a partition before it lasts too long."""
         end = self.slot + slots
         while self.slot < end:
             if self.network.cut and self.slot >= self.cut_until:
@@ -213,7 +214,7 @@ class Histories(NetworkMachine):
         at_head = node.engine.account(node.execution.head.hash, account).nonce
         return node.execution.mempool.pending_nonce(account, at_head)
 
-    # ------------------------------------------------------------ what happens
+    # ------------------------------------------------------------ rules
 
     @rule(slots=st.sampled_from([2, 4, 7, 12]))
     def time_passes(self, slots: int) -> None:
@@ -258,7 +259,7 @@ class Histories(NetworkMachine):
 
     @rule(who=st.integers(0, MINERS - 1), engine_is_lost=st.booleans())
     def one_is_started_again(self, who: int, engine_is_lost: bool) -> None:
-        """What it reads of its files is what it knew, also where it must execute all again."""
+        """A restart restores the same state, even if the node must execute all blocks again."""
         if self.nodes[who].running:
             self.do(self.restart(self.nodes[who], engine_is_lost))
 
@@ -323,7 +324,7 @@ class Histories(NetworkMachine):
         self.say(nodes, kind, messages, self.nodes[GUILTY])
         await self.pass_slots(2)
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ invariants
 
     @invariant()
     def all_carry_on_the_same(self) -> None:
@@ -349,7 +350,7 @@ class Histories(NetworkMachine):
         await self.start_all()
         await self.all_again()
         await self.pass_slots(3 * EPOCH)
-        # Nothing new comes while others catch up.
+        # No new blocks may appear during the replays.
         for node in self.nodes:
             node.mute = True
         assert len(heads(self.network)) == 1
@@ -391,7 +392,7 @@ class Histories(NetworkMachine):
         for other in (stranger, reader):
             assert other.chain.head.root == node.chain.head.root
         assert stranger.chain.tree.final == node.chain.tree.final
-        # The votes that have made the last one final may be in a branch that was left.
+        # The last finalising votes may be on an abandoned branch.
         assert reader.chain.tree.final.epoch <= node.chain.tree.final.epoch
         assert reader.chain.tree.final.root in (self.genesis.root, *line)
         self.all_carry_on_the_same()
@@ -408,7 +409,7 @@ class Histories(NetworkMachine):
             await other.stop()
 
     def branches_first(self, line: set[Hash32]) -> Iterator[Hash32]:
-        """All blocks, each after its parent: those that were left before the line that goes on."""
+        """All blocks, parents first, with abandoned branches before the canonical one."""
         children = defaultdict(list)
         for root, made in self.made.items():
             children[made.parent].append(root)
@@ -420,7 +421,7 @@ class Histories(NetworkMachine):
             todo += sorted(children[root], key=lambda child: (child not in line, child))
 
     async def read(self, reader: Node, line: list[Hash32]) -> None:
-        """Take blocks several at a time, as from a peer."""
+        """Import blocks in segments, as range sync does."""
         while line:
             count = self.dice.randint(1, 5)
             several, line = line[:count], line[count:]
@@ -428,12 +429,12 @@ class Histories(NetworkMachine):
             assert all(isinstance(arrival, ReceivedBlock) for arrival in arrivals)
             assert await reader.chain.import_segment(arrivals) == len(several)  # type: ignore[arg-type]
             for known in map(reader.chain.tree.get, several):
-                # Some may be below what is final by now.
+                # Finality may already have pruned some blocks from the tree.
                 if known is not None:
                     self.compare(reader, known)
 
     def check_supply(self, node: Node) -> None:
-        """All wei and all base fees ever paid are what there was at genesis, after every block."""
+        """After every block, the balances plus the burned base fees equal the genesis supply."""
         spent = {self.genesis.root: 0}
         for root in self.branches_first(set()):
             made = self.made[root]
@@ -444,7 +445,7 @@ class Histories(NetworkMachine):
             assert held + spent[root] == self.network.spec.supply
 
     def verify(self) -> None:
-        """Verify the files of a node as its operator would; but for the signatures, which are not real."""
+        """Verify a node's files as an operator would, but with the fake signature scheme."""
         node = self.dice.choice(self.nodes)
         save_spec(node.folder, self.network.spec)
         (node.folder / "programs").mkdir(exist_ok=True)
@@ -461,7 +462,7 @@ class Histories(NetworkMachine):
 
 
 def test_who_has_taken_its_bond_out_is_in_no_voting_set_when_its_place_is_free(tmp_path: Path) -> None:
-    """A node that is started again reads votes by place in the registry: it must still be the voter's."""
+    """A restarted node reads votes by registry index, so the index must still belong to the voter."""
 
     async def story() -> None:
         network = await running(fast_network(tmp_path, MINERS, parameters=SMALL))
@@ -479,7 +480,7 @@ def test_who_has_taken_its_bond_out_is_in_no_voting_set_when_its_place_is_free(t
         await send(1, withdraw_call(address(LEAVER)))
         await network.run_to((2 + SMALL.unbonding_epochs) * EPOCH + EPOCH // 2)
         assert address(LEAVER) not in state_of(node).miners
-        # It weighs nothing from the next snapshot on, though it had a grant, and nobody waits for its votes.
+        # Despite its grant, the miner has no weight from the next snapshot on, and its votes are not needed.
         rows = [node.chain.snapshot(epoch) for epoch in range(2 + SMALL.unbonding_epochs)]
         assert [epoch for epoch, found in enumerate(rows) if found and found.row(address(LEAVER))] == [0, 1]
         assert node.chain.tree.final.epoch >= SMALL.unbonding_epochs
@@ -493,7 +494,7 @@ def test_who_has_taken_its_bond_out_is_in_no_voting_set_when_its_place_is_free(t
 
 
 TestHistories = pytest.mark.timeout(600)(pytest.mark.slow(Histories.TestCase))
-# Nothing is made smaller: a failure says what was done, and each try takes seconds.
+# No shrinking: a failure prints its steps, and each run takes seconds.
 TestHistories.settings = settings(
     phases=[Phase.generate],
     max_examples=6,

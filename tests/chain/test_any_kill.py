@@ -1,10 +1,9 @@
-"""Invariant 6 as a machine: nodes are killed between any two durable steps, cut off, and started again.
+"""State machine for invariant 6: nodes are killed between durable steps, partitioned and restarted.
 
-Whatever the order, no miner signs two blocks or says two
-votes that could cost its bond, a node comes back with all that was final, no two nodes differ about that, and
-once all are there again the chain goes on. Where a clock is set back or the head has changed at a restart, a
-miner comes a second time to slots and epochs for which it has signed before: only the journal knows. Where it
-is lost, too, the miner lets pass what it may have signed.
+In any order of events, no miner signs slashable blocks or votes, a restarted node has all its final blocks,
+nodes agree on finality, and the chain continues once all nodes are back. After a clock is set back or the
+head changes, a miner revisits slots and epochs that it has signed for, and only its signing record protects
+it. If the record is lost too, the miner skips every duty that it may have signed.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class Kills(NetworkMachine):
         self.final: list[Hash32] = []
 
     def tell(self, number: int, kind: str, data: bytes) -> None:
-        """Compare a vote with all that its miner has ever cast."""
+        """Check a vote against all earlier votes of its miner."""
         if kind == "vote":
             vote = decode_signed_vote(data).vote
             said = self.votes.setdefault(number, [])
@@ -47,7 +46,7 @@ class Kills(NetworkMachine):
             said.append(vote)
 
     def sign(self, number: int, message: bytes) -> None:
-        """Compare a block's root with what its miner has ever signed."""
+        """Check a block root against all earlier blocks of its miner."""
         node = self.nodes[number]
         is_block = len(message) == HASH_BYTES and not node.dead
         if is_block and self.blocks.setdefault((number, node.slot), message) != message:
@@ -66,7 +65,7 @@ class Kills(NetworkMachine):
 
         self.do(start())
 
-    # ------------------------------------------------------------ what happens
+    # ------------------------------------------------------------ rules
 
     @rule(slots=st.sampled_from([1, 2, 5, 9, 16]))
     def time_passes(self, slots: int) -> None:
@@ -85,17 +84,17 @@ class Kills(NetworkMachine):
         node.steps_left = steps
         self.do(self._pass(1 + steps // 4))
         if node.running:
-            # It had nothing to do meanwhile.
+            # The node took too few steps to reach its kill point.
             node.kill()
             self.do(self._pass(1))
         if torn:
-            # Killed while the journal was being written: this file is not in its place yet.
+            # Simulate a kill while the signing record was being written, before the rename.
             (node.folder / "journal.partial").write_bytes(b"half of")
 
     @precondition(lambda self: any(not node.running for node in self.nodes))
     @rule(who=st.integers(0, MINERS - 1), lag=st.sampled_from([0.0, 0.0, 2.0, 5.0]), steps=st.integers(-1, 6))
     def one_is_started(self, who: int, lag: float, steps: int) -> None:
-        """Perhaps with a clock that goes after, perhaps only to be killed again."""
+        """Start a node, possibly with a slow clock or another kill point."""
         if not self.nodes[who].running:
             self.do(self.nodes[who].rise(lag, steps))
 
@@ -118,7 +117,7 @@ class Kills(NetworkMachine):
 
     @rule(who=st.integers(0, MINERS - 1))
     def one_loses_its_journal(self, who: int) -> None:
-        """Its blocks are still there; what it has signed is not."""
+        """The node keeps its blocks but loses its signing record."""
         node = self.nodes[who]
         if node.running:
             self._remember(node)
@@ -132,7 +131,7 @@ class Kills(NetworkMachine):
     @precondition(lambda self: all(node.running for node in self.nodes))
     @rule(who=st.permutations(range(MINERS)), lag=st.sampled_from([0.0, 2.0]), later=st.integers(4, 6))
     def one_votes_and_is_started_on_the_other_side(self, who: list[int], lag: float, later: int) -> None:
-        """It votes on one side of a cut, follows the other one, and is killed and started in that epoch."""
+        """A miner votes on one side of a partition, joins the other, and restarts in the same epoch."""
         node, friend, *rest = (self.nodes[number] for number in who)
         self.network.partition([node.number, friend.number], [other.number for other in rest])
         now, epoch = self.slot, PARAMETERS.epoch_slots
@@ -143,7 +142,7 @@ class Kills(NetworkMachine):
         self.do(node.rise(lag, NEVER))
         self.do(self._pass(epoch - later - 4))
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ invariants
 
     def _remember(self, node: Mortal) -> None:
         found = final_roots(node)
@@ -168,7 +167,7 @@ class Kills(NetworkMachine):
         self.do(self._end())
 
     async def _end(self) -> None:
-        """All are there again: the chain goes on."""
+        """The chain continues once all nodes are back."""
         await self.all_again()
         await self._pass(GOING_ON_SLOTS)
         self.nobody_says_what_costs_its_bond()
@@ -180,7 +179,7 @@ class Kills(NetworkMachine):
 
 
 TestKills = pytest.mark.timeout(600)(pytest.mark.slow(Kills.TestCase))
-# Nothing is made smaller: a failure says what was done, and each try takes seconds.
+# No shrinking: a failure prints its steps, and each run takes seconds.
 TestKills.settings = settings(
     phases=[Phase.generate],
     max_examples=8,

@@ -1,4 +1,4 @@
-"""Signatures that are checked together before their blocks are imported: faster, and nothing else."""
+"""Batch signature verification speeds up import without changing its outcome."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_what_was_found_right_is_believed_once() -> None:
     assert counting.alone == 0
     assert known.verify(*signed(1))
     assert counting.alone == 1
-    # Another message, key or signature is another question.
+    # The cache entry does not match a different message, key or signature.
     key, message, signature = signed(2)
     assert not known.verify(key, message + b"?", signature)
     assert not known.verify(key, message, BlsSignature(bytes(96)))
@@ -220,7 +220,7 @@ def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
         ahead.add(line)
         await ahead.passed(line[15].root)
         assert await chain.import_segment(line[:16]) == 16
-        # What lies more than an epoch ahead is settled later.
+        # Snapshots more than one epoch ahead are not known yet.
         far = [
             arrival
             for arrival in line[:16]
@@ -228,13 +228,13 @@ def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
         ]
         assert counting.alone <= 4 + 2 * len(far)
         assert chain.head.root == line[15].root
-        # The seventeenth is wrong: what is before it counts, and its own checks say what is wrong with it.
+        # Block 17 is forged. Earlier blocks are imported, and its own validation names the error.
         forged = dataclasses.replace(line[17].block, signature=BlsSignature(b"\x01" * 96))
         (bad,) = arrivals(chain, [encode_sent_block(SentBlock(encode_block(forged), line[17].input))])
         assert await chain.import_segment([line[16], bad, line[18]]) == 1
         assert await chain.import_segment([bad]) == 0
         assert isinstance(await chain.import_received(bad), Rejected)
-        # Known ones, and those without a parent, are no line.
+        # A segment cannot start with a known block or an orphan.
         assert await chain.import_segment([line[3]]) == 0
         assert await chain.import_segment(line[20:]) == 0
         assert await chain.import_segment(line[17:]) == BLOCKS - 17

@@ -1,4 +1,4 @@
-"""Reading the blocks that are not final, however many they are."""
+"""The node reads any number of non-final blocks with bounded memory."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PART = 4
 
 
 def line(first: int, last: int, parent: Hash32, word: bytes) -> list[StoredBlock]:
-    """Blocks of which each follows the one before, one in every second slot."""
+    """Consecutive blocks, one in every second slot."""
     found: list[StoredBlock] = []
     for height in range(first, last + 1):
         root = blake3(word + height.to_bytes(8, "big"))
@@ -109,7 +109,7 @@ def test_a_node_that_starts_has_few_blocks_in_memory_at_once(
             monkeypatch.setattr(module, "decode_block", decoded)
         await node.start()
         assert set(node.chain.tree.nodes) == known
-        # Each but genesis, once for the tree and once for who listens.
+        # Each block except genesis is decoded once for the tree and once for the listeners.
         assert len(read) == 2 * (len(known) - 1)
         assert max(held) <= 4
         await network.stop()

@@ -1,4 +1,4 @@
-"""Blocks that do not wait for the disk while a node catches up, and what is left of them afterwards."""
+"""Deferred disk flushes during catch-up, and recovery from a crash while they are deferred."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def test_killed_while_it_does_not_wait_for_the_disk_an_engine_has_every_bl
                 if len(words) == 4 and len(words[3].strip()) == 64:
                     mined.append(acknowledged(words))
         assert check_chain(data_dir, mined) - len(mined) <= turn + 1
-        # Whoever opens it brings it to the disk first.
+        # Opening the store flushes it.
         assert not (store_path(data_dir) / MARK).exists()
 
 
@@ -47,7 +47,7 @@ def test_after_a_power_cut_the_engine_is_made_again_from_the_blocks(tmp_path: Pa
         head, final = node.chain.head.root, final_roots(node)
         assert final
         await node.stop()
-        # As it is left by a machine that stopped while commits did not wait for the disk.
+        # Simulate a power cut while flushes were deferred.
         path = node.folder / "engine"
         (path / MARK).write_text("another run of the system\n")
         with pytest.raises(StoreUnsettled, match="delete the directory to sync anew"):
@@ -82,7 +82,7 @@ def test_an_engine_that_was_settled_is_opened_as_it_is(tmp_path: Path) -> None:
 
 
 class Watched:
-    """An engine that notes when commits need not wait."""
+    """An engine that records when flushes are deferred."""
 
     def __init__(self, engine: Engine, said: list[str]) -> None:
         self._engine, self._said = engine, said

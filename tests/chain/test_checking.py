@@ -1,4 +1,4 @@
-"""What checking certificates takes of a core, whatever comes of it."""
+"""Certificate checks stay within their budget, regardless of their result."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_second_engines_time_counts_against_the_share_whatever_it_says(
         await asyncio.sleep(60 * 60)
         running.cancel()
         assert found == [state] * 2
-        # The next check begins when the minute is worked off.
+        # The next check starts once the budget has recovered from that minute.
         first, second_check = runner.begun
         assert second_check - first == pytest.approx(60 / SHARE, abs=1)
 
@@ -105,7 +105,7 @@ def test_inputs_that_wait_have_so_many_bytes_and_the_latest_is_among_them(
         waiting = [check.root for check in checker._heap]
         aside = list(checker._known)
         if drawn:
-            # What came first is checked first; of the others the latest can still be brought forward.
+            # The oldest checks stay queued. An alarm can still request the newest skipped ones.
             assert (sorted(waiting), aside) == (roots[:3], roots[5:])
         else:
             assert (waiting, aside) == ([], roots[5:])

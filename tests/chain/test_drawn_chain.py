@@ -150,7 +150,7 @@ def test_transactions_are_mined_and_come_back_from_the_losing_side_of_a_partitio
         async with lonely.chain.events.subscribe_heads() as seen:
             network.partition()
             await network.run_until(lambda: any(event.depth > 0 for event in seen.drain()))
-        # It is mined again on the chain that everybody has, by its miner, who has it alone.
+        # Only this miner has the transaction, and it includes it again on the common chain.
         await network.run_until(
             lambda: lonely.engine.transaction_location(tx_hash) and len(heads(network)) == 1
         )
@@ -177,7 +177,7 @@ def test_halves_do_not_finalise_apart_and_agree_again_when_joined(tmp_path: Path
         assert len(heads(network)) == 1
         assert agree(network)
         assert min(node.chain.tree.final.epoch for node in network.nodes) >= 7
-        # Nobody was punished for having been apart.
+        # The partition caused no slashing.
         assert all(miner.bond_wei > 0 for miner in state_of(network.nodes[0]).miners.values())
         await network.stop()
 

@@ -1,4 +1,4 @@
-"""Whatever comes as a block is accepted, rejected by name, or waits; and lies do not lock out the truth."""
+"""Any block is accepted, rejected by name or queued, and a forged copy cannot block the valid one."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from tests.virtual_time import run_virtually
 
 
 async def observer_of(folder: Path, slot: int, kept: int = 3) -> tuple[Node, list[bytes]]:
-    """A node that has all but the last blocks of a chain, and those; the network falls silent."""
+    """Return a node that lacks the last blocks of a stopped network, and those blocks."""
     network = await running(fast_network(folder))
     await network.run_to(slot)
     first = network.nodes[0]
@@ -82,7 +82,7 @@ def with_body(block: Block, transactions: list[rlp.RlpItem]) -> bytes:
 
 
 def with_header(node: Node, block: Block, field: int, value: bytes) -> Block:
-    """A block of the same proposer for the same slot, whose payload's header says something else."""
+    """A block of the same proposer and slot with a different payload header."""
     made = with_payload_header(block, field, value)
     number = next(n for n in range(10) if address(n) == block.header.proposer)
     return signed(made, FakeKey(number).sign(made.root(node.chain.rules.genesis_root)))
@@ -205,7 +205,7 @@ def test_a_proposer_that_lies_about_its_state_is_remembered(tmp_path: Path) -> N
         true = decode_sent_block(data, PARAMETERS)
         false = with_header(node, decode_block(true.block), STATE_ROOT, b"\x42" * 32)
         message = encode_sent_block(SentBlock(encode_block(false), true.input))
-        # It may be passed on, for all that can be seen without executing it; then it is found out.
+        # The block passes the checks before forwarding and fails in execution.
         finding = await node.chain.import_block(message, "liar")
         assert isinstance(finding, Rejected)
         assert finding.kind == "PayloadRejected"
@@ -262,7 +262,7 @@ def test_of_one_slot_and_proposer_so_many_blocks_are_taken_whoever_asks_for_them
             variant = with_header(node, block, EXTRA_DATA, b"%d" % number)
             parent = variant.root(node.chain.rules.genesis_root)
             child = changed(block, header=dataclasses.replace(block.header, parent_root=parent))
-            # Anybody can make it, and it waits: who comes later is asked for.
+            # Any peer can forge a child. While it is queued, its parent counts as requested.
             waiting = asyncio.ensure_future(judge(child))
             await asyncio.sleep(0.001)
             found.append(await judge(variant))
@@ -309,7 +309,7 @@ def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_
         found = await asyncio.gather(*greedy[:share], modest)
         assert {cast(Rejected, finding).kind for finding in found} == {"WrongSignature"}
         assert len(node.chain._watched) == 0
-        # What was left aside is as welcome as ever.
+        # An ignored block is accepted if it arrives again.
         assert isinstance(await node.chain.process_gossip_block(data, "greedy"), Accepted)
         await node.network.stop()
 
@@ -364,7 +364,7 @@ def arrival(block: Block, source: str, salt: bytes = b"", parent: Hash32 | None 
 def block(tmp_path: Path) -> Block:
     async def story() -> Block:
         network = await running(fast_network(tmp_path, 1))
-        # Which slots are won goes by the genesis root.
+        # The genesis root determines which slots have a winner.
         while not (blocks := chain_of(network.nodes[0])):
             await network.run_to(network.nodes[0].chain.slot + 1)
         found = blocks[-1]
@@ -415,7 +415,7 @@ def test_the_queue_gives_children_back_and_forgets_what_waited_too_long(block: B
     assert queue.due(block.header.slot) == [child]
 
 
-# ---------------------------------------------------------------- what is under way
+# ---------------------------------------------------------------- blocks in flight
 
 
 def test_what_is_under_way_is_bounded_per_sender_and_in_all(
@@ -428,7 +428,7 @@ def test_what_is_under_way_is_bounded_per_sender_and_in_all(
     def large(size: int, source: str) -> ReceivedBlock:
         return ReceivedBlock(block, Hash32(bytes(32)), bytes(size), None, source)
 
-    # The first of a sender has room wherever there is any; then a quarter is one sender's.
+    # A sender's first block only has to fit the total. After that, each sender gets a quarter.
     assert counted.has_room(large(100, "a"))
     assert not counted.has_room(large(101, "a"))
     counted.begin(large(20, "a"))

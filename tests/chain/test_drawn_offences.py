@@ -1,4 +1,4 @@
-"""What miners may not do is noticed, proven on chain and punished; lies about work are refuted."""
+"""Offences are detected, proven on chain and slashed. False work certificates are refuted."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def another_block(node: Node, block: Block) -> Block:
 
 
 def travelling(node: Node, block: Block, like: Block) -> bytes:
-    """A block with the input of another one that shows the same work."""
+    """Encode a block with the input of another block that has the same certificate."""
     body = node.chain.block_by_root(like.root(node.chain.rules.genesis_root))
     assert body is not None
     return encode_sent_block(SentBlock(encode_block(block), body.input))
@@ -153,7 +153,7 @@ def test_votes_of_strangers_forgeries_and_old_ones_are_not_kept(tmp_path: Path) 
         signature = FakeKey(7).sign(vote_message(rules.genesis_root, tally.vote))
         stranger = SignedVote(tally.vote, address(7), signature)
         assert isinstance(await operations.process_gossip_vote(encode_signed_vote(stranger)), Ignored)
-        # A vote that nobody has cast: of one that is known already, no second copy is looked at.
+        # Use a new vote, because the pool does not validate duplicates.
         uncast = Vote(tally.vote.source, Checkpoint(tally.target.epoch, Hash32(b"\x11" * 32)))
         forged = SignedVote(uncast, address(1), signature)
         assert isinstance(await operations.process_gossip_vote(encode_signed_vote(forged)), Rejected)
@@ -179,11 +179,11 @@ def test_a_lie_about_work_is_refuted_by_everybody_and_never_becomes_final(tmp_pa
     async def story() -> None:
         network = await running(lying_network(tmp_path))
         liar, honest = network.nodes[3], network.nodes[:3]
-        # It does not mind its own lies.
+        # The dishonest miner does not check its own certificates.
         liar.chain.checker.submit = lambda *arguments: None  # type: ignore[method-assign]
         for slot in range(121):
             await network.run_to(slot)
-            # Also where a lie comes that was refuted before: what is built next is built on the head.
+            # Even after an already refuted receipt reappears, the next block must extend the head.
             for node in honest:
                 assert node.execution.pool_head.hash == node.chain.head.payload_hash, (slot, node.number)
         refuted = {kind for node in honest for kind, _ in node.said} & {"alarm"}
@@ -212,7 +212,7 @@ def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
         looks, others = network.nodes[0], network.nodes[1:]
         chain = looks.chain
         for node in others:
-            # They would build on it.
+            # These nodes do not check, so they would build on the block.
             node.chain.checker.submit = lambda *arguments: None  # type: ignore[method-assign]
 
         async def confirm(program: ProgramId, input: bytes, fuel_limit: int) -> Outcome:
@@ -221,7 +221,7 @@ def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
 
         network.machine.confirm = confirm  # type: ignore[method-assign]
         if is_right:
-            # It computes wrongly itself, once.
+            # This machine computes one wrong result.
             network.machine.broken.add("wasmtime")
         suspect: set[Hash32] = set()
         for slot in range(100):
@@ -237,7 +237,7 @@ def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
         states = {chain.certificate_state(root) for root in suspect}
         assert states == {CheckState.UNDECIDED if is_right else CheckState.REFUTED}
         if is_right:
-            # It was the machine's fault: it is back among the others.
+            # The fault was local, so the node rejoins the common chain.
             assert agree(network)
         await network.stop()
 
@@ -248,7 +248,7 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         careless = await network.add(0, mines=False, name="careless")
-        # Its budget is used up, so that it draws, and it never draws.
+        # Exhaust the budget and fix the random number, so that the node samples no certificate.
         checker = careless.chain.checker
         checker._draw = lambda: 1.0
         checker._budget(0)._demand = 1e12
@@ -265,7 +265,7 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
         assert isinstance(await careless.operations.process_gossip_alarm(alarm), Accepted)
         assert isinstance(await careless.operations.process_gossip_alarm(alarm), AlreadyKnown | Ignored)
         await network.run_until(lambda: checker.state(root) is CheckState.RIGHT, 10)
-        # It was false: whoever raised it is not listened to for a while.
+        # The alarm was false, so the node ignores its signer for the inactivity window.
         second = Alarm(other, address(2), FakeKey(2).sign(alarm_message(rules.genesis_root, other)))
         finding = await careless.operations.process_gossip_alarm(encode_alarm(second))
         assert isinstance(finding, Ignored)
@@ -295,7 +295,7 @@ def test_a_machine_whose_engines_disagree_accuses_nobody(tmp_path: Path) -> None
 def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(lying_network(tmp_path), 4)
-        # Nobody of the miners looks; an observer does.
+        # Only the observer checks certificates.
         for node in network.nodes:
             node.chain.checker.submit = lambda *arguments: None  # type: ignore[method-assign]
         observer = await network.add(0, mines=False, name="observer")
@@ -303,13 +303,13 @@ def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final
         for slot in range(121):
             await network.run_to(slot)
             refuted |= observer.chain.refuted
-            # As long as it is not final, what follows a lie is not the observer's head.
+            # A descendant of a refuted block cannot be the observer's head until it is final.
             ancestors = {block.root(observer.chain.rules.genesis_root) for block in chain_of(observer)}
             assert not ancestors & observer.chain.refuted, slot
         lies = [b for b in chain_of(network.nodes[0]) if b.header.proposer == address(3) and b.certificate]
         assert lies
         assert min(node.chain.tree.final.epoch for node in network.nodes[:4]) >= 5
-        # What two thirds have made final, the observer follows, although it knows better.
+        # The observer follows finality even though it has refuted an ancestor.
         assert observer.chain.tree.final.epoch >= 5
         assert agree(network)
         final, roots = (
@@ -318,7 +318,7 @@ def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final
         )
         assert refuted & roots & final
         assert not observer.chain.refuted & final
-        # It still knows. It has no weight, so that it tells nobody.
+        # The observer keeps its verdict. It has no weight, so it raises no alarm.
         states = {observer.chain.certificate_state(root) for root in refuted & roots & final}
         assert states == {CheckState.REFUTED}
         assert not any(kind == "alarm" for kind, _ in observer.said)

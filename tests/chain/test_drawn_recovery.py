@@ -1,4 +1,4 @@
-"""A node that stops anywhere comes back with everything final, and never signs what could cost its bond."""
+"""A node that stops at any point keeps its final blocks and never signs a slashable message."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ def said_by(folder: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def check_nothing_slashable(folder: Path) -> None:
-    """No two blocks for a slot, no two votes that nobody may sign both, among all that was ever sent."""
+    """Check that no two published blocks or votes conflict."""
     blocks: dict[int, bytes] = {}
     votes: list[Vote] = []
     for kind, data in said_by(folder):
@@ -271,7 +271,7 @@ def test_who_has_lost_everything_votes_when_it_has_what_others_have(tmp_path: Pa
         assert before[-1].source.epoch == 3
         await node.stop()
         shutil.rmtree(node.folder)
-        # Nobody is there yet: by its own blocks nothing was justified, and a vote from genesis surrounds.
+        # Without peers the node knows no justified checkpoint, and a vote from genesis would surround.
         network.partition([node.number], [other.number for other in others])
         node.is_level = lambda: False
         await node.start()
@@ -330,7 +330,7 @@ def test_a_miner_alone_goes_on_after_a_write_that_failed(
         monkeypatch.setattr(node.chain.store, write, full)
         while not failed:
             await network.run_to(node.chain.slot + 1)
-        # The engine has a block by now that the head is not set to.
+        # The engine now has a block that is not the consensus head.
         assert node.execution.pool_head.hash != node.chain.head.payload_hash
         await network.run_to(failed[0] + 40)
         assert node.chain.head.node.slot > failed[0] + 30

@@ -1,4 +1,4 @@
-"""What was acknowledged is there after a kill, a full disk and a restart."""
+"""Acknowledged blocks survive a kill, a full disk and a restart."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def acknowledged(words: list[str]) -> tuple[int, bytes, bytes]:
 
 
 def check_chain(data_dir: Path, mined: Mined) -> int:
-    """Check in a store that nobody uses that every acknowledged block is whole; return the head's number."""
+    """Check that a closed store has every acknowledged block intact, and return the head's number."""
     engine = Engine(str(store_path(data_dir)), ChainSpec.load(data_dir / SPEC_FILE).engine_json())
     try:
         for number, block_hash, tx_hash in mined:
@@ -75,11 +75,11 @@ async def test_a_killed_node_loses_nothing_that_it_acknowledged(tmp_path: Path, 
             words = await read_line(process)
             assert words[0] == "ready"
             assert int(words[1]) >= len(mined), "the node came back behind what it had acknowledged"
-            # Another moment of its work every time, and in the midst of it.
+            # Interrupt the process at a different point each time.
             for _ in range(3 + 7 * turn):
                 mined.append(acknowledged(await read_line(process)))
             process.kill()
-            # What it said before it died counts as well.
+            # Lines printed just before the kill count too.
             while words := await read_line(process):
                 if len(words) == 4 and len(words[3].strip()) == 64:
                     mined.append(acknowledged(words))
@@ -103,7 +103,7 @@ async def test_a_full_disk_is_named_and_loses_nothing(tmp_path: Path) -> None:
         assert await process.wait() == 0
     assert 3 < len(mined) < 1_000
     assert check_chain(data_dir, mined) == len(mined)
-    # With space again it goes on where it was.
+    # Once space is available, the node resumes its chain.
     async with mining(data_dir, 2) as process:
         assert await read_line(process) == ["ready", str(len(mined))]
         mined += [acknowledged(await read_line(process)) for _ in range(2)]

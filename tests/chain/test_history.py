@@ -1,4 +1,4 @@
-"""Random histories on the real engine: whatever happened, what the pool offers can be mined."""
+"""Random histories on the real engine: the mempool's candidates can always be mined."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.chain.transfers import GWEI, authorization_transaction, transfer
 
 
 class History:
-    """A chain, a rival engine on which other branches grow, and dice."""
+    """A chain, a rival engine that grows other branches, and a random number generator."""
 
     def __init__(
         self, chain: ExecutionChain, rival: Engine, keys: list[DevAccount], dice: random.Random
@@ -123,7 +123,7 @@ class History:
         candidates = pool.candidates(head.next_base_fee())
         attributes = dev_attributes(head, timestamp=head.timestamp + 1, gas_limit=chain.spec.gas_limit)
         built = engine.build(head.hash, attributes, candidates)
-        # A delegation in the block itself may take a nonce from under others; nothing else may be refused.
+        # Only a delegation in the same block can invalidate a candidate, by consuming its nonce.
         if not any(tx.type == 4 for tx in candidates):
             assert built.rejected == []
             assert built.transaction_hashes == [tx.hash for tx in candidates]

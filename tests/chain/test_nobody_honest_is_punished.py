@@ -1,9 +1,9 @@
-"""Invariant 9 as a machine: whatever an adversary does, no honest miner loses anything; it itself does.
+"""State machine for invariant 9: an adversary cannot get an honest miner penalised, only itself.
 
-The adversary has a fourth of the weight. It sees whatever anybody has signed: on every fork, before and after
-every kill, and on another network where the same miners use the same keys. Delays, cuts, clocks and kills are
-its choice. It accuses by gossip and in blocks of its own, in which it also punishes without any evidence,
-leaves out what others have said, warns of true blocks, and signs what it must not.
+The adversary has a quarter of the weight. It sees every signed message: on all forks, across restarts, and on
+a second network with the same keys. It controls delays, partitions, clocks and kills. It accuses miners by
+gossip and in its own blocks. It also slashes without evidence, censors messages, raises false alarms and
+equivocates.
 """
 
 from __future__ import annotations
@@ -65,11 +65,11 @@ EPOCH = FAST.epoch_slots
 ELSEWHERE = blake3(b"another network")
 FAR = 2**60
 OFFENCES_FROM = 4 * EPOCH
-"""Slot before which the adversary does nothing for which it would lose its weight."""
+"""The first slot in which the adversary may commit a slashable offence."""
 ACCUSATIONS = 40
-"""That are made at once."""
+"""Number of accusations per step."""
 PARENTS = 12
-"""Blocks, the latest, that the adversary may build on."""
+"""Number of recent blocks that the adversary may build on."""
 
 
 def vote_elsewhere(number: int, epoch: int) -> AttributedVote:
@@ -79,7 +79,7 @@ def vote_elsewhere(number: int, epoch: int) -> AttributedVote:
 
 
 class Archive:
-    """Whatever was signed. Of a block here its proposer has made one for the same slot elsewhere."""
+    """All signed messages. Each block has a twin for the same slot on the other network."""
 
     def __init__(self) -> None:
         self.headers: list[SignedHeader] = []
@@ -109,10 +109,10 @@ class Archive:
         signed = [header.signature for header in self.headers]
         return dice.choice(signed + [vote.signature for vote in self.votes])
 
-    # ------------------------------------------------------------ what can be made of it
+    # ------------------------------------------------------------ forging evidence
 
     def pairs(self, headers: int, votes: int) -> Iterator[Evidence]:
-        """All pairs with something that has come after so many headers and votes, both ways round."""
+        """All ordered pairs that include a message after the first ``headers`` headers or ``votes`` votes."""
         for n, new in enumerate(self.headers[headers:], headers):
             for old in self.headers[: n + 1]:
                 yield ProposalEvidence(new, old)
@@ -123,7 +123,7 @@ class Archive:
                 yield VoteEvidence(before, cast)
 
     def accusation(self, dice: Random, own: FakeKey, genesis_root: Hash32) -> Evidence:
-        """Two things that were signed, often changed so that they look like an offence."""
+        """Two signed messages, often altered to look like an offence."""
         if self.votes and dice.randrange(2):
             return self._votes(dice, own, genesis_root)
         return self._proposals(dice, own, genesis_root)
@@ -170,13 +170,13 @@ class Archive:
             ]
         )
         if dice.randrange(2) and address(ADVERSARY) not in first.signers:
-            # The guilty one and the honest together in one of the two, as they should be.
+            # One of the two votes is a valid aggregate of the guilty miner and honest miners.
             own_part = own.sign(vote_message(genesis_root, first.vote))
             first = AttributedVote(first.vote, both, FAKE.aggregate([own_part, first.signature]))
         return VoteEvidence(*dice.sample((first, second), 2))
 
     def _some_of(self, dice: Random, vote: AttributedVote) -> AttributedVote:
-        """The same vote, joined from others who have cast it."""
+        """The same vote, aggregated from a different set of its signers."""
         cast = self.single.get(vote.vote)
         if not cast:
             return vote
@@ -193,7 +193,7 @@ class Accusations(NetworkMachine):
         self.tried = (0, 0)
         self.punished: list[str] = []
         self.own_slots: set[int] = set()
-        """In which the adversary has signed a block."""
+        """The slots for which the adversary has signed a block."""
 
     @property
     def adversary(self) -> Mortal:
@@ -217,7 +217,7 @@ class Accusations(NetworkMachine):
             self.do(self.to_slot(self.slot + EPOCH))
 
     def keep_slots_back(self) -> None:
-        """Let the adversary make no block of its own accord in every other slot, for those that it forges."""
+        """Reserve every second slot of the adversary for forged blocks."""
         miner = self.adversary.miner
         assert miner is not None
         propose = miner.propose
@@ -227,7 +227,7 @@ class Accusations(NetworkMachine):
 
         miner.propose = sometimes  # type: ignore[method-assign]
 
-    # ------------------------------------------------------------ what it sees
+    # ------------------------------------------------------------ observation
 
     def heard(self, number: int, kind: str, data: bytes) -> None:
         if kind == "vote":
@@ -248,7 +248,7 @@ class Accusations(NetworkMachine):
             self.look_at(node, view)
 
     def look_at(self, node: Node, view: BlockView) -> None:
-        """Note where the state after a block, on whatever fork, has an honest miner lose something."""
+        """Record any loss of an honest miner in a block's post-state, on any fork."""
         miners = view.state.contracts.miners
         self.punished += [
             f"node {node.number}, slot {view.block.slot}: {miners.get(miner)}"
@@ -257,13 +257,13 @@ class Accusations(NetworkMachine):
         ]
 
     def guilty_of(self, view: BlockView, evidence: Evidence, epoch: int) -> tuple[Address, ...]:
-        """Whom evidence convicts, nobody if it proves nothing."""
+        """The miners that evidence convicts; empty if it is invalid."""
         try:
             return check_evidence(FAST, FAKE, self.genesis_root, view.state, evidence, epoch)
         except EvidenceError:
             return ()
 
-    # ------------------------------------------------------------ the network is its own
+    # ------------------------------------------------------------ network control
 
     @rule(slots=st.sampled_from([2, 4, 7, 12]))
     def time_passes(self, slots: int) -> None:
@@ -291,7 +291,7 @@ class Accusations(NetworkMachine):
 
         self.do(again())
 
-    # ------------------------------------------------------------ what it says
+    # ------------------------------------------------------------ accusations
 
     def tell(self, who: Iterable[int], kind: str, *messages: bytes) -> None:
         async def hear() -> None:
@@ -325,7 +325,7 @@ class Accusations(NetworkMachine):
         votes.select = lambda *about: ()  # type: ignore[method-assign]
 
     def charge(self, dice: Random) -> tuple[tuple[Evidence, ...], tuple[Address, ...]]:
-        """What a block may hold against others, and whom it punishes for it; perhaps for nothing."""
+        """Evidence for a block and the miners to slash, who may not match the evidence."""
         some = [
             self.archive.accusation(dice, FakeKey(ADVERSARY), self.genesis_root)
             for _ in range(dice.randint(0, 2))
@@ -335,7 +335,7 @@ class Accusations(NetworkMachine):
 
     @rule(who=st.sets(st.sampled_from(HONEST), min_size=1), seed=st.integers(0, 2**32 - 1))
     def it_accuses_in_a_block_that_it_makes_for_that(self, who: set[int], seed: int) -> None:
-        """On any block, also to leave out those of others, and for any slot that it has not signed for."""
+        """Build on any block, possibly orphaning others, in any slot not yet signed for."""
         dice = Random(seed)
         places = self.places()
         if places:
@@ -377,7 +377,7 @@ class Accusations(NetworkMachine):
         guilty: Sequence[Address] = (),
         extra_data: bytes = b"",
     ) -> bytes:
-        """A block in which nothing is wrong but whom it punishes for what."""
+        """A block that is valid except for its evidence and slashings."""
         self.own_slots.add(slot)
         node, rules = self.adversary, self.adversary.chain.rules
         miner, view = node.miner, node.chain.tree.view(known.root)
@@ -413,7 +413,7 @@ class Accusations(NetworkMachine):
 
     @rule(who=st.sampled_from([*HONEST, ADVERSARY]), is_signed_by_others=st.booleans())
     def it_warns_of_true_blocks(self, who: int, is_signed_by_others: bool) -> None:
-        """In its own name, or in that of others, with whatever they have signed."""
+        """Raise alarms in its own name, or in others' names with replayed signatures."""
         shown = [known for known in self.adversary.chain.tree if known.certificate is not None]
         alarms = []
         for known in shown[-3:]:
@@ -423,7 +423,7 @@ class Accusations(NetworkMachine):
             alarms.append(encode_alarm(Alarm(known.root, address(who), signature)))
         self.tell(HONEST, "alarm", *alarms)
 
-    # ------------------------------------------------------------ what it must not sign
+    # ------------------------------------------------------------ offences
 
     @precondition(lambda self: self.slot > OFFENCES_FROM)
     @rule(who=st.permutations(HONEST), seed=st.integers(0, 2**32 - 1))
@@ -448,7 +448,7 @@ class Accusations(NetworkMachine):
         self.archive.add_vote(AttributedVote(vote, (address(ADVERSARY),), signature))
         self.tell(who, "vote", encode_signed_vote(SignedVote(vote, address(ADVERSARY), signature)))
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ invariants
 
     @invariant()
     def nobody_honest_has_lost_anything(self) -> None:
@@ -494,7 +494,7 @@ class Accusations(NetworkMachine):
 
 
 TestAccusations = pytest.mark.timeout(600)(pytest.mark.slow(Accusations.TestCase))
-# Nothing is made smaller: a failure says what was done, and each try takes seconds.
+# No shrinking: a failure prints its steps, and each run takes seconds.
 TestAccusations.settings = settings(
     phases=[Phase.generate],
     max_examples=10,

@@ -1,4 +1,4 @@
-"""What waits to be included in a block, and what cannot drive it out."""
+"""Floods cannot displace useful votes, evidence or alarms from the operation pool."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def signed(number: int, it: Vote) -> SignedVote:
 
 
 def foreign(number: int) -> SignedVote:
-    """A vote for something that nobody else votes for."""
+    """A vote for a checkpoint that has no other voter."""
     return SignedVote(vote(0, 5, 1 + number), address(1000 + number), BlsSignature(bytes(96)))
 
 
@@ -95,7 +95,7 @@ def test_of_other_votes_those_stay_on_which_most_agree() -> None:
     for number in range(100, 200):
         pool.add(foreign(number), counts=False)
     assert all(pool.has(it) for it in rival)
-    # The latest is heard of all the same: others may agree with it.
+    # The newest vote stays, because it may still gain voters.
     assert pool.has(foreign(199))
     assert not pool.has(foreign(0))
     pool.prune(6)
@@ -162,7 +162,7 @@ def test_whoever_offends_again_and_again_leaves_room_for_what_others_have_done()
     assert pool.has(twice(0, target=3))
     assert pool.has(twice(2, target=3))
     assert len(pool) == EACH_MAX + 2
-    # What accuses somebody else beside it is not enough of the same.
+    # Evidence that also accuses another miner is not redundant.
     both = twice(1, 3, target=3)
     assert pool.wants(DEVNET, both)
     pool.add(DEVNET, both)
@@ -238,7 +238,7 @@ def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
         assert [isinstance(finding, Accepted) for finding in flood].count(True) == EACH_MAX
         assert all(isinstance(finding, Ignored) for finding in flood[EACH_MAX:])
         assert len(checked) == 1 + EACH_MAX
-        # Also what the node finds out by itself.
+        # The limit also applies to evidence that the node detects itself.
         node.said.clear()
         for which in range(1, 50):
             cast = vote(0, 1, 1_000 + which)
@@ -270,13 +270,13 @@ def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) ->
             assert isinstance(finding, Ignored)
             assert "cannot be punished" in finding.reason
         assert not len(node.operations.evidence)
-        # The next epoch's is kept until it has begun.
+        # Evidence from the next epoch is kept until that epoch starts.
         assert isinstance(await node.operations.process_gossip_evidence(evidence(2)), Accepted)
         await network.run_until(lambda: any(block.evidence for block in chain_of(node)))
         shown = next(block for block in chain_of(node) if block.evidence)
         epoch = epoch_of(node.chain.rules.parameters, shown.header.slot)
         assert state_of(node).miners[guilty].slashed_epoch == epoch >= 2
-        # Before, the node has made a block without it.
+        # The node's earlier block did not include the evidence.
         own = [block.header.slot for block in chain_of(node) if block.header.proposer == drawn.address(0)]
         assert any(17 < slot < 32 for slot in own)
         await network.stop()
@@ -288,7 +288,7 @@ def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) ->
 
 
 async def careless(network: Network) -> Node:
-    """A node that looks at no certificate of its own accord, with the chain of the others."""
+    """A synced node that checks certificates only after an alarm."""
     node = await network.add(0, mines=False, name="careless")
     checker = node.chain.checker
     checker._draw = lambda: 1.0
@@ -319,14 +319,14 @@ def test_an_alarm_that_this_machine_cannot_decide_does_not_mute_who_raised_it(tm
         assert isinstance(await alarm(node, 2, first), Accepted)
         await network.run_to(25)
         assert node.chain.checker.state(first) is CheckState.UNDECIDED
-        # Neither the alarm that could not be decided nor one more about the same block keeps others out.
+        # Neither an undecided alarm nor another alarm for the same block mutes its signer.
         assert isinstance(await alarm(node, 1, first), Accepted)
         await network.run_to(26)
         assert node.chain.checker.state(first) is CheckState.UNDECIDED
         network.machine.broken.clear()
         for number in (1, 2):
             assert isinstance(await alarm(node, number, second), Accepted)
-        # Whoever repeats what could not be decided lets it be tried again.
+        # A new alarm retries an undecided check.
         assert isinstance(await alarm(node, 3, first), Accepted)
         await network.run_to(28)
         assert node.chain.checker.state(first) is CheckState.RIGHT
@@ -340,12 +340,12 @@ def test_one_alarm_of_each_signer_is_looked_into_at_a_time(tmp_path: Path) -> No
         network = await running(fast_network(tmp_path))
         node = await careless(network)
         checker = node.chain.checker
-        checker._budget(1)._saved = -1e9  # what alarms may take is used up for a long time
+        checker._budget(1)._saved = -1e9  # exhaust the alarm budget for a long time
         first, second, third, *_ = shown(node)
         assert isinstance(await alarm(node, 2, first), Accepted)
         assert checker.state(first) is CheckState.WAITING
         assert isinstance(await alarm(node, 2, second), Ignored)
-        # Where the block is gone, so is the alarm.
+        # Pruning a block clears its alarm.
         checker.forget([first])
         assert isinstance(await alarm(node, 2, second), Accepted)
         assert isinstance(await alarm(node, 2, third), Ignored)
@@ -386,7 +386,7 @@ def test_an_alarm_about_a_block_of_an_epoch_that_this_chain_has_not_come_to_wait
         node = await careless(network)
         first, *_ = shown(node)
         with monkeypatch.context() as patch:
-            # As where the block is on a rival branch, and this one has had no block for more than an epoch.
+            # Simulate a block on a rival branch while the local branch has been empty for over an epoch.
             patch.setattr(node.chain.tree, "snapshot", lambda root, epoch: None)
             finding = await alarm(node, 2, first)
         assert isinstance(finding, Postponed)
@@ -408,12 +408,12 @@ def test_an_alarm_that_found_no_place_does_not_mute_who_raised_it(
         first, second, *_ = shown(node)
         monkeypatch.setattr(certificates, "WAITING_MAX", 1)
         assert isinstance(await alarm(node, 2, first), Accepted)
-        # The older of two alarms' blocks is looked at first.
+        # Of two blocks with alarms, the older is checked first.
         assert isinstance(await alarm(node, 3, second), Accepted)
         assert [checker.state(root) for root in (first, second)] == [CheckState.NOT_DRAWN, CheckState.WAITING]
         monkeypatch.undo()
         assert isinstance(await alarm(node, 2, shown(node)[2]), Accepted)
-        # What made room is looked at as soon as somebody asks again.
+        # Another alarm requeues the displaced check.
         assert isinstance(await alarm(node, 1, first), Accepted)
         assert checker.state(first) is CheckState.WAITING
         await network.stop()

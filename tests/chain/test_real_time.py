@@ -1,4 +1,4 @@
-"""The same chain with real threads, real signatures, real workers and the clock on the wall."""
+"""The consensus chain with real threads, signatures, workers and wall-clock time."""
 
 from __future__ import annotations
 

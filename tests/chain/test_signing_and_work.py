@@ -1,4 +1,4 @@
-"""What a miner keeps: its journal, its work; and how much of a core it gives to checking others."""
+"""Slashing protection, the work archive and the budget for certificate checks."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_a_vote_and_a_block_that_are_noted_at_once_are_both_on_the_disk(
     writes, other_writes, sync = threading.Event(), threading.Event(), os.fsync
 
     def delayed(descriptor: int) -> None:
-        # The first who writes waits for the second, who must not begin before the first has ended.
+        # Stall the first writer. The second must not start before the first has finished.
         if writes.is_set():
             other_writes.set()
         else:
@@ -224,7 +224,7 @@ def test_what_inputs_share_is_kept_once_and_what_weighs_nothing_not_at_all(tmp_p
     assert fresh.certificate(made.entry.root, made.entry.weight - 1)[1] == inputs[-1]
 
 
-# ---------------------------------------------------------------- how much is checked
+# ---------------------------------------------------------------- verification budget
 
 
 def test_everything_is_checked_while_the_share_suffices() -> None:

@@ -1,4 +1,4 @@
-"""Signed transactions, quickly made: the engine's own signing, no client library."""
+"""Signs test transactions quickly, with the engine instead of a client library."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def authorization_transaction(
     *,
     target: bytes = SINK,
 ) -> bytes:
-    """An EIP-7702 transaction of ``account``; ``authority`` delegates in it, which takes a nonce of its."""
+    """An EIP-7702 transaction from ``account``. The delegation consumes a nonce of ``authority``."""
     grant = [_integer(CHAIN_ID), target, _integer(authority_nonce)]
     signature = sign_digest(authority.private_key, keccak256(b"\x05" + rlp_encode(grant)))
     fields = [

@@ -1,4 +1,4 @@
-"""Validity: the right block passes, and each rule that is broken is named, the cheapest first."""
+"""A valid block passes, and each broken rule raises its named error, cheapest check first."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -61,7 +61,7 @@ NOW = (GENESIS_SECONDS + SLOT) * 1000
 
 @dataclass(frozen=True)
 class View:
-    """A parent with something changed."""
+    """A parent view with overridden parts."""
 
     block: BlockState = PARENT.block
     state: StateView = PARENT.state
@@ -76,7 +76,7 @@ def forward(block: Block, parent: ParentView | None = PARENT, now: int = NOW) ->
 
 
 def rebuilt(block: Block = RIGHT, *, resign: bool = True, **changes: object) -> Block:
-    """The block with parts changed, its hashes right and signed again."""
+    """Return the block with changed fields, updated hashes and a new signature."""
     header = {name: getattr(block.header, name) for name in ("slot", "parent_root", "proposer", "vrf_proof")}
     contents = {name: getattr(block, name) for name in ("certificate", "votes", "evidence", "payload")}
     parts: dict[str, Any] = header | contents | {"signature": block.signature} | changes
@@ -148,7 +148,7 @@ def payload(**changes: object) -> bytes:
 
 
 def other_certificate() -> Block:
-    """Another certificate than the draw names: none where there must be one, one where there must be none."""
+    """A block that lacks a required certificate, or has one although the draw selects the grant."""
     if RIGHT.certificate is not None:
         return rebuilt(certificate=None)
     batch = WORLD.batches[address(MINER)]
@@ -196,7 +196,7 @@ def test_an_early_block_is_held_and_not_condemned() -> None:
     forward(RIGHT, now=NOW - 500)
     with pytest.raises(FromTheFuture, match="starts in 501 ms"):
         forward(RIGHT, now=NOW - 501)
-    # Whatever else is wrong with it: nothing is known before its time.
+    # An early block is postponed, regardless of its other faults.
     verdict = outcome_of(lambda: forward(stranger(), None, NOW - 60_000))
     assert verdict == Postponed("FromTheFuture", f"slot {SLOT} starts in 60000 ms")
 
@@ -216,7 +216,7 @@ def test_a_proposer_in_jail_is_refused() -> None:
 
 
 def test_the_cheapest_fault_is_named_first() -> None:
-    """A block with all faults at once, mended one by one, names them in the order of cost."""
+    """Fix a block's faults one by one: the errors appear in order of cost."""
     wrong_payload = payload(timestamp=1)
     proof = BlsSignature(bytes(96))
     wrong = other_certificate().certificate
@@ -316,7 +316,7 @@ def test_evidence_of_an_epoch_that_has_not_begun_spoils_the_block() -> None:
     assert check_all_evidence(WORLD.rules, rebuilt(slot=slot, evidence=(evidence,)), PARENT)
 
 
-# ---------------------------------------------------------------- verdicts
+# ---------------------------------------------------------------- outcomes
 
 
 def test_what_the_root_does_not_cover_is_not_remembered() -> None:

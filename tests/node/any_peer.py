@@ -1,6 +1,6 @@
-"""A node with all rooms that peers reach, an honest node beside it, and strangers that say anything.
+"""A node with all peer-facing services, an honest peer, and strangers that send arbitrary messages.
 
-All in memory and in virtual time; the network is `tests.network.memory`.
+They run in virtual time on the in-memory network `tests.network.memory`.
 """
 
 from __future__ import annotations
@@ -81,11 +81,11 @@ NAME: Final = re.compile(r"[A-Z][A-Za-z]+")
 TOO_VAGUE: Final = {"Exception", "ValueError", "KeyError", "TypeError", "RuntimeError", "OverflowError"}
 
 
-# ---------------------------------------------------------------- what must not happen
+# ---------------------------------------------------------------- failure detection
 
 
 class Watch:
-    """Notes what no peer may bring about: failures of tasks, of judgements, of answers."""
+    """Records failures that no peer may cause: in tasks, validators and request handlers."""
 
     def __init__(self) -> None:
         self.failures: list[str] = []
@@ -93,17 +93,17 @@ class Watch:
         self.answers: Counter[str] = Counter()
 
     def log(self, _logger: object, method: str, event: MutableMapping[str, Any]) -> Mapping[str, Any]:
-        """A processor of structlog."""
+        """A structlog processor."""
         if method in ("error", "critical", "exception") or event.get("exc_info"):
             self.failures.append(f"logged: {event}")
         raise structlog.DropEvent
 
     def loop(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A handler of what nobody has caught."""
+        """The event loop's handler for uncaught exceptions."""
         self.failures.append(f"not caught: {context}")
 
     def judged(self, topic: str, finding: ValidationOutcome) -> None:
-        """Insist on a name for what was found of a message."""
+        """Require a named outcome for a message."""
         self.findings[getattr(finding, "kind", type(finding).__name__)] += 1
         named: object
         if isinstance(finding, Rejected | Postponed):
@@ -114,17 +114,17 @@ class Watch:
             self.failures.append(f"no name: {finding} of a message of {topic}")
 
     def answered(self, protocol: str, error: BaseException | None) -> None:
-        """Insist on an answer, or a refusal that says why."""
+        """Require a response, or a refusal with a reason."""
         self.answers["answered" if error is None else type(error).__name__] += 1
         if isinstance(error, RequestRefused) and str(error):
             return
-        # The asker may have gone.
+        # The requesting peer may have disconnected.
         if error is not None and not isinstance(error, PeerNotConnected):
             self.failures.append(f"no answer to a request of {protocol}: {error!r}")
 
 
 class WatchedGossip(Gossip):
-    """Gossip whose findings are looked at."""
+    """Gossip that reports its validation outcomes to a `Watch`."""
 
     def __init__(self, watch: Watch, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -143,7 +143,7 @@ class WatchedGossip(Gossip):
 
 
 def attach(memory: MemoryNetwork, transport: MemoryTransport) -> None:
-    """Connect a transport of a kind of its own; everybody is told."""
+    """Connect a custom transport and notify all peers."""
     memory.transports[transport.peer_id] = transport
     for other in memory.transports.values():
         if other is not transport:
@@ -151,7 +151,7 @@ def attach(memory: MemoryNetwork, transport: MemoryTransport) -> None:
 
 
 class Ear(MemoryTransport):
-    """The honest node's transport; what it says can be had again."""
+    """The honest node's transport, which records its messages for replay."""
 
     def __init__(self, memory: MemoryNetwork, peer: PeerId) -> None:
         super().__init__(memory, peer)
@@ -163,12 +163,12 @@ class Ear(MemoryTransport):
 
 
 class Wire(MemoryTransport):
-    """The node's own transport: peers have addresses, and who is blamed too often is sent away."""
+    """The transport of the node under test. Peers have addresses, and a low score leads to a ban."""
 
     def __init__(self, memory: MemoryNetwork, peer: PeerId) -> None:
         super().__init__(memory, peer)
         self.left: deque[float] = deque(maxlen=999)
-        """When peers have left lately."""
+        """The times of recent disconnects."""
 
     def tell(self, kind: PeerEventKind, peer: PeerId) -> None:
         if kind in (PeerEventKind.DISCONNECTED, PeerEventKind.LAGGED):
@@ -202,7 +202,7 @@ class Wire(MemoryTransport):
 
 
 class Surroundings(Networked):
-    """A network whose clock can be looked at between two steps."""
+    """A network whose clock can be read between steps."""
 
     def __init__(self, folder: Path, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(folder, MINERS)
@@ -214,7 +214,7 @@ class Surroundings(Networked):
 
 
 class Honest(Speaker):
-    """A node that does what it should, with all miners but one."""
+    """An honest node that runs all miners but one."""
 
     ear: Ear
 
@@ -250,12 +250,12 @@ class Honest(Speaker):
         await super().stop()
 
     async def tell_truly(self, protocol: str, data: bytes) -> bytes:
-        """Answer as an honest node does, on behalf of somebody else."""
+        """Answer a request honestly on behalf of a stranger."""
         return await self.transport._handlers[protocol](Request(protocol, self.peer, data))
 
 
 class Bench:
-    """Stands for a pool of workers: what goes in comes out a little later."""
+    """A fake worker pool that echoes each input after a short delay."""
 
     def __init__(self, seconds: float = 0.2) -> None:
         self._seconds = seconds
@@ -274,7 +274,7 @@ class Bench:
 
 
 class House(Speaker):
-    """The node under test: all rooms that peers reach, joined as `noria.node.full` joins them."""
+    """The node under test, with all peer-facing services wired as in `noria.node.full`."""
 
     wire: Wire
     exchange: PeerExchange
@@ -352,7 +352,7 @@ class House(Speaker):
         await super().stop()
 
     async def fetch_lacking(self, patience_seconds: float) -> None:
-        """Fetch a module from whoever is there, as a node does before it looks at the chain."""
+        """Fetch a module from the connected peers, as a starting node does."""
         folder = self.folder / "fetched"
         name = program_id(LACKING)
         try:
@@ -377,7 +377,7 @@ PROTOCOLS: Final = (TOPICS.status, TOPICS.range, TOPICS.roots, TOPICS.peers, BLO
 
 
 class Stranger:
-    """A peer that knows no rules but those of the transport: how it answers is its mood."""
+    """A peer that obeys only the transport's rules. Its `mood` selects how it responds."""
 
     def __init__(self, name: str, honest: Honest, house: House, forge: Forge, seed: int) -> None:
         assert isinstance(house.network, Networked)
@@ -388,14 +388,14 @@ class Stranger:
         self.moods = dict.fromkeys(PROTOCOLS, "true")
         self._tasks, self._going = BackgroundTasks("stranger"), BackgroundTasks("leaving stranger")
         self.transport = MemoryTransport(memory, self.name)
-        # It is connected to the node under test and to nobody else.
+        # A stranger connects only to the node under test.
         memory.cut |= {frozenset((self.name, other)) for other in memory.transports if other != house.peer}
         for protocol in PROTOCOLS:
             self.transport.serve(protocol, self._answer)
         attach(memory, self.transport)
 
     async def leave(self, *, unnoticed: bool) -> None:
-        """Disconnect; unnoticed where the node's loop was too busy to be told of more than that."""
+        """Disconnect. With ``unnoticed``, the node misses the event, as if its loop were overloaded."""
         await self._tasks.stop()
         if unnoticed:
             self.transport.closed = True
@@ -404,10 +404,10 @@ class Stranger:
         else:
             await self.transport.close()
 
-    # ------------------------------------------------------------ speaking
+    # ------------------------------------------------------------ sending
 
     def gossip(self, topic: str, data: bytes, later: float = 0.0) -> None:
-        """Send a message, now or later, if any transport would."""
+        """Send a message after ``later`` seconds, unless a real transport would refuse it."""
         self._tasks.spawn(self._publish(topic, data, later))
 
     async def _publish(self, topic: str, data: bytes, later: float) -> None:
@@ -418,7 +418,7 @@ class Stranger:
             return
 
     def ask(self, protocol: str, data: bytes, *, then: Sequence[bytes] = ()) -> None:
-        """Ask the node, and more when there is an answer; that there is one in time is looked at."""
+        """Send a request and then its follow-ups, and check that the node responds in time."""
         self._tasks.spawn(self._ask(protocol, data, then))
 
     async def _ask(self, protocol: str, data: bytes, then: Sequence[bytes]) -> None:
@@ -490,7 +490,7 @@ class Stranger:
         return encode_blocks(blocks)
 
     def _invented(self) -> bytes:
-        """Peers that nobody has ever seen."""
+        """A list of peers that do not exist."""
         chance = self.chance
         records = []
         for _ in range(chance.choice((1, 32))):

@@ -1,7 +1,4 @@
-"""What strangers send: bytes that are nearly right, and messages that are right elsewhere or at another time.
-
-All of it follows from a seed.
-"""
+"""Generates hostile messages from a seed: corrupted bytes, and messages valid on another chain or slot."""
 
 from __future__ import annotations
 
@@ -64,18 +61,18 @@ from tests.node.networked import TOPICS
 from tests.work.modules import ECHO, large
 
 STOLEN: Final = 3
-"""The miner whose key strangers have, too."""
+"""The miner whose key the strangers have stolen."""
 LACKING: Final = large(2_000)
 """A module of more than one piece that the node does not have."""
 STATE_ROOT: Final = 3
 EXTRA_DATA: Final = 12
-"""Places in a payload's header."""
+"""Field indices in a payload header."""
 
-# ---------------------------------------------------------------- bytes that are nearly right
+# ---------------------------------------------------------------- corrupted bytes
 
 
 def spoiled(chance: random.Random, samples: Sequence[bytes], bytes_max: int) -> bytes:
-    """Bytes from nowhere, or a sample that was cut, joined, lengthened or changed somewhere deep inside."""
+    """Random bytes, or a sample that is truncated, spliced, extended or mutated in a nested field."""
     kind = chance.randrange(10)
     if not samples or kind == 0:
         return chance.randbytes(chance.choice((0, 1, 9, 99, 999)))[:bytes_max]
@@ -110,7 +107,7 @@ def _any_item(chance: random.Random, depth: int) -> rlp.RlpItem:
 
 
 def changed(chance: random.Random, data: bytes, samples: Sequence[bytes]) -> bytes:
-    """Change one field, however deep, also in bytes that hold RLP of their own; all lengths stay right."""
+    """Mutate one field at any depth, including nested RLP, and keep all lengths consistent."""
     item = _decoded(data)
     return _leaf(chance, data, samples) if item is None else rlp.encode(_change(chance, item, samples))
 
@@ -154,7 +151,7 @@ def _leaf(chance: random.Random, data: bytes, samples: Sequence[bytes]) -> bytes
     )
 
 
-# ---------------------------------------------------------------- what strangers know how to make
+# ---------------------------------------------------------------- forged messages
 
 
 @functools.cache
@@ -177,18 +174,18 @@ def transfer(account: int, nonce: int, value: int, chain_id: int) -> bytes:
 
 
 class Forge:
-    """Messages that are right, nearly so, or right at another time, made of what an honest node says.
+    """Derives valid, almost valid and mistimed messages from an honest node's traffic.
 
-    What needs a miner's signature has that of the miner whose key was stolen.
+    Messages that need a miner's signature use the stolen key.
 
     Parameters
     ----------
     chain
-        Of the honest node.
+        The honest node's chain.
     needy
-        The blocks of the node that is lied to.
+        The blocks of the node under test.
     said
-        What the honest node has said on a topic lately.
+        The honest node's recent messages, by topic.
     """
 
     def __init__(
@@ -206,13 +203,13 @@ class Forge:
         return self._chain.slot
 
     def samples(self, chance: random.Random, topic: str) -> list[bytes]:
-        """Right messages of a topic."""
+        """Valid messages for a topic."""
         if topic == TOPICS.blocks:
             return [*self._said(topic), *self.recent(8)]
         return [*self._said(topic), *(self.word(chance, topic) for _ in range(3))]
 
     def word(self, chance: random.Random, topic: str) -> bytes:
-        """A message of a topic that is no block."""
+        """A message for any topic except blocks."""
         made = {
             TOPICS.votes: self.vote,
             TOPICS.evidence: self.evidence,
@@ -224,7 +221,7 @@ class Forge:
     # ------------------------------------------------------------ blocks
 
     def recent(self, count: int) -> list[bytes]:
-        """The honest chain's last blocks, as they travel."""
+        """The honest chain's last blocks, in their wire encoding."""
         root, found = self._chain.head.root, list[bytes]()
         while len(found) < count and (body := self._chain.block_by_root(root)) is not None:
             found.append(encode_sent_block(SentBlock(body.block, body.input)))
@@ -242,13 +239,13 @@ class Forge:
         return signed(block, self._key.sign(block.root(self.root)))
 
     def _stolen(self, chance: random.Random) -> tuple[Block, bytes | None]:
-        """A block of the miner whose key is known, if there is one, a recent one before older ones."""
+        """A block of the miner with the stolen key if one exists, preferably recent."""
         blocks = [self.taken_apart(data) for data in self.recent(16)]
         own = [each for each in blocks if each[0].header.proposer == address(STOLEN)]
         return own[-1] if own and chance.random() < 0.8 else chance.choice([*own, *blocks[-4:]])
 
     def orphans(self, chance: random.Random, count: int) -> list[bytes]:
-        """Blocks that follow nothing, or one another."""
+        """Blocks whose parents are unknown or are other orphans."""
         block, input = self._stolen(chance)
         parent, found = Hash32(chance.randbytes(32)), []
         is_line = chance.random() < 0.4
@@ -262,7 +259,7 @@ class Forge:
         return found
 
     def variants(self, chance: random.Random, count: int, *, called: bool) -> list[bytes]:
-        """Valid blocks of one miner for one slot; before each a child of it, where they are called for."""
+        """Valid blocks of one miner for one slot. With ``called``, a child precedes each one."""
         block, input = self._stolen(chance)
         found = []
         for _ in range(count):
@@ -273,16 +270,16 @@ class Forge:
         return found
 
     def _under(self, block: Block, parent: Hash32) -> Block:
-        """What a block would look like as another one's child, without a signature."""
+        """An unsigned copy of a block with a different parent."""
         header = dataclasses.replace(block.header, parent_root=parent, slot=self.slot)
         return dataclasses.replace(block, header=header)
 
     def with_header(self, block: Block, field: int, value: bytes) -> Block:
-        """The same block with another value in its payload's header, signed anew."""
+        """A re-signed copy of a block with one payload header field changed."""
         return self.signed(with_payload_header(block, field, value))
 
     def cursed(self, chance: random.Random, count: int) -> list[bytes]:
-        """A block whose payload gives another state than it says, and blocks that follow it."""
+        """A block with a wrong state root, and its descendants."""
         block, input = self._stolen(chance)
         false = self.with_header(block, STATE_ROOT, chance.randbytes(32))
         parents, found = [false.root(self.root)], [self.joined(false, input)]
@@ -294,7 +291,7 @@ class Forge:
         return found
 
     def copies(self, chance: random.Random, count: int) -> list[bytes]:
-        """True blocks, those that the node needs next, with something changed that the roots do not cover."""
+        """The blocks that the node needs next, with changes that their roots do not cover."""
         blocks = self.recent(32)
         needed = [data for data in blocks if self._is_needed_next(self.taken_apart(data)[0])]
         return [self.copy(chance, chance.choice(needed or blocks[-3:])) for _ in range(count)]
@@ -322,14 +319,14 @@ class Forge:
         return self.joined(block, input)
 
     def moved(self, chance: random.Random) -> bytes:
-        """A block of another slot than it was made for: past, future or far away."""
+        """A block moved to a past, future or distant slot."""
         block, input = self._stolen(chance)
         far = chance.choice((-20, -1, 1, 2, 5, 20, 200, 2**40, 2**63 - self.slot, 2**64 - 1 - self.slot))
         header = dataclasses.replace(block.header, slot=max(1, self.slot + far))
         return self.joined(self.signed(dataclasses.replace(block, header=header)), input)
 
     def signed_again(self, data: bytes) -> bytes:
-        """A changed block with a right signature, where it still is one."""
+        """Re-sign a mutated block if it still decodes."""
         try:
             block, input = self.taken_apart(data)
         except InvalidMessage:
@@ -339,7 +336,7 @@ class Forge:
     # ------------------------------------------------------------ votes, evidence, alarms
 
     def vote_for(self, chance: random.Random, epoch: int, *, root: Hash32 | None = None) -> SignedVote:
-        """A vote of the stolen miner for anything."""
+        """An arbitrary vote, signed with the stolen key."""
         source = self._chain.head.node.justified
         if source.epoch >= epoch or chance.random() < 0.5:
             source = Checkpoint(chance.randrange(max(epoch, 1)), Hash32(chance.randbytes(32)))
@@ -356,7 +353,7 @@ class Forge:
         return encode_signed_vote(vote)
 
     def evidence(self, chance: random.Random) -> bytes:
-        """Evidence against the stolen miner, of which some is true."""
+        """Valid or invalid evidence against the miner with the stolen key."""
         pieces: list[Evidence] = []
         for _ in range(chance.choice((1, 1, 1, 1, 1, 1, 1, 2))):
             if chance.random() < 0.5:
@@ -388,7 +385,7 @@ class Forge:
     # ------------------------------------------------------------ requests
 
     def request(self, chance: random.Random, protocol: str) -> bytes:
-        """A right request of a protocol, often about what nobody has."""
+        """A well-formed request, often for data that does not exist."""
         height = self._chain.head.node.height
         if protocol == TOPICS.status:
             return encode_status(self.status(chance))
@@ -407,7 +404,7 @@ class Forge:
         return self.work(chance, "stranger")
 
     def status(self, chance: random.Random, *, ahead: bool = False) -> PeerStatus:
-        """Where somebody says it stands."""
+        """An arbitrary peer status."""
         height = self._chain.head.node.height
         said = chance.choice((10**6, 2**64 - 1))
         if not ahead:
@@ -419,12 +416,12 @@ class Forge:
         )
 
     def hello(self, job: int, k: int, peer: str) -> bytes:
-        """What makes a peer speak for a job: it has the key."""
+        """The handshake in which a peer proves that it has a job's key."""
         signature = sign_session(SESSION, DOMAIN, job, k, peer)
         return encode_message(Hello(1, job, k, program_id(ECHO), b"details", signature))
 
     def work(self, chance: random.Random, peer: str, job: int = 1) -> bytes:
-        """What a requester may say, who has jobs of its own and knows what the protocol takes."""
+        """A well-formed message from a requester that has jobs."""
         if chance.random() < 0.1:
             job = chance.choice((1, 2, 3, 4, 2**53))
         k = int(chance.random() < 0.1)
@@ -466,4 +463,4 @@ BLOCKS: Final[Mapping[str, Callable[[Forge, random.Random, int], list[bytes]]]] 
         chance, count // 2, called=True
     ),
 }
-"""What many blocks can be made."""
+"""Generators of block sequences, by name."""

@@ -1,4 +1,4 @@
-"""Nodes of drawn blocks behind gossip and sync, on a network in memory and in virtual time."""
+"""Consensus nodes with gossip and sync, on an in-memory network in virtual time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TOPICS: Topics = chain_topics(ROOT)
 
 
 class Networked(Network):
-    """A network whose nodes speak through transports."""
+    """A network whose nodes communicate through transports."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class Networked(Network):
         return node
 
     def separate(self, *groups: list[Speaker]) -> None:
-        """Cut every link between groups; without any mend all."""
+        """Cut every link between the groups. Without groups, heal the partition."""
         self.memory.cut = {
             frozenset((one.peer, other.peer))
             for i, group in enumerate(groups)
@@ -89,5 +89,5 @@ class Speaker(Node):
 
 
 def blamed(node: Speaker, peer: PeerId) -> list[tuple[float, str]]:
-    """What a node holds against a peer."""
+    """The penalties that a node has given a peer."""
     return node.transport.scores.get(peer, [])

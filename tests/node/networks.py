@@ -1,4 +1,4 @@
-"""Networks of real node processes for tests: short epochs, free ports, everything ended afterwards."""
+"""Test networks of real node processes, with short epochs, free ports and reliable clean-up."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 def network_of(
     folder: Path, nodes: int = 4, *, parameters: ChainParameters = PARAMETERS, units: int = 16
 ) -> Iterator[Network]:
-    """Make and start a network; whatever happens, no process of it is left."""
+    """Create and start a network, and always stop its processes afterwards."""
     with Nursery() as nursery:
         network = make_network(folder, Plan(nodes=nodes, units=units, parameters=parameters))
         try:
@@ -36,7 +36,7 @@ def network_of(
 
 
 def wait_for(what: str, check: Callable[[], T | None], seconds: float, *, pause: float = 0.3) -> T:
-    """Wait until something is there; fail by saying what was waited for and what was seen last."""
+    """Poll until ``check`` returns a value. On timeout, report the condition and the last observation."""
     end = time.monotonic() + seconds
     last: object = None
     while True:
@@ -84,7 +84,7 @@ def final_number(node: NodeEntry) -> int:
 
 
 def assert_same_final_history(nodes: Sequence[NodeEntry]) -> int:
-    """No two nodes hold different blocks as final; return the number up to which that was compared."""
+    """Assert that the nodes agree on their final blocks, and return the highest number compared."""
     last = min(final_number(node) for node in nodes)
     histories = [final_hashes(node, last) for node in nodes]
     assert all(history == histories[0] for history in histories)
@@ -92,7 +92,7 @@ def assert_same_final_history(nodes: Sequence[NodeEntry]) -> int:
 
 
 def assert_nobody_offended(network: Network, nodes: Sequence[NodeEntry] | None = None) -> None:
-    """No node has seen two votes or blocks of one miner that contradict each other, nor punished anybody."""
+    """Assert that no node has detected an offence or slashed a miner."""
     for node in nodes or network.nodes:
         assert "offence_noticed" not in network.log(node).read_text()
         for miner in network.nodes:

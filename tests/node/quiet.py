@@ -1,4 +1,4 @@
-"""What a quiet network of real processes does in some minutes: blocks, finality, processor and memory."""
+"""Measures an idle network of real processes: blocks, finality, CPU and memory."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ MEMORY_BYTES_MAX = 300 * 2**20
 
 
 def cpu_seconds(pid: int) -> float:
-    """Of a process and its children that still run."""
+    """CPU time of a process and its running children."""
     ticks = 0
     for entry in Path("/proc").iterdir():
         if not entry.name.isdecimal():
@@ -41,7 +41,7 @@ def cpu_seconds(pid: int) -> float:
 
 
 def memory_bytes(pid: int) -> int:
-    """Resident memory of a process, what it shares with others included."""
+    """Resident memory of a process, including shared pages."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -61,7 +61,7 @@ def final_blocks(node: NodeEntry) -> list[dict[str, Any]]:
 
 
 def expected_share(weights: Sequence[int]) -> float:
-    """Share of slots that somebody wins: 1 - Π(1 - F·w/W)."""
+    """Share of slots with a winner: 1 - Π(1 - F·w/W)."""
     expected = Fraction(DEVNET.win_numerator, DEVNET.win_denominator)
     empty = Fraction(1)
     for weight in weights:
@@ -71,7 +71,7 @@ def expected_share(weights: Sequence[int]) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """A count or share beside what theory says of it."""
+    """A measured count or share, and its theoretical value."""
 
     found: float
     expected: float
@@ -85,24 +85,24 @@ class Expected:
 
 @dataclass(frozen=True, slots=True)
 class Quiet:
-    """What was seen.
+    """The measurements of one run.
 
     Attributes
     ----------
     seconds, slots, blocks
-        How long, and how many slots and final blocks there were in that time.
+        The run's duration, and its numbers of slots and final blocks.
     share
-        Of slots with a block.
+        The share of slots with a block.
     made
         Final blocks by miner.
     lag_epochs
-        The most by which finality was behind, at any node.
+        The greatest finality lag on any node.
     depths
-        Of reorganisations, with their numbers.
+        Number of reorganisations by depth.
     states
-        How many certificates are in which state, as the first node knows them.
+        Number of certificates by state on the first node.
     cores, memory_bytes
-        Shares of a core, and resident memory, by node.
+        CPU share and resident memory by node.
     """
 
     seconds: float
@@ -117,7 +117,7 @@ class Quiet:
     memory_bytes: list[int]
 
     def failures(self) -> list[str]:
-        """Say what was promised and is not so."""
+        """Describe each expectation that the run violates."""
         bad = [] if self.share.holds else [f"blocks in a share of slots of {self.share}"]
         bad += [f"blocks of {miner}: {made}" for miner, made in self.made.items() if not made.holds]
         if self.lag_epochs > LAG_EPOCHS_MAX:
@@ -130,7 +130,7 @@ class Quiet:
 
 
 def watch(network: Network, seconds: float) -> Quiet:
-    """Watch a network that already finalises, doing nothing else."""
+    """Measure an idle network that is already finalising."""
     pids = [running(network, node) or 0 for node in network.nodes]
     before = [cpu_seconds(pid) for pid in pids]
     begun, lag = time.monotonic(), 0

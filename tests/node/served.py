@@ -22,7 +22,7 @@ PASSWORD = "a password"
 
 @asynccontextmanager
 async def served(config: NodeConfig) -> AsyncIterator[tuple[FullNode, str]]:
-    """A node with its RPC, as `noria node` puts them together; the RPC's URL."""
+    """Run a node and its RPC server as `noria node` does. Yield the node and the RPC URL."""
     async with FullNode(config, "noria/0") as node:
         backend = Backend(node.execution, node.version, consensus=NodeView(node))
         async with RpcServer(backend, RpcConfig(port=0)) as server:
@@ -30,7 +30,7 @@ async def served(config: NodeConfig) -> AsyncIterator[tuple[FullNode, str]]:
 
 
 def drawn_miner(folder: Path, data_dir: Path, *, spec: Path | None = None) -> NodeConfig:
-    """How to run the first miner of a drawn chain alone; what it needs is put into a folder."""
+    """Write the files for the test chain's first miner, and return a configuration that runs it alone."""
     modules, password, keystore = folder / "modules", folder / "password", folder / "miner.key.json"
     modules.mkdir()
     (modules / "spin.wasm").write_bytes(SPIN)

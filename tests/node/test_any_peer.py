@@ -1,14 +1,13 @@
-"""Invariant 7 as a machine: any bytes from a peer lead to acceptance, a named rejection or a disconnect.
+"""State machine for invariant 7: any bytes from a peer lead to acceptance, a named rejection or a disconnect.
 
-Strangers say anything at any time to a node with all its rooms: bytes from nowhere, right messages that were
-cut, joined or changed deep inside, or that come too early, too late, for another network, out of order, in
-floods. They ask anything, answer what the node asks as they please or not at all, come, go and come back.
-They have a miner's key. The honest chain goes on beside them, behind a link that is cut now and then.
+Strangers with a stolen miner key send a node random bytes and messages that are mutated, early, late, for
+another network, out of order or in floods. They make arbitrary requests, respond arbitrarily or not at all,
+and disconnect and reconnect. An honest chain keeps growing behind a link that the test cuts at random.
 
-After each step nothing has failed, everything that was judged has a name, and every container that a peer can
-make grow is within its declared bound, which in half of the runs is so small that it is reached; a container
-without a declared bound is a failure, too. In the end the node is where the honest chain is, and has taken no
-more memory than it may.
+After each step, no task has failed, every outcome has a name, and every container that a peer can grow is
+within its bound in `tests.node.bounds`. Half of the runs use bounds small enough to reach. A container
+without a declared bound fails the test. In the end the node follows the honest chain and is within its memory
+limit.
 """
 
 from __future__ import annotations
@@ -82,13 +81,12 @@ SEEDS: Final = st.integers(0, 2**32 - 1)
 KINDS: Final = st.lists(st.sampled_from(sorted(BLOCKS)), min_size=1, max_size=3, unique=True)
 ASKED: Final = (*PROTOCOLS, WORK.name)
 STEP_SECONDS: Final = 0.2
-"""Messages take less from peer to peer."""
+"""Virtual time per step; longer than a message's delay."""
 GROWTH_BYTES_MAX: Final = 48 << 20
-"""By which this process may have grown since the first run began."""
+"""Maximum memory growth of this process since the first run started."""
 BEHIND_SLOTS: Final = 6
 FOLLOWS_SLOTS: Final = 12 * (STRANGERS + 1)
-"""After which a node all of whose peers but one are strangers is where the honest chain is: each may keep it
-for 10 s."""
+"""Time limit for reaching the honest chain with one honest peer. Each stranger can stall sync for 10 s."""
 
 # ---------------------------------------------------------------- bounds
 
@@ -105,7 +103,7 @@ LIMITS: Final = TransportLimits()
 
 
 def of(module: Any, name: str, *, times: int = 1, more: int = 0) -> Bound:
-    """A bound that is a constant of a module, as it is now."""
+    """A bound that reads a module constant at check time, so that it follows monkeypatching."""
     return lambda owner, house: times * int(getattr(module, name)) + more
 
 
@@ -114,13 +112,13 @@ def at_most(number: int) -> Bound:
 
 
 def connections_and(more: int, times: int = 1) -> Bound:
-    """As many as there can be connections, and more."""
+    """A bound of ``times`` entries per connection, plus ``more``."""
     return at_most(LIMITS.connections * times + more)
 
 
 WAITING: Final[Bound] = of(import_queue, "BLOCKS_MAX")
 BOUNDS: Final[Mapping[str, Bound]] = {
-    # What comes as a block, and what is known of blocks.
+    # Incoming and known blocks.
     "ConsensusChain._watched": lambda owner, house: (
         import_queue.BLOCKS_MAX + under_way.BLOCKS_MAX + sync.MISSING_MAX
     ),
@@ -151,7 +149,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "CertificateChecker._known": of(certificates, "WAITING_MAX"),
     "CertificateChecker._heap": of(certificates, "WAITING_MAX"),
     "CertificateChecker._budgets": at_most(2),
-    # What is read of the contracts.
+    # Caches of contract reads.
     "ConsensusState._closed": of(recovery, "CLOSED_MAX", more=PARAMETERS.leak_epochs),
     "ConsensusState._lines": at_most(PARAMETERS.miners_max),
     "ConsensusState._lines[]": at_most(1 << 20),
@@ -207,7 +205,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "BlobServer._opening": connections_and(0, times=LIMITS.peer_requests_open),
     "Topic._subscribers": at_most(8),
     "Subscription._queue": lambda owner, house: owner._capacity,
-    # Work for others.
+    # The miner's side of the market.
     "MinerService._tasks": at_most(2),
     "MinerService._assigned": of(miner_service, "ASSIGNED_MAX"),
     "AssignmentTable._live": of(assignment_table, "ASSIGNMENTS_MAX"),
@@ -250,19 +248,19 @@ BOUNDS: Final[Mapping[str, Bound]] = {
 
 
 def connected_lately(house: House) -> int:
-    """Peers that are connected, and those whose going need not have been noticed yet."""
+    """Number of connected peers, plus recent disconnects that sync may not have noticed yet."""
     noticed = house.network.wall() - house.network.genesis_seconds - sync.STATUS_SECONDS - 0.1
     return len(house.wire.peers()) + sum(left > noticed for left in house.wire.left)
 
 
 def blocks_since_final(house: House) -> int:
-    """Blocks that may become final: of each slot and miner so many."""
+    """Maximum number of non-final blocks, given the limit per slot and miner."""
     slots = house.chain.slot - house.chain._final_slot + 2
     return slots * MINERS * consensus_chain.COPIES_TAKEN
 
 
 def sizes(house: House) -> Iterator[tuple[str, int, int]]:
-    """Bytes that are kept, and how many they may be."""
+    """Yield (description, size, limit) for each limit in bytes."""
     chain, execution = house.chain, house.execution
     yield "blocks that wait", chain._queue.size_bytes, import_queue.BYTES_MAX
     yield "blocks that are checked", chain._under_way.size_bytes, under_way.BYTES_MAX
@@ -279,9 +277,9 @@ def sizes(house: House) -> Iterator[tuple[str, int, int]]:
 
 
 def containers(*roots: object) -> Iterator[tuple[str, object, int]]:
-    """Walk through objects of the rooms, and return what they hold: (name, owner, length).
+    """Walk the objects of `MODULES` and yield (name, owner, length) for each container.
 
-    What waits for a lock or an event is a task, and counted as such.
+    Waiters on a lock or an event are counted as tasks.
     """
     seen: set[int] = set()
     todo = list(roots)
@@ -306,12 +304,12 @@ def containers(*roots: object) -> Iterator[tuple[str, object, int]]:
 
 
 def room_of(owner: object) -> type | None:
-    """The class of the rooms that an object is of, perhaps by way of a test's."""
+    """The object's class or nearest base class from `MODULES`, if any."""
     return next((kind for kind in type(owner).__mro__ if kind.__module__.startswith(ROOMS)), None)
 
 
 def fields(owner: object) -> Iterator[tuple[str, object]]:
-    """What an object holds, by name."""
+    """Yield an object's attributes and their names."""
     names = set(getattr(owner, "__dict__", ()))
     for kind in type(owner).__mro__:
         slots = kind.__dict__.get("__slots__", ())
@@ -322,7 +320,7 @@ def fields(owner: object) -> Iterator[tuple[str, object]]:
 
 
 def beyond_bounds(house: House) -> list[str]:
-    """Say what is longer than it may be, and what nobody has declared how long it may be."""
+    """Describe each container that exceeds its bound or has no declared bound."""
     rooms = (
         house.chain, house.execution, house.operations, house.gossip, house.sync, house.exchange, house.bans,
         house.blobs, house.service,
@@ -383,7 +381,7 @@ FEW_TRANSACTIONS: Final = {
 
 
 def inside(body: Callable[..., None]) -> Callable[..., None]:
-    """Run a step where the node runs, and let it have some effect."""
+    """Run a step on the node's event loop and give it time to take effect."""
 
     @functools.wraps(body)
     def run(machine: AnyPeer, **drawn: Any) -> None:
@@ -397,10 +395,10 @@ def inside(body: Callable[..., None]) -> Callable[..., None]:
 
 
 class AnyPeer(RuleBasedStateMachine):
-    """Strangers, an honest chain and a node between them, in any order."""
+    """Interleaves the strangers' actions with an honest chain around one node."""
 
     resident: ClassVar[int] = 0
-    """Memory of this process when the first run had begun."""
+    """This process's resident memory at the start of the first run."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -417,7 +415,7 @@ class AnyPeer(RuleBasedStateMachine):
         self.cut = False
 
     def do(self, work: Coroutine[Any, Any, None]) -> None:
-        """Let something happen, and what goes on beside it."""
+        """Run a coroutine to completion, along with the background tasks."""
         asyncio.set_event_loop(self.loop)
         try:
             self.loop.run_until_complete(work)
@@ -425,7 +423,7 @@ class AnyPeer(RuleBasedStateMachine):
             asyncio.set_event_loop(None)
 
     def beside(self, work: Coroutine[Any, Any, None]) -> None:
-        """Begin something that goes on beside the next steps."""
+        """Start a task that continues during later steps."""
         task = self.loop.create_task(work)
         self.others.add(task)
         task.add_done_callback(self.others.discard)
@@ -453,7 +451,7 @@ class AnyPeer(RuleBasedStateMachine):
                 pool = self.house.execution.mempool
                 pool.limits = msgspec.structs.replace(pool.limits, **FEW_TRANSACTIONS)
             if careless:
-                # It looks at no certificate of its own accord, so that alarms are about something.
+                # Disable sampling, so that alarms have unchecked certificates to refer to.
                 checker = self.house.chain.checker
                 checker._draw = lambda: 1.0
                 checker._budget(0)._demand = 1e12
@@ -469,7 +467,7 @@ class AnyPeer(RuleBasedStateMachine):
         AnyPeer.resident = AnyPeer.resident or memory_bytes(os.getpid())
 
     def stranger(self, number: int) -> Stranger:
-        """A stranger; whoever is gone comes back, under a new name where the old one is banned."""
+        """Return a stranger, reconnecting it if necessary, with a new id if the old one is banned."""
         found = self.strangers.get(number)
         is_banned = found is not None and found.name in self.house.wire.banned
         if found is None or found.transport.closed or is_banned:
@@ -481,7 +479,7 @@ class AnyPeer(RuleBasedStateMachine):
             self.strangers[number] = found
         return found
 
-    # ------------------------------------------------------------ what strangers do
+    # ------------------------------------------------------------ strangers
 
     @rule(who=WHO, seed=SEEDS, count=st.sampled_from([1, 3, 9]))
     @inside
@@ -513,7 +511,7 @@ class AnyPeer(RuleBasedStateMachine):
         for kind in what:
             first, *others = BLOCKS[kind](self.forge, chance, count)
             sources[0].gossip(TOPICS.blocks, first)
-            # What follows from the first one may also come before it.
+            # Dependent messages may overtake the first one.
             later = chance.choice((0.0, STEP_SECONDS / 2))
             for data in others:
                 chance.choice(sources).gossip(TOPICS.blocks, data, later)
@@ -565,7 +563,7 @@ class AnyPeer(RuleBasedStateMachine):
         if unnoticed:
             self.do(asyncio.sleep(sync.STATUS_SECONDS + STEP_SECONDS))
 
-    # ------------------------------------------------------------ what goes on beside
+    # ------------------------------------------------------------ environment
 
     @rule(seconds=st.sampled_from([0.01, 0.3, 1.0, 3.0, 12.0]))
     def time_passes(self, seconds: float) -> None:
@@ -589,7 +587,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(slots=st.sampled_from([2, 6, 20]))
     def the_honest_are_out_of_reach_for_a_time(self, slots: int) -> None:
-        """What strangers send meanwhile they know before the node does."""
+        """During the partition, strangers learn of new blocks before the node does."""
         self.do(self._without_the_honest(slots))
 
     async def _without_the_honest(self, slots: int) -> None:
@@ -598,7 +596,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, seed=SEEDS, slots=st.sampled_from([2, 6]), count=st.sampled_from([10, 60]))
     def somebody_is_faster_than_the_honest(self, who: int, seed: int, slots: int, count: int) -> None:
-        """It has false copies of what the node needs next where the node needs it."""
+        """A stranger delivers forged copies of the next blocks before the honest peer does."""
         self.do(self._be_faster(who, random.Random(seed), slots, count))
 
     async def _be_faster(self, who: int, chance: random.Random, slots: int, count: int) -> None:
@@ -616,14 +614,14 @@ class AnyPeer(RuleBasedStateMachine):
         self._cut(PeerEventKind.IDENTIFIED)
 
     def _cut(self, kind: PeerEventKind) -> None:
-        """Cut the link between the two nodes, or mend it, as the event says."""
+        """Cut or restore the link between the two nodes, depending on ``kind``."""
         self.cut = kind is PeerEventKind.DISCONNECTED
         link = frozenset((self.honest.peer, self.house.peer))
         self.network.memory.cut = self.network.memory.cut - {link} | ({link} if self.cut else set())
         for node, other in ((self.honest, self.house), (self.house, self.honest)):
             node.transport.tell(kind, other.peer)
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ invariants
 
     @invariant()
     def nothing_has_failed_and_all_is_named(self) -> None:
@@ -638,7 +636,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @invariant()
     def nobody_honest_is_blamed(self) -> None:
-        """Neither by the node, nor the node for what it passes on; but for being cut off from one another."""
+        """The two honest nodes never penalise each other, except as a result of a partition."""
         if self.is_begun:
             for node, other in ((self.house, self.honest), (self.honest, self.house)):
                 blames = blamed(node, other.peer)
@@ -658,7 +656,7 @@ class AnyPeer(RuleBasedStateMachine):
             shutil.rmtree(self.folder)
 
     async def _end(self) -> None:
-        """Once the honest are in reach the node comes to where they are, however strangers hold it up."""
+        """Once reconnected, the node reaches the honest chain despite the strangers."""
         house, honest = self.house, self.honest
         self._agree(self.last_mood)
         await self._without_the_honest(BEHIND_SLOTS)
@@ -685,7 +683,7 @@ class AnyPeer(RuleBasedStateMachine):
 
 
 TestAnyPeer = pytest.mark.timeout(300)(AnyPeer.TestCase)
-# Nothing is made smaller: a failure says what was done.
+# No shrinking: a failure prints its steps.
 TestAnyPeer.settings = settings(
     phases=[Phase.generate],
     max_examples=8,

@@ -1,4 +1,4 @@
-"""Whoever is sent away is written down, and a node with a wrong specification is told what to compare."""
+"""The node logs every ban, with advice if a peer has a different specification."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def test_a_node_with_another_specification_than_its_peers_is_told_to_compa
             async with FullNode(mine, "noria/0") as node:
 
                 def told() -> bool:
-                    # Whoever hears the other's name first hangs up: the peer is to have another try.
+                    # The side that identifies the other first disconnects. If that was the peer, retry.
                     if any(ban.peer == node.transport.peer_id for ban in peer.bans()):
                         peer.unban(node.transport.peer_id)
                     return any(line["event"] == EVENT for line in logged)

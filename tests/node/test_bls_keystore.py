@@ -1,4 +1,4 @@
-"""Key files of miners: EIP-2335's own vectors, round trips, and what cannot be opened."""
+"""Miners' key files: the EIP-2335 test vectors, round trips and invalid files."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_the_standards_vectors(tmp_path: Path, document: dict[str, Any]) -> None
 
 def test_what_is_written_can_be_read_by_its_owner_alone(tmp_path: Path) -> None:
     key, path = BlsSecretKey.generate(), tmp_path / "folder" / "key.json"
-    # A control character and letters that NFKD changes: both are cleaned alike on both ways.
+    # Writing and reading both strip the control character and apply NFKD.
     write_keystore(path, key, "pass\x07w\u00f6rd", rounds=100)
     assert read_keystore(path, "pass\x07w\u00f6rd") == key
     assert read_keystore(path, "passwo\u0308rd") == key

@@ -1,4 +1,4 @@
-"""Settings come from the right place, and every mistake is one line that names it."""
+"""Settings follow their precedence, and each mistake gives a one-line error that names it."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def test_variables_of_other_commands_and_of_others_are_let_be() -> None:
         for name in (
             "CACHE", "CONFIG", "DEBUG", "FIXTURES", "JOBS", "KEYSTORE", "NODE", "RPC", "SOAK_SECONDS",
             "WALLET",
-            # What Kubernetes tells of a service called noria.
+            # The variables that Kubernetes sets for a service named noria.
             "SERVICE_HOST", "SERVICE_PORT", "PORT", "PORT_8545_TCP", "PORT_8545_TCP_ADDR",
         )
     }  # fmt: skip

@@ -45,7 +45,7 @@ async def test_a_chain_goes_on_after_a_restart(tmp_path: Path) -> None:
         place = await node.chain.wait_for_transaction(tx_hash(raw), 60)
         spec = node.spec
     assert ChainSpec.load(tmp_path / "a" / "chain" / SPEC_FILE) == spec
-    # Values that are not given are the chain's.
+    # Omitted values default to those of the existing chain.
     async with DevNode(DevConfig(data_dir=config.data_dir, accounts=2)) as node:
         assert node.spec == spec
         assert node.chain.head.hash == place.block_hash

@@ -1,4 +1,4 @@
-"""Making development networks: what comes with the package, what is refused."""
+"""Creating development networks: the bundled files and invalid arguments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that only know each other through a network: they make one chain, catch up, and see through liars."""
+"""Nodes connected only by a network agree on one chain, catch up and tolerate dishonest peers."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_a_transaction_that_one_node_takes_is_mined_by_another(tmp_path: Path) -
         published = [
             v for node in network.speakers for v in node.transport.verdicts if v[1] == TOPICS.transactions
         ]
-        # Each other node judged it once: nobody has sent it out again as its own.
+        # Each other node validated the transaction once, so no node republished it as its own.
         assert [v[2] for v in published] == [Verdict.ACCEPT] * 3
         await network.stop()
 
@@ -142,7 +142,7 @@ def test_a_range_that_no_chain_has_is_empty(tmp_path: Path) -> None:
 
 
 class Liar:
-    """A peer that says it is far ahead, and then sends what a test makes of true blocks."""
+    """A peer that claims to be far ahead and serves blocks altered by the test."""
 
     def __init__(self, transport: MemoryTransport, root: Hash32, blocks: list[bytes], kind: str) -> None:
         self.kind, self.blocks, self.asked = kind, blocks, 0
@@ -191,7 +191,7 @@ class Liar:
 
 
 def blocks_of(node: Speaker) -> list[bytes]:
-    """A node's chain, as it travels."""
+    """A node's chain in its wire encoding."""
     return [sent(node, block.root(node.chain.rules.genesis_root)) for block in chain_of(node)]
 
 
@@ -234,7 +234,7 @@ def test_a_peer_known_longer_than_all_others_does_not_keep_a_node_back(tmp_path:
         assert asked
         assert late.chain.head.node.height <= 32
         network.separate()
-        # Nothing waits for a slot to come or for a block to be given up.
+        # Sync does not wait for a future slot or a queue timeout.
         await network.run_to(106)
         assert late.chain.head.node.height >= first.chain.head.node.height - 1
         assert liar.asked == asked
@@ -273,7 +273,7 @@ def test_parts_agree_also_where_nothing_has_been_final_for_long(tmp_path: Path) 
         alone, ahead = network.speakers[0].chain, network.speakers[1].chain
         slot = 250
         await network.run_to(slot)
-        # How long that takes is the lottery's affair.
+        # The lottery decides how long this takes.
         while alone.head.node.height < 135:
             await network.run_to(slot := slot + 1)
         network.separate(network.speakers[:1], network.speakers[1:])
@@ -296,7 +296,7 @@ def test_parts_agree_also_where_nothing_has_been_final_for_long(tmp_path: Path) 
 def test_the_shorter_chain_that_knows_the_newer_justification_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is longer than what may wait for its ancestors, and no longer than the one that is to be left."""
+    """The better chain is too long for the import queue, and no longer than the local chain."""
     monkeypatch.setattr(import_queue, "PER_SOURCE_MAX", 8)
     monkeypatch.setattr(import_queue, "BLOCKS_MAX", 16)
 
@@ -312,7 +312,7 @@ def test_the_shorter_chain_that_knows_the_newer_justification_is_found(
             is_mute = source in {node.peer for node in slow} and other in {node.peer for node in quick}
             return None if is_mute else reach(source, other)
 
-        # All votes reach one part, and too few the other one.
+        # One group receives all votes, and the other too few.
         network.memory.reach = one_way  # type: ignore[assignment,method-assign]
         await network.run_to(slot + 1)
         network.memory.reach = reach  # type: ignore[method-assign]
@@ -326,7 +326,7 @@ def test_the_shorter_chain_that_knows_the_newer_justification_is_found(
         best = behind.head
         assert (ahead.head.node.justified.epoch, behind.head.node.justified.epoch) == (epoch - 1, epoch)
         assert ahead.head.node.height > behind.head.node.height
-        # While one sleeps, neither chain gets the votes of two thirds before all have found the other one.
+        # With one miner offline, neither chain gets two thirds of the votes until all nodes know both.
         network.separate()
         await network.run_to(slot := slot + 60)
         for node in (*quick, slow[0]):

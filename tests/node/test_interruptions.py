@@ -1,4 +1,4 @@
-"""A network of real processes of which one stands still for a while, and which is cut in two for a while."""
+"""A network of real processes recovers from a suspended node and from a partition."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.node.networks import (
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 SECONDS = 90.0
-"""Longest wait for anything; on an idle machine nothing takes a third of it."""
+"""Time limit for each wait. An idle machine needs less than a third of it."""
 AWAY_SLOTS = 10
-"""How long what is interrupted stays so: more than an epoch."""
+"""Length of an interruption: more than one epoch."""
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +36,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
 
 
 def slots_pass(node: NodeEntry, slots: int) -> None:
-    """Wait until a node's clock shows so many slots more."""
+    """Wait for ``slots`` slots by a node's clock."""
     end = call(node, "noria_slot") + slots
     wait_for(f"slot {end}", lambda: call(node, "noria_slot") >= end, SECONDS)
 
@@ -50,7 +50,7 @@ def votes(node: NodeEntry) -> int:
 
 
 def all_go_on(network: Network) -> None:
-    """All nodes finalise an epoch more than any has, and the same blocks."""
+    """Check that all nodes finalise a new epoch and agree on its blocks."""
     wait_for_final(network, max(final_epochs(statuses(network))) + 1, SECONDS)
     assert_same_final_history(network.nodes)
     assert_nobody_offended(network)
@@ -94,7 +94,7 @@ def test_halves_that_do_not_talk_finalise_nothing_until_they_do(
         begun = max(final_epochs(statuses(network)))
         slots_pass(network.nodes[0], AWAY_SLOTS)
         apart = wait_for("blocks of both halves", lambda: rows_apart(network), SECONDS)
-        # What was under way when the cut came may have become final, and nothing that came after it.
+        # Only votes from before the partition can still finalise an epoch.
         assert set(final_epochs(apart)) <= {begun, begun + 1}
     finally:
         healed = command("--heal")
@@ -104,7 +104,7 @@ def test_halves_that_do_not_talk_finalise_nothing_until_they_do(
 
 
 def rows_apart(network: Network) -> list[dict[str, Any]] | None:
-    """Where the nodes stand, once the halves have different heads."""
+    """The nodes' status rows, once the halves have different heads."""
     rows = statuses(network)
     first, second = ({row["head_root"] for row in half} for half in (rows[:2], rows[2:]))
     return None if first & second else rows

@@ -69,7 +69,7 @@ def node_of(network: Network, number: int) -> FullNode:
 
 
 class Client:
-    """A requester with a transport of its own and one place."""
+    """A requester with its own transport and one assignment."""
 
     def __init__(self, transport: Transport, domain: Domain, session: PrivateKey, job: int, k: int) -> None:
         self.transport, self.domain, self.session, self.job, self.k = transport, domain, session, job, k
@@ -174,7 +174,7 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         assert first == second
         assert all(result.weight == result.fuel > 10**6 for result in clients[0].results.values())
 
-        # The second node stops and comes back; its miner knows what it is owed.
+        # After a restart, the second node's miner still knows its unpaid earnings.
         await nodes[1].stop()
         nodes[1] = await stack.enter_async_context(node_of(network, 1))
         service, name = nodes[1].market, nodes[1].transport.peer_id

@@ -1,4 +1,4 @@
-"""A node with another BLS key than the one that is registered for its miner signs nothing."""
+"""A node does not sign if its BLS key differs from its miner's registered key."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_miner_whose_key_is_not_registered_signs_nothing_and_is_not_blamed(tmp
         assert address(MISTAKEN) not in {block.header.proposer for block in chain_of(mistaken)}
         assert agree(network)
         assert min(node.chain.tree.final.epoch for node in network.nodes) >= 3
-        # The operator is told once, with what to do.
+        # The node logs the mismatch once, with the remedy.
         (told,) = differences(logs)
         assert told["log_level"] == "error"
         assert told["miner"] == format_data(address(MISTAKEN))
@@ -89,7 +89,7 @@ def test_it_raises_no_alarm_either(tmp_path: Path) -> None:
         network = fast_network(tmp_path, liars={0: claims_another_output})
         network.signer = key_or_mistake
         await running(network)
-        # The liar does not mind its own lies.
+        # The dishonest miner does not check its own certificates.
         network.nodes[0].chain.checker.submit = lambda *arguments: None  # type: ignore[method-assign]
         await network.run_to(60)
         raised = [{kind for kind, _ in node.said} & {"alarm"} for node in network.nodes]
@@ -101,7 +101,7 @@ def test_it_raises_no_alarm_either(tmp_path: Path) -> None:
 
 
 async def registering(node: Node, number: int) -> None:
-    """Send the registration of a miner that is none of genesis."""
+    """Register a miner that is not in the genesis state."""
     root = node.chain.rules.genesis_root
     call = register_call(root, address(number), key(number), "peer", 0, 0)
     raw = transfer(dev_accounts()[number], 0, to=MINER_REGISTRY, value=4_000 * NOR, gas=2_000_000, data=call)
@@ -156,5 +156,5 @@ def test_a_node_does_not_start_with_another_key_than_the_registered_one(tmp_path
     assert "miner_keystore: " in message
     assert "is not the key with which" in message
     assert len(message.splitlines()) == 1
-    # Nothing of it is left: the right key starts in the same folder.
+    # The failed start released the folder, so the correct key works there.
     assert asyncio.run(start(key(LATE))) > 3

@@ -1,4 +1,4 @@
-"""What a miner's transactions offer for their place in a block: next to nothing while there is room."""
+"""A miner's transactions offer the minimum tip unless blocks are full."""
 
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -12,7 +12,7 @@ LIMIT, USUAL = 36_000_000, 10**9
 
 
 def chain(used: list[int]) -> Any:
-    """A chain whose latest blocks used so much gas, at the usual tip."""
+    """A chain whose latest blocks used the given amounts of gas, at the usual tip."""
     history = [(SimpleNamespace(gas_used=gas, gas_limit=LIMIT), [USUAL if gas else 0]) for gas in used]
 
     async def read(function: Callable[[], Any]) -> Any:

@@ -35,7 +35,7 @@ from tests.node.networks import (
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(420)]
 SECONDS = 120.0
-"""Longest wait for anything; on an idle machine nothing takes a third of it."""
+"""Time limit for each wait. An idle machine needs less than a third of it."""
 
 
 def noria(*arguments: str, limit_seconds: float = 120) -> subprocess.CompletedProcess[str]:
@@ -55,7 +55,7 @@ def get(url: str) -> tuple[int, str]:
 
 @contextmanager
 def joining(network: Network, data_dir: Path) -> Iterator[str]:
-    """A node with an empty store, which knows one of the others; its RPC's URL."""
+    """Run a new node with one bootstrap peer, and yield its RPC URL."""
     log = data_dir.with_suffix(".log")
     with log.open("wb") as output:
         process = subprocess.Popen(
@@ -87,7 +87,7 @@ def test_a_network_lives(tmp_path: Path) -> None:
         first, second, third, fourth = network.nodes
         wait_for_final(network, 1, SECONDS)
 
-        # What users send anywhere is in a block that becomes final everywhere.
+        # A transaction sent to any node becomes final on all nodes.
         sender = dev_accounts()[0]
         tx = call(second, "eth_sendRawTransaction", "0x" + transfer(sender, 0).hex())
         receipt = wait_for(
@@ -95,7 +95,7 @@ def test_a_network_lives(tmp_path: Path) -> None:
         )
         assert receipt["status"] == "0x1"
 
-        # Blocks show work, and others have run it again.
+        # Blocks contain certificates, and other nodes have re-executed them.
         shown = wait_for("a checked certificate", lambda: checked_certificate(fourth), 60)
         miners = {node.address.lower() for node in network.nodes}
         assert shown["certificate"]["receipt"]["miner"] == shown["proposer"]
@@ -105,7 +105,7 @@ def test_a_network_lives(tmp_path: Path) -> None:
         assert weights["total"] == sum(row["weight"] for row in weights["miners"])
         assert all(row["work"] > 0 for row in weights["miners"])
 
-        # Power cut: nothing is told to anybody, nothing is closed.
+        # Crash the node without a shutdown.
         kill_node(network, second)
         others = [first, third, fourth]
         at = max(row["finalized_epoch"] for row in statuses(network, others))
@@ -130,7 +130,7 @@ def test_a_network_lives(tmp_path: Path) -> None:
 
 
 def checked_certificate(node: NodeEntry) -> dict[str, Any] | None:
-    """A certificate that this node has run again and found right."""
+    """A certificate that this node has re-executed and confirmed."""
     for number in range(final_number(node), 0, -1):
         found = call(node, "noria_getCertificate", hex(number))
         if found["state"] == "right" and found["certificate"]:
@@ -178,7 +178,7 @@ def check_verification(network: Network) -> None:
     assert "executed again" in one.stdout
     none = noria("chain", "verify", "--dir", str(network.folder), "--block", "1000000")
     assert none.returncode == 1
-    # Where that takes long, how far it is has been told before.
+    # On a slow machine, progress lines precede the error.
     assert none.stderr.splitlines()[-1].startswith("error: there is no block 1000000")
 
 
@@ -215,7 +215,7 @@ def seen_each_other(folder: str) -> list[dict[str, Any]] | None:
 
 
 def command_lines() -> list[str]:
-    """Of all processes of this machine that can be seen."""
+    """The command lines of all visible processes."""
     lines = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdecimal() and int(entry.name) != os.getpid():

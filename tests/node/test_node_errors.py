@@ -1,4 +1,4 @@
-"""What keeps a node from starting is one line that says what to do."""
+"""A failed start prints one line with the remedy."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Network:
 
 @pytest.fixture
 def taken() -> Iterator[int]:
-    """A port that somebody listens on."""
+    """A port that is in use."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield listener.getsockname()[1]
 
@@ -96,7 +96,7 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     document["timestamp"] -= 1
     document["programs"] = ["0x" + "11" * 32]
     damaged.write_text(json.dumps(document))
-    # Nobody is named who might have it: there is nothing to wait for.
+    # Without bootstrap peers, the node fails at once instead of waiting for the program.
     alone = network.folder / "alone.toml"
     lines = network.config(network.nodes[0]).read_text().splitlines()
     alone.write_text("\n".join(line for line in lines if not line.startswith("bootstrap")))

@@ -1,4 +1,4 @@
-"""A node's folder: one process at a time, one chain, one name."""
+"""A node's folder belongs to one process, one chain and one peer id."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_one_process_at_a_time(tmp_path: Path) -> None:
         NodeFolder(tmp_path / "node").lock()
     assert "DataDirectoryInUse" in locked_elsewhere(tmp_path / "node").stderr
     folder.release()
-    # A process that has died holds nothing any more.
+    # A process releases the lock when it exits.
     assert locked_elsewhere(tmp_path / "node").stdout == "locked\n"
     folder.lock()
     folder.release()

@@ -24,7 +24,7 @@ from tests.network.settings import config, connected, eventually
 from tests.work.modules import SPIN
 
 MODULE = bytes(range(251)) * 4_000
-"""Four pieces; what is fetched need not run."""
+"""A module of four pieces. It does not have to be valid WebAssembly."""
 SETTINGS = replace(config(), protocols=(replace(PROTOCOL, timeout_seconds=5.0),))
 
 
@@ -157,7 +157,7 @@ async def test_a_node_without_a_pinned_program_fetches_it_and_starts(tmp_path: P
         async with FullNode(lacks, "noria/0") as second:
             path = second.folder.programs / f"{PROGRAM.hex()}.wasm"
             assert path.read_bytes() == SPIN
-        # And it need not ask again, even alone.
+        # The node keeps the program, so it can restart without peers.
         again = dataclasses.replace(lacks, bootstrap=())
         async with FullNode(again, "noria/0"):
             pass

@@ -1,4 +1,4 @@
-"""Names of machines in bootstrap addresses."""
+"""Host names in bootstrap addresses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PLAIN = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooW"
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[tuple[Any, str]]]:
-    """What names stand for, without asking anybody."""
+    """A fake DNS table."""
     known: dict[str, list[tuple[Any, str]]] = {}
 
     async def lookup(self: Any, host: str, port: None, *, family: int = 0, type: int = 0) -> list[Any]:

@@ -39,7 +39,7 @@ def test_ten_minutes(tmp_path: Path) -> None:
 
 
 def lives_on(network: Network, epochs: int = 3) -> None:
-    """All nodes finalise some epochs more, the same ones."""
+    """Check that all nodes finalise further epochs and agree on them."""
     at = max(row["finalized_epoch"] or 0 for row in statuses(network))
     wait_for_final(network, at + epochs, SECONDS)
     assert_same_final_history(network.nodes)

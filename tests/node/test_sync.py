@@ -1,4 +1,4 @@
-"""Catching up of one node whose blocks are mere names: forks, peers that hold it up, how often it asks."""
+"""Sync against a fake chain: forks, stalling peers and the number of requests."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ OWN = PeerId("own")
 
 
 def made(height: int, parent: Hash32, word: str) -> bytes:
-    """A block: its height, its parent, and a word that tells it from others or says what is wrong with it."""
+    """A fake block: its height, its parent and a word that names its branch or its fault."""
     return f"{height} {parent.hex()} {word}".encode()
 
 
@@ -46,7 +46,7 @@ def root_of(data: bytes) -> Hash32:
 
 
 def line(first: int, last: int, parent: Hash32, word: str) -> list[bytes]:
-    """Blocks of which each follows the one before."""
+    """Consecutive fake blocks."""
     found: list[bytes] = []
     for height in range(first, last + 1):
         found.append(made(height, parent, word))
@@ -55,12 +55,12 @@ def line(first: int, last: int, parent: Hash32, word: str) -> list[bytes]:
 
 
 def forked(trunk: Sequence[bytes], fork: int, last: int, word: str) -> list[bytes]:
-    """A chain that has another one's blocks up to a height, and its own above."""
+    """A chain that forks from ``trunk`` above height ``fork``."""
     return [*trunk[:fork], *line(fork + 1, last, root_of(trunk[fork - 1]), word)]
 
 
 class Ahead:
-    """Checks nothing ahead."""
+    """A batch verifier that verifies no signatures."""
 
     async def run(self) -> None:
         await asyncio.Event().wait()
@@ -73,9 +73,9 @@ class Ahead:
 
 
 class Chain:
-    """What `Sync` uses of a chain: the highest block is the head, unless its branch is disliked.
+    """A fake consensus chain whose head is the highest block outside the `disliked` branch.
 
-    From a height on a branch that is liked counts more than any other.
+    From height `liked_from` on, the `liked` branch beats all others.
     """
 
     def __init__(self, blocks: Sequence[bytes], final: int = FINAL) -> None:
@@ -193,7 +193,7 @@ class Peer:
 
 
 class World:
-    """A node with a chain, and peers in the order in which they came."""
+    """A node with a chain, and its peers in connection order."""
 
     def __init__(self, chain: Chain) -> None:
         self.network = MemoryNetwork(topic_specs(TOPICS, PARAMETERS), protocol_specs(TOPICS, PARAMETERS))
@@ -230,7 +230,7 @@ class World:
 TRUNK = line(1, 1_000, GENESIS, "trunk")
 
 
-# ------------------------------------------------------------ the ordinary way
+# ------------------------------------------------------------ normal operation
 
 
 @pytest.mark.parametrize("last", [2, 32, 34, 130, 1_000])
@@ -276,7 +276,7 @@ def test_a_node_leaves_its_fork_however_far_that_is_above_its_final_block(fork: 
         await world.start()
         assert await world.run(60, until=fork + 100) < 20
         assert world.chain.head.root == root_of(TRUNK[fork + 99])
-        # From the final block once, and what had failed before.
+        # One pass from the final block, plus the failed requests before it.
         assert len(peer.asked) <= (fork - FINAL + 100) / CHUNK + 10
         assert not world.transport.scores
         await world.sync.stop()
@@ -288,7 +288,7 @@ def test_blocks_of_its_own_do_not_keep_a_node_on_its_fork() -> None:
     async def story() -> None:
         world = World(Chain(forked(TRUNK, 300, 310, "own")))
         peer = world.peer(TRUNK[:900])
-        # 128 blocks take longer than the next block of its own.
+        # The node produces its own next block before 128 blocks have arrived.
         peer.delay = 2.0
         await world.start()
 
@@ -333,7 +333,7 @@ def test_a_longer_chain_that_is_not_the_better_one_is_looked_at_once() -> None:
         assert chain.head.node.height == 310
         assert len(peer.asked) <= (1_000 - FINAL) / CHUNK + 8
         assert not world.transport.scores
-        # What is here already is nothing to catch up with.
+        # A known branch does not put the node behind.
         assert (world.sync.is_behind, world.sync.goal) == (False, 310)
         await world.sync.stop()
 
@@ -344,7 +344,7 @@ def test_a_longer_chain_that_is_not_the_better_one_is_looked_at_once() -> None:
 def test_a_shorter_chain_that_is_the_better_one_is_found(last: int) -> None:
     async def story() -> None:
         chain = Chain(forked(TRUNK, 150, 900, "own"))
-        # Near its end is what makes it the better one.
+        # Only its last blocks make this branch the better one.
         chain.liked, chain.liked_from = "trunk", last - 5
         world = World(chain)
         own, other = world.peer(forked(TRUNK, 150, 900, "own")), world.peer(TRUNK[:last])
@@ -368,7 +368,7 @@ def test_who_says_to_be_far_ahead_does_not_hide_a_shorter_chain_that_is_the_bett
         chain.liked, chain.liked_from = "trunk", 290
         world = World(chain)
         for number in range(8):
-            # Whoever is first fails before the others, whose turn comes then.
+            # The peers fail one after another, so that they take turns.
             world.peer(forked(TRUNK, 150, 400, "own"), claim=10**6).delay = 9.0 + number / 10
         world.peer(TRUNK[:300])
         await world.start()
@@ -390,7 +390,7 @@ def test_a_peer_that_says_now_this_and_now_that_is_not_asked_all_the_time() -> N
         bad.claim = lambda: claims[-1]
 
         def flip(first: int, count: int) -> Sequence[bytes]:
-            # Something that follows nothing, so that all of its chain is asked for; then a head that is here.
+            # Send unlinked blocks to trigger a sync of the whole branch, then report a known head.
             if first > 400:
                 return unlinked(first, count)
             claims.append(400 if claims[-1] != 400 else 10**6 + len(claims))
@@ -422,7 +422,7 @@ def test_a_peer_whose_head_never_comes_costs_few_requests(claim: int) -> None:
         bad, honest = world.peer(TRUNK[:80], claim=claim), world.peer(TRUNK[:150])
         await world.start()
         await world.run(10 * REST_SECONDS)
-        # Below the final block nothing is of use.
+        # The node ignores a head below its final block.
         assert (len(bad.asked) == 0) == (claim < FINAL)
         assert len(bad.asked) <= 11 * CHUNKS_AHEAD // 2
         honest.chain = TRUNK[:900]
@@ -462,7 +462,7 @@ def test_a_branch_that_is_not_the_better_one_does_not_hide_the_one_that_is() -> 
     run_virtually(story())
 
 
-# ------------------------------------------------------------ peers that hold it up
+# ------------------------------------------------------------ stalling peers
 
 
 def unlinked(first: int, count: int) -> Sequence[bytes]:
@@ -506,7 +506,7 @@ def test_one_peer_does_not_hold_a_node_up(part: Callable[[int, int], Sequence[by
         await world.start()
         assert await world.run(200, until=1_000) < 60
         assert not world.score(honest)
-        # What may be this node's own fault, its clock's or its fork's, costs the peer its turn and no score.
+        # If the fault may be local (clock or fork), the peer gets a backoff but keeps its score.
         assert (world.score(bad) < 0) == (part in (old, other_heights, bare))
         await world.sync.stop()
 
@@ -521,7 +521,7 @@ def test_silent_peers_hold_a_node_up_once_each_however_many(count: int) -> None:
             world.peer(TRUNK, claim=10**6).delay = 1_000.0
         honest = world.peer(TRUNK)
         await world.start()
-        # With as many as that, the first of them has rested when the last one is given up.
+        # With this many peers, the first backoff ends before the last peer has failed.
         assert await world.run(1_000, until=151) < 12 * (count + 1)
         assert not world.score(honest)
         await world.sync.stop()
@@ -601,7 +601,7 @@ def test_a_node_whose_only_peer_has_failed_once_does_not_think_that_it_has_caugh
         await world.start()
         node: Any = SimpleNamespace(sync=world.sync, chain=chain)
         await FullNode._caught_up(node, 5.0)
-        # It has waited until the peer was asked again, and for what came then.
+        # The node waited for the backoff to end and for the remaining blocks.
         assert chain.head.node.height == 1_000
         assert (world.sync.is_behind, world.sync.goal) == (False, 1_000)
         await world.sync.stop()
@@ -639,7 +639,7 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
         world = World(chain)
         config = SimpleNamespace(bootstrap=bootstrap, mdns=False)
         node: Any = SimpleNamespace(sync=world.sync, config=config)
-        # Who knows nobody is level only if it is to know nobody.
+        # A node without peers is in sync only if it expects none.
         assert FullNode._is_level(node) is not bool(bootstrap)
         peer = world.peer(TRUNK)
         peer.delay = 1.0
@@ -647,7 +647,7 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
         assert not FullNode._is_level(node)
         await world.run(100, until=1_000)
         assert FullNode._is_level(node)
-        # A head that is not here, however low, may tell of something.
+        # Any unknown head, however low, may carry a newer justification.
         other = world.peer(forked(TRUNK, 150, 300, "other"))
         await world.sync._ask_status(other.name)
         assert (FullNode._is_level(node), world.sync.is_behind) == (False, False)
@@ -692,7 +692,7 @@ def test_a_peer_that_is_never_what_it_says_keeps_no_node_from_its_work(
         begun = asyncio.get_running_loop().time()
         await FullNode._caught_up(node, 5.0)
         assert asyncio.get_running_loop().time() - begun < 2 * REST_SECONDS
-        # Once it is known for what it is, its word counts only while it is asked again.
+        # After repeated failures, the peer's claim counts only during a retry.
         behind = 0
         for _ in range(1_000):
             await asyncio.sleep(1)
@@ -743,7 +743,7 @@ def test_who_goes_and_comes_back_is_no_better_than_before() -> None:
             world.transport.tell(PeerEventKind.IDENTIFIED, bad.name)
             await asyncio.sleep(1.9)
             behind += world.sync.is_behind
-        # It is believed while it is asked again, once a minute.
+        # The peer's claim counts only during its retry, once a minute.
         assert (behind <= 4, world.sync.goal) == (True, 150)
         await world.sync.stop()
 
@@ -751,7 +751,7 @@ def test_who_goes_and_comes_back_is_no_better_than_before() -> None:
 
 
 def test_a_node_one_block_behind_does_not_wait_long() -> None:
-    """Where a whole network has stopped, somebody must go on."""
+    """After a whole network has stopped, one miner must be the first to continue."""
 
     async def story() -> None:
         chain = Chain(TRUNK[:150])

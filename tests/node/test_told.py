@@ -1,4 +1,4 @@
-"""What the log says of what peers send, so that an operator sees who does what."""
+"""The log identifies the senders of rejected messages and the miners behind offences."""
 
 from __future__ import annotations
 

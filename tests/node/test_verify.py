@@ -1,4 +1,4 @@
-"""Verifying the store of a node: one that goes on meanwhile, and one in which something is wrong."""
+"""Verifying the store of a running node, and detecting corrupt stores."""
 
 import asyncio
 import dataclasses
@@ -77,16 +77,16 @@ def test_each_block_comes_once_though_some_become_final_meanwhile(
     assert roots(list(line(store, above))) == roots(chain)
 
 
-# ---------------------------------------------------------------- a store in which something is wrong
+# ---------------------------------------------------------------- corrupt stores
 
 PAST_SECONDS = 1_700_000_000
-"""Genesis of the chains that are verified: their blocks must not lie in the future."""
+"""A genesis time in the past, so that no verified block is in the future."""
 SLOTS = 60
 Liars = dict[int, Callable[[int, Outcome], Outcome]] | None
 
 
 def made_chain(folder: Path, *, lies: bool = False) -> Path:
-    """The folder of a node that has made a chain alone; who lies does not mind."""
+    """The folder of a node that produced a chain alone, optionally with false certificates."""
 
     async def story() -> Path:
         liars: Liars = {0: claims_another_output} if lies else None
@@ -116,7 +116,7 @@ def lying(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def node(honest: Path, tmp_path: Path) -> Path:
-    """A copy of a right node's folder, for a test to change."""
+    """A copy of a valid node folder that a test may corrupt."""
     return shutil.copytree(honest, tmp_path / "node", ignore=shutil.ignore_patterns("engine"))
 
 
@@ -138,7 +138,7 @@ def change(folder: Path, statement: str, *values: object) -> None:
 
 
 def rows(folder: Path) -> list[tuple[int, bytes, Block]]:
-    """Height, root and block of all that is stored, in order."""
+    """The height, root and contents of every stored block, in order."""
     db = sqlite3.connect(folder / "blocks.sqlite")
     try:
         found = db.execute("SELECT height, root, block FROM blocks JOIN bodies USING (root) ORDER BY height")
@@ -167,7 +167,7 @@ def test_a_right_chain_is_verified_from_its_bytes(honest: Path) -> None:
     assert len(found) > len(shown) > 3
     assert all((each.outcome is not None) == (each in shown) for each in found)
     assert final_epoch(honest) >= 2
-    # Up to one height its certificate alone is run again.
+    # With a height, only that block's certificate is re-executed.
     at = shown[1].stored.height
     assert [each.outcome is not None for each in verified(honest, height=at)] == [False] * (at - 1) + [True]
     with pytest.raises(NothingToVerify, match=r"there is no block 1000: the last one is \d+$"):
@@ -183,7 +183,7 @@ def test_a_lying_certificate_is_named_with_its_block(lying: Path) -> None:
         f"block {height} (slot {block.header.slot}, 0x{root.hex()}): its certificate is a lie: "
     )
     assert len(str(failed.value).splitlines()) == 1
-    # All else of these blocks is right, and a certificate that is not asked for is not run.
+    # The blocks are otherwise valid, and unrequested certificates are not re-executed.
     assert [each.outcome for each in verified(lying, height=height - 1)] == [None] * (height - 1)
     second, _, _ = first_shown(lying, above=height)
     with pytest.raises(VerificationFailed, match=f"^block {second} .*: its certificate is a lie: "):
@@ -305,7 +305,7 @@ def test_another_block_of_the_final_epoch_is_refused(node: Path) -> None:
 
 
 def test_verification_ends_though_no_verdict_comes(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # By a clock that is behind, the blocks lie in the future, and nobody waits for them for ever.
+    # With a slow clock the blocks are in the future, and verification must time out.
     monkeypatch.setattr(time, "time", lambda: PAST_SECONDS + 3.0)
     monkeypatch.setattr(verify, "BLOCK_SECONDS", 0.5)
     with pytest.raises(VerificationFailed, match=r"no verdict within 0\.5 s$"):

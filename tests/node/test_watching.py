@@ -1,4 +1,4 @@
-"""What tells an operator that something is wrong: clocks, health, and the metrics of a miner."""
+"""Monitoring: clock warnings, the health check and the miner's metrics."""
 
 from __future__ import annotations
 
@@ -58,14 +58,14 @@ def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead
         with capture_logs() as logs:
             await skewed.start()
             await network.run_to(45)
-            # Peers are asked every ten seconds, and the operator is told once.
+            # The node polls its peers every ten seconds, but warns only once.
             (seen,) = told(logs)
             assert seen == pytest.approx(ahead, abs=0.1)
             assert skewed.sync.clocks.ahead_seconds == pytest.approx(ahead, abs=0.1)
-            # One of three peers has another clock: it is not the other two's that is wrong.
+            # One skewed peer out of three does not move the median.
             for node in network.speakers[:3]:
                 assert node.sync.clocks.ahead_seconds == pytest.approx(0, abs=0.1)
-            # Synchronised, all is well; if it goes wrong again, that is news.
+            # After the clock is corrected, a new offset triggers a new warning.
             skewed.lag = 0.0
             await network.run_to(65)
             assert skewed.sync.clocks.ahead_seconds == pytest.approx(0, abs=0.1)
@@ -101,7 +101,7 @@ def test_a_clock_that_differs_by_less_than_half_a_slot_is_not_told(tmp_path: Pat
 
 
 def specified(folder: Path, genesis_seconds: int) -> NodeConfig:
-    """How to run a node alone, a miner of a new chain, which has genesis alone."""
+    """The configuration for the only running miner of a new chain."""
     folder.mkdir()
     spec = folder / "chain.json"
     spec.write_bytes(Network(folder, 1, genesis_seconds=genesis_seconds).spec.to_json())
@@ -148,14 +148,14 @@ async def test_a_node_with_peers_to_find_and_none_found_is_not_well(tmp_path: Pa
     config = follower(specified(tmp_path / "one", int(time.time())), bootstrap=("/ip4/127.0.0.1/tcp/1",))
     async with served(config) as (_, url):
         assert await health(url) == (503, ["no peers"])
-    # Who was told of no peers misses none.
+    # A node without bootstrap peers does not report missing peers.
     async with served(dataclasses.replace(config, bootstrap=())) as (_, url):
         assert await health(url) == (200, [])
 
 
 @asynccontextmanager
 async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[None]]]:
-    """A peer that says what head it has, as a test tells it to, and has nothing."""
+    """A peer that has no blocks and claims the height that the test chooses."""
     root, parameters = node.chain.rules.genesis_root, node.spec.parameters
     topics = chain_topics(root)
     height = 0
@@ -259,13 +259,13 @@ def counted(status: MinerStatus) -> tuple[int, int, int]:
 
 
 async def test_a_miners_metrics_count_what_it_does(tmp_path: Path) -> None:
-    # A journal that is new lets its miner vote in the next epoch only: that begins soon.
+    # With a new signing record the miner first votes in the next epoch, so start just before it.
     slots = PARAMETERS.epoch_slots - 2
     config = specified(tmp_path / "one", int(time.time()) - slots)
     async with served(config) as (node, url):
         assert node.miner is not None
         async with asyncio.timeout(60):
-            # Of its credited work nothing is here: slots for which it must be shown are lost.
+            # The work archive is empty, so the miner loses the slots that need a certificate.
             while not all(counted(node.miner.status)):
                 await asyncio.sleep(0.1)
         before, found, after = node.miner.status, await metrics(url), node.miner.status

@@ -1,1 +1,1 @@
-"""The chain of one node: engine and mempool joined, block production, and what subscribers are told."""
+"""The consensus chain: block import, fork choice, finality, certificate checks and validator duties."""

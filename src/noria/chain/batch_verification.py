@@ -1,9 +1,9 @@
-"""Signatures of blocks that are about to be imported, checked together, beside the import of earlier ones.
+"""Batch verification of block signatures, in parallel with the import of earlier blocks.
 
-Who may propose is known an epoch ahead, and what its lottery proof signs follows from the proofs before it:
-both signatures of a block can be checked before its parent has been executed. Many together take half the
-time of one after the other. What was found right is remembered until the block's own checks ask for it;
-where one of many is wrong nothing is remembered, and those checks find the culprit.
+Proposers are known one epoch ahead, and the message of a lottery proof follows from the earlier proofs. The
+node can therefore verify both signatures of a block before it executes the parent. A batch takes half the
+time of separate verifications. Valid signatures stay cached until block validation needs them. If a batch
+fails, the cache stays unchanged and block validation finds the invalid signature.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from noria.consensus.validity import ChainRules
 from noria.primitives.types import BlsPublicKey, BlsSignature, Hash32
 
 AT_ONCE: Final = 16
-"""Blocks whose signatures are checked together."""
+"""Maximum number of blocks per batch."""
 KNOWN_MAX: Final = 1_024
-"""Signatures that are remembered as right."""
+"""Maximum number of cached signatures."""
 
 
 class KnownSignatures:
-    """A scheme that remembers which signatures have been found right, each until it is asked for once.
+    """A signature scheme that caches verified signatures. Each entry answers one `verify` call.
 
     Parameters
     ----------
     scheme
-        What checks them.
+        The underlying scheme, which does the verification.
     """
 
     def __init__(self, scheme: SignatureScheme) -> None:
@@ -43,7 +43,7 @@ class KnownSignatures:
         self._known: OrderedDict[Signed, None] = OrderedDict()
 
     def check_ahead(self, signed: Sequence[Signed]) -> bool:
-        """Check many signatures together and remember them if all are right."""
+        """Verify a batch of signatures and cache them if all are valid."""
         if not signed or not self._scheme.verify_many(signed):
             return False
         self._known.update(dict.fromkeys(signed))
@@ -52,7 +52,7 @@ class KnownSignatures:
         return True
 
     def verify(self, public_key: BlsPublicKey, message: bytes, signature: BlsSignature) -> bool:
-        """Tell whether a key's owner signed a message."""
+        """Return whether a signature is valid, consuming its cache entry if it has one."""
         try:
             del self._known[public_key, message, signature]
         except KeyError:
@@ -60,23 +60,23 @@ class KnownSignatures:
         return True
 
     def verify_many(self, signed: Sequence[Signed]) -> bool:
-        """Tell whether all signatures are right."""
+        """Return whether all signatures are valid."""
         return self._scheme.verify_many(signed)
 
     def aggregate(self, signatures: Sequence[BlsSignature]) -> BlsSignature:
-        """Add signatures up."""
+        """Aggregate signatures into one."""
         return self._scheme.aggregate(signatures)
 
     def verify_aggregate(
         self, public_keys: Sequence[BlsPublicKey], message: bytes, signature: BlsSignature
     ) -> bool:
-        """Tell whether the owners of all keys signed one message."""
+        """Return whether all keys signed the message."""
         return self._scheme.verify_aggregate(public_keys, message, signature)
 
 
 @dataclass(frozen=True, slots=True)
 class _Point:
-    """How far a line has been checked."""
+    """The last block that was included in a batch."""
 
     root: Hash32
     slot: int
@@ -84,14 +84,18 @@ class _Point:
 
 
 class BatchVerifier:
-    """Checks signatures of a line of blocks while it is imported; made by `ConsensusChain.batch_verifier`.
+    """Verifies the signatures of consecutive blocks ahead of their import.
+
+    Create it with `ConsensusChain.batch_verifier`.
 
     Parameters
     ----------
-    rules, tree
-        The chain's; the rules' scheme is not used.
+    rules
+        Supplies the genesis root and the parameters. The verifier does not use its signature scheme.
+    tree
+        Supplies the snapshots and the lottery randomness.
     known
-        Where right signatures are remembered.
+        Verifies the batches and caches the valid signatures.
     threads
         Runs a function off the event loop.
     """
@@ -112,23 +116,23 @@ class BatchVerifier:
         self._is_working = self._is_over = False
 
     def add(self, arrivals: Iterable[ReceivedBlock]) -> None:
-        """Take in what will be imported after all that was added before."""
+        """Queue blocks in import order."""
         self._line.extend(arrivals)
         self._moved.set()
 
     def moved(self, root: Hash32) -> None:
-        """Take note that a block of the line has been imported."""
+        """Record that a queued block has been imported, which may make further snapshots available."""
         self._tip = root
         self._moved.set()
 
     async def passed(self, root: Hash32) -> None:
-        """Wait until a block of the line has been checked, or cannot be before others are imported."""
+        """Wait until the verifier has processed a block, or cannot reach it before further imports."""
         async with self._stuck:
             while self._is_busy and any(arrival.root == root for arrival in self._line):
                 await self._stuck.wait()
 
     async def run(self) -> None:
-        """Check whatever can be, until cancelled."""
+        """Verify queued blocks until cancelled."""
         try:
             while True:
                 await self._moved.wait()
@@ -141,7 +145,7 @@ class BatchVerifier:
                 self._is_working = False
                 await self._tell()
         finally:
-            # Whoever waits goes on without: what was not checked here the block's own checks do.
+            # Release all waiters. Block validation verifies the remaining signatures.
             self._is_over = True
             await self._tell()
 
@@ -154,7 +158,7 @@ class BatchVerifier:
             self._stuck.notify_all()
 
     def _check_some(self) -> int:
-        """Check the next blocks; return how many of the line are done with."""
+        """Verify the next batch and return the number of blocks to remove from the queue."""
         line = list(islice(self._line, AT_ONCE))
         gone = sum(1 for arrival in line if arrival.root in self._tree)
         if gone:
@@ -164,7 +168,7 @@ class BatchVerifier:
         return len(signed) // 2
 
     def _signed(self, line: Sequence[ReceivedBlock]) -> list[Signed]:
-        """Return what the next blocks are signed with, as far as that is settled."""
+        """Return two signatures per block, up to the first block whose key or message is not yet known."""
         rules, parameters = self._rules, self._rules.parameters
         at = self._checked
         if at is None or at.root != line[0].block.header.parent_root:
@@ -175,7 +179,7 @@ class BatchVerifier:
         tip = self._tree.get(self._tip or at.root)
         if tip is None:
             return []
-        # Later snapshots are taken from blocks that have not been executed.
+        # Later snapshots depend on blocks that have not been executed yet.
         latest = epoch_of(parameters, tip.node.slot) + 1
         found: list[Signed] = []
         for arrival in line:

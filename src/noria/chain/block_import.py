@@ -1,4 +1,4 @@
-"""From a block that came to a block that is stored: every check, in the order of cost (protocol 4.6)."""
+"""Validation, execution and storage of blocks, with the cheapest checks first (protocol 4.6)."""
 
 from __future__ import annotations
 
@@ -41,22 +41,24 @@ T = TypeVar("T")
 
 
 class WrongInputSent(InvalidBlock):
-    """Input bytes that are not those of the certificate's unit: the sender's fault, not the block's."""
+    """The input does not match the work certificate. The sender is at fault; the block may be valid."""
 
     remember = False
 
 
 class BlockImport:
-    """Checks, executes and stores blocks. What takes long runs in threads.
+    """Validates, executes and stores blocks. Slow steps run in threads.
 
     Parameters
     ----------
-    rules, tree, store
-        The chain's.
+    rules
+        The consensus rules to validate against.
+    tree, store
+        Receive the imported blocks, in memory and on disk.
     execution
-        Engine and mempool.
+        Executes and stores the payloads.
     threads
-        For signatures and for reading contracts.
+        Runs signature checks and contract reads.
     """
 
     def __init__(
@@ -71,7 +73,7 @@ class BlockImport:
         self._execution, self._threads = execution, threads
 
     async def check(self, arrival: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
-        """Run what must hold before a block is passed on."""
+        """Run the checks that a block must pass before the node forwards it."""
         view = self._tree.view(arrival.block.header.parent_root)
 
         def checks() -> None:
@@ -81,14 +83,14 @@ class BlockImport:
         return await self.thread(outcome_of, checks)
 
     async def run(self, arrival: ReceivedBlock) -> KnownBlock:
-        """Run what is left, and store the block.
+        """Run the checks that follow `check`, execute the payload and store the block.
 
         Raises
         ------
         InvalidBlock, NotYet
-            One of their subclasses.
+            A subclass that names the failed check.
         StoreError, BlockStoreError
-            Where it cannot be stored.
+            If a write fails.
         """
         block = arrival.block
         view = self._tree.view(block.header.parent_root)
@@ -102,15 +104,14 @@ class BlockImport:
         return await self.keep(block, state, BlockBody(arrival.data, arrival.input))
 
     async def run_line(self, line: Sequence[ReceivedBlock], time_milliseconds: int) -> list[KnownBlock]:
-        """Check and store blocks of which each is the next one's parent, as far as nothing is wrong.
+        """Validate and store consecutive blocks in one thread, stopping at the first that fails.
 
-        All in one thread, for many at once: none of them is made the head, and who is to blame is left to
-        `check` and `run` of the first that is left.
+        The head does not change. To learn why a block failed, pass it to `check` and `run`.
 
         Raises
         ------
         StoreError, BlockStoreError
-            Where one cannot be stored; those before it may be.
+            If a write fails. Earlier blocks of the segment may have been stored.
         """
 
         def take(writer: ChainWriter) -> list[KnownBlock]:
@@ -136,7 +137,7 @@ class BlockImport:
     def _execute_next(
         self, writer: ChainWriter, arrival: ReceivedBlock, time_milliseconds: int
     ) -> BlockState | None:
-        """Check a block and let the engine store it; `None` where anything speaks against it."""
+        """Validate a block and store its payload in the engine. Return `None` if it cannot be imported."""
         block = arrival.block
         view = self._tree.view(block.header.parent_root)
         if view is None or arrival.root in self._tree:
@@ -155,7 +156,7 @@ class BlockImport:
     async def keep(
         self, block: Block, state: BlockState, body: BlockBody, *, durable: bool = False
     ) -> KnownBlock:
-        """Store a block whose payload the engine has, and add it to the tree."""
+        """Write a block to the store and add it to the tree. The engine must already have its payload."""
         stored = [(_stored(block, state), body)]
         await self.thread(functools.partial(self._store.put, stored, durable=durable))
         return self._tree.add(block, state)
@@ -165,7 +166,7 @@ class BlockImport:
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
 
     def _check_copy(self, arrival: ReceivedBlock) -> None:
-        """Check what the root does not cover: of each block there is one copy that may go on."""
+        """Check the bytes that the root does not cover, so that only one encoding per root is forwarded."""
         check_body(arrival.block.payload)
         self._check_input(arrival)
 

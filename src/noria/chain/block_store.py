@@ -1,8 +1,8 @@
-"""Blocks on disk, beside the engine's store: envelopes, the inputs that came with them, what is final.
+"""The block store: blocks, their certificate inputs, finality and verdicts in one SQLite file.
 
-One SQLite file. A block is one transaction, written after the engine has its payload, so that after
-``kill -9`` the engine is never behind: what it has beyond this store is not asked for by anybody. A block of
-others may be lost to a power cut, for they have it; one's own is on the disk before `put` returns.
+The node writes a block atomically, after the engine has stored its payload. After ``kill -9`` the engine is
+therefore never behind this store, and its extra payloads are unreferenced. A power cut may lose blocks from
+peers, which the node can fetch again. A locally produced block is on disk before `put` returns.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from noria.primitives.types import Hash32
 
 SCHEMA: Final = 1
 RANGE_MAX: Final = 1024
-"""Most blocks that one read returns."""
+"""Maximum number of blocks per read."""
 _INTEGER_END: Final = 1 << 63
-"""What the store takes for a number is below."""
+"""Exclusive upper bound of SQLite's integers."""
 
 _TABLES: Final = """
 CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
@@ -45,25 +45,25 @@ CREATE TABLE verdicts (receipt BLOB PRIMARY KEY, is_right INTEGER NOT NULL, slot
 
 
 class BlockStoreError(Exception):
-    """The store of blocks cannot be used; the message says why and what to do."""
+    """The block store is unusable. The message gives the reason and the remedy."""
 
 
 class BlockStoreForeign(BlockStoreError):
-    """The file holds another chain's blocks, those of another version, or something else."""
+    """The file belongs to another chain or schema version, or is not a block store."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredBlock:
-    """Where a stored block stands.
+    """The index entry of a stored block.
 
     Attributes
     ----------
     root, parent, slot, height
-        As in its envelope; height counts blocks since genesis.
+        The block's position in the chain. The height counts blocks since genesis.
     payload
-        Hash of its payload.
+        Hash of the execution payload.
     final
-        Whether it is final.
+        Whether the block is final.
     """
 
     root: Hash32
@@ -76,32 +76,32 @@ class StoredBlock:
 
 @dataclass(frozen=True, slots=True)
 class BlockBody:
-    """A stored block as it is sent: its encoding, and the input of its certificate's unit if it has one."""
+    """An encoded block, and the input of its certificate's unit if it has a certificate."""
 
     block: bytes
     input: bytes | None
 
 
 class BlockStore:
-    """The blocks of one chain. Any thread may use it; reads and writes take turns.
+    """The stored blocks of one chain. Thread-safe: one lock serialises reads and writes.
 
     Parameters
     ----------
     path
-        The file; made if it is not there.
+        The SQLite file, created if missing.
     genesis_root
-        Of the chain.
+        Identifies the chain that the file must belong to.
     durable
-        Whether what is put durably survives a power cut; everything always survives a killed process.
+        Whether ``put(durable=True)`` survives a power cut. All writes survive a killed process.
     read_only
-        Only to look at it, while another process may be writing.
+        Open for reading only. Another process may write at the same time.
 
     Raises
     ------
     BlockStoreForeign
-        Where the file belongs to another chain, or is no store.
+        If the file belongs to another chain or is not a block store.
     BlockStoreError
-        Where it cannot be opened.
+        If the file cannot be opened.
     """
 
     def __init__(
@@ -169,14 +169,14 @@ class BlockStore:
     # ------------------------------------------------------------ writing
 
     def put(self, blocks: Iterable[tuple[StoredBlock, BlockBody]], *, durable: bool = False) -> None:
-        """Store blocks, all of them or none; those that are there already stay as they are.
+        """Store blocks atomically. Blocks that are already stored stay unchanged.
 
         Parameters
         ----------
         blocks
-            Which.
+            The index entry and the body of each block.
         durable
-            Whether they, and all before them, are on the disk when this returns.
+            Flush these blocks and all earlier writes to disk before returning.
         """
         with self._transaction(durable=durable and self._durable) as db:
             for block, body in blocks:
@@ -189,7 +189,7 @@ class BlockStore:
                 )
 
     def finalise(self, checkpoint: Checkpoint, final: Sequence[Hash32], dropped: Iterable[Hash32]) -> None:
-        """Mark blocks as final because a checkpoint is, and forget those that can never be."""
+        """Record a final checkpoint, mark its chain as final and delete the conflicting blocks."""
         with self._transaction() as db:
             db.execute("INSERT OR REPLACE INTO finals VALUES (?, ?)", (checkpoint.epoch, checkpoint.root))
             db.executemany("UPDATE blocks SET final = 1 WHERE root = ?", [(root,) for root in final])
@@ -200,7 +200,7 @@ class BlockStore:
                 )
 
     def begin_again(self, checkpoint: Checkpoint | None) -> None:
-        """Take back the finality of everything above a checkpoint; of everything if there is none."""
+        """Mark the blocks above a checkpoint as not final, or all blocks if the checkpoint is `None`."""
         with self._transaction() as db:
             height = 0
             if checkpoint is not None:
@@ -210,23 +210,23 @@ class BlockStore:
             db.execute("DELETE FROM finals WHERE epoch > ?", (checkpoint.epoch if checkpoint else -1,))
 
     def put_verdict(self, receipt: Hash32, is_right: bool, slot: int) -> None:
-        """Remember what running a receipt's unit again has shown."""
+        """Store whether re-execution confirmed a receipt."""
         with self._transaction() as db:
             db.execute("INSERT OR REPLACE INTO verdicts VALUES (?, ?, ?)", (receipt, int(is_right), slot))
 
     def forget_verdicts(self, before_slot: int) -> None:
-        """Forget verdicts about blocks of slots before one."""
+        """Delete the verdicts on blocks before a slot."""
         with self._transaction() as db:
             db.execute("DELETE FROM verdicts WHERE slot < ?", (before_slot,))
 
     # ------------------------------------------------------------ reading
 
     def block(self, root: Hash32) -> StoredBlock | None:
-        """Return where a block stands."""
+        """Look up a block by its root."""
         return self._one("WHERE root = ?", root)
 
     def by_payload(self, payload_hash: Hash32) -> StoredBlock | None:
-        """Return where the block with a payload stands."""
+        """Look up a block by its payload hash."""
         return self._one("WHERE payload = ?", payload_hash)
 
     def final_checkpoints(self) -> Iterator[Checkpoint]:
@@ -243,11 +243,11 @@ class BlockStore:
             yield Checkpoint(row[0], Hash32(row[1]))
 
     def last_final_before(self, slot: int) -> StoredBlock | None:
-        """Return the last final block of a slot before one; `None` if that is genesis."""
+        """Return the last final block before a slot, or `None` if that block is genesis."""
         return self._one("WHERE final = 1 AND slot < ? ORDER BY slot DESC", slot)
 
     def not_final(self) -> Iterator[StoredBlock]:
-        """Return what may become final, parents first, as it is when its turn comes."""
+        """Yield the blocks that are not final, parents first. Reads page by page and sees later writes."""
         slot, root = -1, Hash32(b"")
         where = "WHERE final = 0 AND (slot, root) > (?, ?) ORDER BY slot, root LIMIT ?"
         while part := self._many(where, (slot, root, RANGE_MAX)):
@@ -255,7 +255,7 @@ class BlockStore:
             slot, root = part[-1].slot, part[-1].root
 
     def final_range(self, first_height: int, count: int) -> list[StoredBlock]:
-        """Return final blocks from a height on, in order."""
+        """Return up to ``count`` final blocks (at most `RANGE_MAX`) in order, starting at a height."""
         if first_height >= _INTEGER_END:
             return []
         return self._many(
@@ -263,18 +263,18 @@ class BlockStore:
         )
 
     def body(self, root: Hash32) -> BlockBody | None:
-        """Return a block as it is sent."""
+        """Return a block's encoding and input, or `None` if the block is unknown."""
         with self._lock:
             row = self._db.execute("SELECT block, input FROM bodies WHERE root = ?", (root,)).fetchone()
         return None if row is None else BlockBody(*row)
 
     def verdict(self, receipt: Hash32) -> bool | None:
-        """Return what is remembered about a receipt's unit."""
+        """Return whether re-execution confirmed a receipt, or `None` if no verdict is stored."""
         with self._lock:
             row = self._db.execute("SELECT is_right FROM verdicts WHERE receipt = ?", (receipt,)).fetchone()
         return None if row is None else bool(row[0])
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
     def _one(self, where: str, *arguments: object) -> StoredBlock | None:
         found = self._many(f"{where} LIMIT 1", arguments)

@@ -1,4 +1,4 @@
-"""The blocks that may still matter: the final one and what descends from it, each with the state after it."""
+"""The in-memory tree of the final block and its descendants, each with its post-state."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ VIEWS_MAX: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class KnownBlock:
-    """A block that has been executed.
+    """An executed block.
 
     Attributes
     ----------
     node
-        What fork choice knows of it.
+        The block's entry for fork choice.
     state
-        What consensus carries on from it.
+        The consensus state after the block.
     proposer
-        Who made it; zero for genesis.
+        The proposer's address; zero for genesis.
     certificate
-        What it shows of its proposer's work.
+        The work certificate; `None` for genesis, or if the draw selected the proposer's grant.
     """
 
     node: BlockNode
@@ -61,24 +61,24 @@ class KnownBlock:
 
     @property
     def payload_hash(self) -> Hash32:
-        """The engine's name for it."""
+        """The payload hash, which identifies the block in the engine."""
         return self.state.payload.block_hash
 
 
 class BlockView:
-    """A known block as the parent of others: `noria.consensus.validity.ParentView` on the engine's state."""
+    """Implements `noria.consensus.validity.ParentView` on the engine's state after a known block."""
 
     def __init__(self, tree: BlockTree, known: KnownBlock, state: ContractView) -> None:
         self._tree, self._known, self._state = tree, known, state
 
     @property
     def block(self) -> BlockState:
-        """Return what consensus carries on from it."""
+        """The consensus state after the block."""
         return self._known.state
 
     @property
     def state(self) -> ContractView:
-        """Return the contracts' state after it."""
+        """The system contracts' state after the block."""
         return self._state
 
     def snapshot(self, epoch: int) -> Snapshot | None:
@@ -87,20 +87,20 @@ class BlockView:
 
 
 class BlockTree:
-    """Known blocks by root. The event loop changes it; any thread may read through its views.
+    """Known blocks by root. Only the chain changes the tree; any thread may read through its views.
 
     Parameters
     ----------
     rules
-        The chain's.
+        Supplies the genesis root and the parameters.
     grants
-        Genesis weights.
+        The genesis grant of each miner, in fuel.
     genesis
-        The genesis payload's header.
+        Header of the genesis payload.
     store
-        Where older blocks are.
+        Supplies the blocks below the final block.
     contracts
-        Makes the view of the state after a payload.
+        Returns a view of the contracts' state for a payload hash.
 
     Attributes
     ----------
@@ -128,23 +128,23 @@ class BlockTree:
         self._snapshots: OrderedDict[tuple[Hash32, int], Snapshot] = OrderedDict()
 
     def __contains__(self, root: Hash32) -> bool:
-        """Tell whether a block is here."""
+        """Return whether a block is in the tree."""
         return root in self._blocks
 
     def __len__(self) -> int:
-        """Return how many blocks are here."""
+        """Return the number of blocks."""
         return len(self._blocks)
 
     def __iter__(self) -> Iterator[KnownBlock]:
-        """Iterate over the blocks that are here."""
+        """Iterate over the blocks. The tree may change during the iteration."""
         return iter(list(self._blocks.values()))
 
     def get(self, root: Hash32) -> KnownBlock | None:
-        """Return a block that is here."""
+        """Return a block, or `None` if it is not in the tree."""
         return self._blocks.get(root)
 
     def view(self, root: Hash32) -> BlockView | None:
-        """Return a block as a parent, `None` if it is not here."""
+        """Return a view of a block's post-state, or `None` if the block is not in the tree."""
         known = self._blocks.get(root)
         if known is None:
             return None
@@ -157,7 +157,7 @@ class BlockTree:
         return view
 
     def add(self, block: Block, state: BlockState) -> KnownBlock:
-        """Add an executed block whose parent is here."""
+        """Add an executed block whose parent is in the tree."""
         header = block.header
         node = BlockNode(
             root=state.root,
@@ -174,16 +174,16 @@ class BlockTree:
         return known
 
     def take_back(self, roots: Iterable[Hash32]) -> None:
-        """Forget blocks that were just added, because they could not be stored."""
+        """Remove newly added blocks after the store failed to write them."""
         for root in roots:
             self._blocks.pop(root, None)
             self.nodes.pop(root, None)
             self._views.pop(root, None)
 
     def restore(self, block: Block, stored: StoredBlock, payload: PayloadHeader) -> KnownBlock:
-        """Add a block from the store: what consensus carries on is read from the contracts.
+        """Add a stored block, reading its consensus state from the contracts.
 
-        Blocks come in order, the final one first.
+        Restore the final block first, and parents before their children.
         """
         view = self._contracts(stored.payload)
         empty = FinalityState(self.final, self.final)
@@ -199,28 +199,28 @@ class BlockTree:
         return known
 
     def begin_at(self, final: Checkpoint) -> None:
-        """Let the tree begin at a final block that has been restored."""
+        """Make a restored final block the root of the tree."""
         if final.root != self.genesis.root:
             del self._blocks[self.genesis.root], self.nodes[self.genesis.root]
         self.final = final
 
     def dropped_by(self, final: Checkpoint) -> list[Hash32]:
-        """Return the blocks that will never be final once a checkpoint is."""
+        """Return the blocks that conflict with a final checkpoint."""
         stay = self._descendants(final.root) | {node.root for node in ancestors(self.nodes, final.root)}
         return [root for root in self._blocks if root not in stay]
 
     def finalise(self, final: Checkpoint) -> None:
-        """Move the final checkpoint; forget what is below it and what does not descend from it."""
+        """Advance the final checkpoint and keep only its block and that block's descendants."""
         stay = self._descendants(final.root)
         for root in [root for root in self._blocks if root not in stay]:
             del self._blocks[root]
             self._views.pop(root, None)
-        # Threads walk the old mapping to its end.
+        # Replace the mapping, because other threads may still be walking the old one.
         self.nodes = {root: known.node for root, known in self._blocks.items()}
         self.final = final
 
     def _descendants(self, root: Hash32) -> set[Hash32]:
-        """Return a block and what descends from it, in one pass over all."""
+        """Return a block and its descendants, in one pass over the tree."""
         found = {root}
         for node in sorted(self.nodes.values(), key=lambda node: node.height):
             if node.parent_root in found:
@@ -228,9 +228,9 @@ class BlockTree:
         return found
 
     def snapshot(self, root: Hash32, epoch: int) -> Snapshot | None:
-        """Return an epoch's snapshot on the chain that ends in a block (protocol 4.3).
+        """Return an epoch's snapshot on the chain that ends at ``root`` (protocol 4.3).
 
-        `None` where the chain has not come as far as the snapshot's block.
+        Return `None` if the snapshot's source block is not available on that chain.
         """
         where = self._snapshot_payload(root, epoch)
         if where is None:
@@ -251,7 +251,7 @@ class BlockTree:
         return snapshot
 
     def _snapshot_payload(self, root: Hash32, epoch: int) -> Hash32 | None:
-        """Return the payload after which an epoch's snapshot is taken."""
+        """Return the hash of the payload whose post-state defines an epoch's snapshot."""
         parameters = self._rules.parameters
         if epoch <= 1:
             return self.genesis.payload_hash
@@ -263,6 +263,6 @@ class BlockTree:
             return known.payload_hash
         if root not in self._blocks:
             return None
-        # It lies below the final block, where there is only one chain.
+        # The source block is below the final block, where the chain has no forks.
         stored = self._store.last_final_before(first_slot(parameters, epoch - 1))
         return self.genesis.payload_hash if stored is None else stored.payload

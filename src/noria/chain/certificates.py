@@ -1,4 +1,4 @@
-"""Checking certificates: running their units again, off the critical path (protocol 4.5)."""
+"""Re-execution of the units in work certificates, off the critical path (protocol 4.5)."""
 
 from __future__ import annotations
 
@@ -25,10 +25,12 @@ from noria.work.ids import blob_id
 from noria.work.workers import InvalidProgram, Outcome, PoolClosed, ProgramMissing, QueueFull
 
 WAITING_MAX: Final = 1024
-"""Certificates that wait, and as many others that an alarm may bring forward. Where more wait, the lowest in
-priority is put aside."""
+"""Maximum number of queued checks, and separately of skipped checks that an alarm can still request.
+
+If the queue overflows, the checker skips the check with the lowest priority.
+"""
 INPUT_BYTES_MAX: Final = 64 << 20
-"""Of their inputs, of those and of these."""
+"""Maximum total input size of the queued checks, and separately of the skipped checks."""
 STATES_MAX: Final = 65_536
 PAUSE_SECONDS_MIN: Final = 0.001
 _BLOCK, _ALARM = 0, 1
@@ -40,35 +42,35 @@ _log = structlog.get_logger(__name__)
 
 
 class CheckState(Enum):
-    """What is known about a block's certificate."""
+    """The state of this node's check of a block's certificate."""
 
     EMPTY = "empty"
-    """The draw fell on a grant: there is nothing to run."""
+    """The draw selected the proposer's grant, so the block has no unit to run."""
     NOT_DRAWN = "not drawn"
-    """This node has not looked at it; others do."""
+    """This node did not sample the certificate and relies on other nodes."""
     WAITING = "waiting"
     CHECKING = "checking"
     SUSPECT = "doubted"
-    """This machine has found another result, which a second engine has not confirmed yet."""
+    """Re-execution gave a different result, and the second engine has not confirmed it yet."""
     RIGHT = "right"
     REFUTED = "refuted"
     UNDECIDED = "undecided"
-    """This machine could not tell. An alarm lets it try again."""
+    """This machine could not reach a verdict. An alarm triggers another attempt."""
 
 
 PENDING: Final = (CheckState.WAITING, CheckState.CHECKING, CheckState.SUSPECT)
-"""What will be settled, unless the block is forgotten or more urgent checks take its place."""
+"""States of a check that will finish, unless its block is pruned or more urgent checks displace it."""
 
 
 class Verdicts(Protocol):
-    """What is remembered about receipts, whatever block shows them."""
+    """Stores verdicts by receipt, so that they apply to every block with that receipt."""
 
     def verdict(self, receipt: Hash32) -> bool | None:
-        """Return whether a receipt is right, `None` if that is not known."""
+        """Return whether a receipt is correct, or `None` if no verdict is stored."""
         ...
 
     def put_verdict(self, receipt: Hash32, is_right: bool, slot: int) -> None:
-        """Remember it."""
+        """Store the verdict on a receipt from a block of ``slot``."""
         ...
 
 
@@ -83,22 +85,22 @@ class _Check:
 
 
 class CertificateChecker:
-    """Runs the units of certificates again, one at a time, within a share of one core.
+    """Re-executes the units of certificates, one at a time, within a share of one core.
 
     Parameters
     ----------
     runner
-        Runs units.
+        Runs a unit on the first or the second engine.
     verdicts
-        Remembers what came of it.
+        Stores the verdict of each check.
     parameters
-        The chain's, with ``VERIFY_SHARE``; alarms may take as much again.
-    settled
-        Called with a block's root when its state has become `RIGHT`, `REFUTED` or `UNDECIDED`.
-    doubted
-        Called with a block's root when it has become `SUSPECT`; `settled` follows.
+        Supplies ``VERIFY_SHARE``. Alarms have a second budget of the same size.
+    on_checked
+        Called with a block's root and state when the state becomes `RIGHT`, `REFUTED` or `UNDECIDED`.
+    on_suspect
+        Called with a block's root when its state becomes `SUSPECT`. A call of ``on_checked`` follows.
     draw
-        A private random number from 0 to 1, exclusive.
+        Returns a private random number in [0, 1), used to sample certificates.
     """
 
     def __init__(
@@ -123,20 +125,20 @@ class CertificateChecker:
         self._budgets: dict[int, VerifyBudget] = {}
 
     def state(self, root: Hash32) -> CheckState | None:
-        """Return what is known about a block's certificate; `None` for a block that is not known here."""
+        """Return the state of a block's check, or `None` if the checker has no record of the block."""
         return self._states.get(root)
 
     def counts(self) -> dict[CheckState, int]:
-        """Return how many blocks are in each state, of those that are remembered."""
+        """Return the number of tracked blocks in each state."""
         return dict(Counter(self._states.values()))
 
     @property
     def unchecked(self) -> frozenset[Hash32]:
-        """Blocks whose certificates are to be checked and have not been."""
+        """The roots of the blocks with a pending check."""
         return frozenset(root for root, state in self._states.items() if state in PENDING)
 
     def submit(self, root: Hash32, slot: int, certificate: Certificate | None, input: bytes | None) -> None:
-        """Take note of a block's certificate, and check it if it is drawn."""
+        """Register a block's certificate and queue a check if sampling selects it."""
         if root in self._states:
             return
         if certificate is None:
@@ -154,7 +156,7 @@ class CertificateChecker:
             self._put_aside(check, CheckState.NOT_DRAWN)
 
     def hurry(self, root: Hash32) -> None:
-        """Check a block's certificate before others, whether it was drawn or not: there is an alarm."""
+        """Move a block's check to the front after an alarm, even if sampling skipped it."""
         check = self._take(root)
         if check is None:
             check = next((check for check in self._heap if check.root == root), None)
@@ -166,7 +168,7 @@ class CertificateChecker:
         self._enqueue(check)
 
     def forget(self, roots: list[Hash32]) -> None:
-        """Forget blocks that no longer matter; what waits for them is not run."""
+        """Cancel the queued and skipped checks of pruned blocks."""
         gone = set(roots)
         self._heap = [check for check in self._heap if check.root not in gone]
         heapq.heapify(self._heap)
@@ -176,7 +178,7 @@ class CertificateChecker:
                 self._states[root] = CheckState.NOT_DRAWN
 
     async def run(self) -> None:
-        """Check what waits, until cancelled."""
+        """Run queued checks until cancelled."""
         while True:
             while not self._heap:
                 self._wake.clear()
@@ -184,10 +186,10 @@ class CertificateChecker:
             budget = self._budget(self._heap[0].urgency)
             pause = budget.seconds_until_free(self._now())
             if pause > 0:
-                # Something more urgent may come meanwhile, with a budget of its own.
+                # Wake up early for an alarm, which has its own budget.
                 self._wake.clear()
                 try:
-                    # A rest that rounding leaves is no time at all for the clock.
+                    # A rounding remainder can be too short to advance the clock.
                     async with asyncio.timeout(max(pause, PAUSE_SECONDS_MIN)):
                         await self._wake.wait()
                 except TimeoutError:
@@ -198,7 +200,7 @@ class CertificateChecker:
             try:
                 state = await self._check(check)
             except Exception as error:
-                # A full disk, for example: other checks go on.
+                # A failure such as a full disk must not stop the other checks.
                 _log.exception("certificate_not_checked", block=check.root.hex(), error=repr(error))
                 state = CheckState.UNDECIDED
             if state is CheckState.UNDECIDED:
@@ -227,7 +229,7 @@ class CertificateChecker:
             try:
                 again = await self._runner.confirm(certificate.program, check.input, certificate.fuel_limit)
             finally:
-                # Without its fuel: how fast the second engine is says nothing about the first.
+                # Report no fuel: the second engine's speed must not affect the estimate for the first.
                 self._budget(check.urgency).spent(0, self._now() - begun, self._now())
         except (
             MachineFailure, CacheFailure, ProgramMissing, InvalidProgram, QueueFull, PoolClosed,
@@ -258,7 +260,7 @@ class CertificateChecker:
         self._wake.set()
 
     def _put_aside(self, check: _Check, state: CheckState) -> None:
-        """Leave a check undone until there is an alarm."""
+        """Skip a check, but keep its input in case an alarm requests it."""
         self._set(check.root, state)
         self._take(check.root)
         self._known[check.root] = check
@@ -269,7 +271,7 @@ class CertificateChecker:
             self._take(next(iter(self._known)))
 
     def _take(self, root: Hash32) -> _Check | None:
-        """Return a check that was put aside, which is there no more."""
+        """Remove and return a skipped check."""
         check = self._known.pop(root, None)
         self._known_bytes -= 0 if check is None else len(check.input)
         return check
@@ -294,12 +296,12 @@ class CertificateChecker:
 
 
 def receipt_id(certificate: Certificate) -> Hash32:
-    """Return the name under which a receipt's verdict is remembered."""
+    """Return the key under which the verdict on a certificate's receipt is stored."""
     return certificate.proof.receipt.leaf().hash
 
 
 def refutation(certificate: Certificate, outcome: Outcome) -> CertificateRefuted | None:
-    """Return how an outcome refutes a certificate, `None` if it does not."""
+    """Return the mismatch between an outcome and a certificate, or `None` if they agree."""
     try:
         check_result(certificate, status=outcome.status, output_id=blob_id(outcome.output), fuel=outcome.fuel)
     except CertificateRefuted as refuted:
@@ -308,9 +310,9 @@ def refutation(certificate: Certificate, outcome: Outcome) -> CertificateRefuted
 
 
 def confirms(certificate: Certificate, outcome: Outcome, again: Outcome) -> bool:
-    """Tell whether a second engine confirms the outcome that has refuted a certificate.
+    """Return whether the second engine confirms an outcome that contradicts a certificate.
 
-    If it does not, it is this machine that computes wrongly, and nobody is accused.
+    If it does not, this machine is faulty and must not accuse the proposer.
     """
     return refutation(certificate, again) is not None and _result(again) == _result(outcome)
 

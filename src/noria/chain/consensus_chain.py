@@ -1,8 +1,9 @@
-"""A chain of drawn blocks: what comes is checked, executed and stored; one of what is stored is the head.
+"""The consensus chain: fork choice and finality on top of the execution chain (protocol 4).
 
-Protocol 4. All methods belong to one event loop. Blocks are imported one at a time; what takes long runs in
-threads. Votes, evidence and alarms are in `noria.chain.operation_pool`, what a miner does in
-`noria.chain.validator_duties`.
+Blocks enter through `noria.chain.block_intake`. `noria.chain.operation_pool` handles votes, evidence and
+alarms, and `noria.chain.validator_duties` votes and proposes.
+
+The chain belongs to one event loop. It imports one block or segment at a time and runs slow steps in threads.
 """
 
 from __future__ import annotations
@@ -40,11 +41,11 @@ from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
 
 INVALID_MAX: Final = 4096
-"""Roots that are remembered as invalid."""
+"""Maximum number of cached invalid roots, and separately of tracked (proposer, slot) pairs."""
 COPIES_FORWARDED: Final = 2
-"""Different blocks of one proposer for one slot that are passed on (protocol 4.6)."""
+"""Maximum number of different blocks forwarded per proposer and slot (protocol 4.6)."""
 COPIES_TAKEN: Final = 16
-"""The same, where others wait for them. More come by range, if they are on a peer's chain."""
+"""The higher limit for blocks whose children are waiting. Range sync can import more from a peer's chain."""
 CHECKS_AT_ONCE: Final = 4
 
 T = TypeVar("T")
@@ -53,61 +54,65 @@ _log = structlog.get_logger(__name__)
 
 
 class Listener(Protocol):
-    """What else wants to hear of blocks, in the order of import: `OperationPool`."""
+    """Receives chain events in import order. `OperationPool` is the main listener."""
 
     def forwardable(self, block: Block) -> None:
-        """Take note of a block that has passed the checks before forwarding."""
+        """Handle a block that has passed the checks before forwarding."""
         ...
 
     def imported(self, block: Block, known: KnownBlock) -> None:
-        """Take note of an imported block."""
+        """Handle an imported block."""
         ...
 
     def certificate_checked(self, root: Hash32, state: CheckState) -> None:
-        """Take note of what came of a certificate's check."""
+        """Handle the result of a certificate check."""
         ...
 
     def finalised(self, final: KnownBlock) -> None:
-        """Take note that a block is final."""
+        """Handle a new final block."""
         ...
 
 
 @dataclass(slots=True)
 class _Watched:
-    """Who waits for what becomes of an arrival."""
+    """The futures that callers await for one block: the forwarding decision and the import result."""
 
     judged: asyncio.Future[ValidationOutcome]
     done: asyncio.Future[ValidationOutcome]
 
 
 class ConsensusChain:
-    """The chain of one node. Made by `noria.chain.recovery.open_chain`.
+    """A node's consensus chain. Create it with `noria.chain.recovery.open_chain`.
 
     Parameters
     ----------
-    rules, tree, store, execution, clock
-        The chain's, open; the service closes none of them.
+    rules, clock
+        The consensus rules and the source of the current slot.
+    tree, store
+        The known blocks, in memory and on disk. The caller closes the store.
+    execution
+        The running execution chain, which follows this chain's head. The caller stops it.
     runner
-        Runs units of certificates again.
+        Re-executes the units of work certificates.
     draw
-        A private random number from 0 to 1, for what is checked.
+        Returns a private random number in [0, 1), used to sample certificates.
 
     Attributes
     ----------
     head
-        The head, as consensus sees it.
+        The block that fork choice selected.
     refuted
-        Blocks whose certificates were found to be lies and that are not final.
-    doubted
-        Blocks of which a second engine is to say whether they are: not built on meanwhile.
+        Roots of non-final blocks whose certificates both engines have refuted.
+    suspect
+        Roots of blocks that await the second engine's verdict. The node does not build on them.
     events
-        Subscriptions.
+        Publishes changes of the head and of finality.
     lock
-        Held by whoever changes the chain.
+        Guards every change of the chain. Acquire it before the execution chain's lock, never after.
     restored
-        Blocks from the store that listeners have not heard of, until the start.
-    wanted
-        Called with the root of a block that is missing, and who may have it.
+        Blocks loaded from the store, which `start` replays to the listeners.
+    request_missing_block
+        Called with the root of a missing block and a peer that may have it.
     """
 
     def __init__(
@@ -154,7 +159,7 @@ class ConsensusChain:
         self._told = NewFinality(tree.final, tree.final)
         self.restored: list[KnownBlock] = []
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ life cycle
 
     @property
     def running(self) -> bool:
@@ -162,10 +167,10 @@ class ConsensusChain:
         return not self._stopped
 
     async def start(self) -> None:
-        """Choose the head among what is known, and begin to work."""
+        """Replay restored blocks to the listeners, choose the head and start the background tasks."""
         restored, self.restored = self.restored, []
         for known in restored:
-            # One by one: where nothing has become final for long, they are too many for the memory.
+            # Load one body at a time: after a long period without finality they may not all fit in memory.
             body = await self.importer.thread(self.store.body, known.root)
             assert body is not None
             block = decode_block(body.block)
@@ -180,7 +185,7 @@ class ConsensusChain:
         self.spawn(self._tick())
 
     async def stop(self) -> None:
-        """Finish the import that is under way and stop."""
+        """Finish the current import and stop."""
         if self._stopped:
             return
         self._stopped = True
@@ -202,19 +207,19 @@ class ConsensusChain:
         await self.stop()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run something until it ends or the chain stops."""
+        """Run a background task that is cancelled when the chain stops."""
         return self._tasks.spawn(work)
 
-    # ------------------------------------------------------------ reading
+    # ------------------------------------------------------------ queries
 
     @property
     def slot(self) -> int:
-        """The slot that it is now."""
+        """The current slot by the clock."""
         return self.clock.slot()
 
     @property
     def status(self) -> ChainStatus:
-        """Where the chain stands."""
+        """The current slot, head and checkpoints."""
         slot = self.slot
         return ChainStatus(
             slot=slot,
@@ -228,35 +233,35 @@ class ConsensusChain:
         )
 
     def payload_at(self, tag: str) -> PayloadHeader:
-        """Return the payload that a tag names: ``"latest"``, ``"safe"`` (justified) or ``"finalized"``."""
+        """Return the payload header for ``"latest"``, ``"safe"`` (justified) or ``"finalized"``."""
         roots = {
             "latest": self.head.root,
             "safe": self.head.node.justified.root,
             "finalized": self.tree.final.root,
         }
-        # What is justified may be final already, and older than the tree.
+        # The justified block may be below the final block and so no longer in the tree.
         known = self.tree.get(roots[tag]) or self.tree.get(self.tree.final.root) or self.tree.genesis
         header = self.execution.engine.header(known.payload_hash)
         assert header is not None
         return header
 
     def knows(self, root: Hash32) -> bool:
-        """Tell whether a block is stored, or waits."""
+        """Return whether a block is stored or queued."""
         return root in self.tree or self._queue.has(root) or self.store.block(root) is not None
 
     def block_by_root(self, root: Hash32) -> BlockBody | None:
-        """Return a stored block as it is sent. Reads the disk."""
+        """Return a stored block's encoding and input. Reads the disk."""
         return self.store.body(root)
 
     def root_of(self, payload_hash: Hash32) -> Hash32 | None:
-        """Return the root of the block with a payload. Reads the disk."""
+        """Return the root of the block that contains a payload. Reads the disk."""
         if payload_hash == self.tree.genesis.payload_hash:
             return self.tree.genesis.root
         stored = self.store.by_payload(payload_hash)
         return None if stored is None else stored.root
 
     def certificate_state(self, root: Hash32) -> CheckState | None:
-        """Return what is known about a block's certificate; `None` for an unknown block. Reads the disk."""
+        """Return the state of a block's certificate check, or `None` for an unknown block. Reads the disk."""
         state = self.checker.state(root)
         if state is not None:
             return state
@@ -270,11 +275,11 @@ class ConsensusChain:
         return {True: CheckState.RIGHT, False: CheckState.REFUTED, None: CheckState.NOT_DRAWN}[is_right]
 
     def snapshot(self, epoch: int) -> Snapshot | None:
-        """Return an epoch's snapshot on the head's chain: who may win and vote. Reads contracts."""
+        """Return an epoch's snapshot of miners and weights on the canonical chain. Reads contracts."""
         return self.tree.snapshot(self.head.root, epoch)
 
     def blocks_by_height(self, first: int, count: int) -> list[Hash32]:
-        """Return the roots of the head's chain from a height on. Reads the disk."""
+        """Return up to ``count`` canonical roots, starting at height ``first``. Reads the disk."""
         found = [block.root for block in self.store.final_range(first, count)]
         if len(found) < count:
             above = [node.root for node in ancestors(self.tree.nodes, self.head.root) if node.height >= first]
@@ -284,10 +289,10 @@ class ConsensusChain:
             ]
         return found[:count]
 
-    # ------------------------------------------------------------ blocks that come
+    # ------------------------------------------------------------ incoming blocks
 
     async def process_gossip_block(self, data: bytes, source: str = "") -> ValidationOutcome:
-        """Take a block that came by gossip; return whether it may be passed on, as soon as that is known."""
+        """Process a gossip block. Return as soon as the forwarding decision is known; import continues."""
         arrival = self.decode_block(data, source)
         if not isinstance(arrival, ReceivedBlock):
             return arrival
@@ -296,23 +301,23 @@ class ConsensusChain:
         return await asyncio.shield(self._take(arrival).judged)
 
     async def import_block(self, data: bytes, source: str = "") -> ValidationOutcome:
-        """Take a block that was asked for; return what has become of it."""
+        """Decode and import a requested block, and return the outcome."""
         arrival = self.decode_block(data, source)
         if not isinstance(arrival, ReceivedBlock):
             return arrival
         return await self.import_received(arrival)
 
     async def import_received(self, arrival: ReceivedBlock) -> ValidationOutcome:
-        """Take a block that was asked for and has been read; return what has become of it."""
+        """Import a requested block that is already decoded, and return the outcome."""
         return await asyncio.shield(self._take(arrival).done)
 
     async def import_segment(self, ancestors: Sequence[ReceivedBlock]) -> int:
-        """Take blocks that were asked for and of which each is the next one's parent, all at once.
+        """Import consecutive blocks and update the head once.
 
         Returns
         -------
         int
-            How many are taken; what is wrong with the next one `import_received` tells.
+            The number of blocks imported. Pass the next block to `import_received` to learn why it failed.
         """
         async with self.lock:
             if self._stopped:
@@ -329,11 +334,11 @@ class ConsensusChain:
         return len(done)
 
     def batch_verifier(self) -> BatchVerifier:
-        """Return what checks signatures of a line of blocks while it is imported."""
+        """Return a verifier that fills this chain's signature cache ahead of import."""
         return BatchVerifier(self.rules, self.tree, self._known_signatures, self.importer.thread)
 
     def decode_block(self, data: bytes, source: str) -> ReceivedBlock | Rejected:
-        """Read a block as it came with its input."""
+        """Decode a message that contains a block and its input."""
         try:
             sent: SentBlock = decode_sent_block(data, self.rules.parameters)
             block = decode_block(sent.block)
@@ -377,7 +382,7 @@ class ConsensusChain:
         return self._queue.waits(arrival)
 
     async def _examine(self, arrival: ReceivedBlock) -> ValidationOutcome | None:
-        """Run the checks before forwarding; `None` where the arrival waits for something."""
+        """Run the checks before forwarding. Return `None` if the block was queued for later."""
         root, parent = arrival.root, arrival.block.header.parent_root
         if root in self.tree:
             return AlreadyKnown()
@@ -449,7 +454,7 @@ class ConsensusChain:
         return finding
 
     def _remember(self, root: Hash32, reason: str) -> None:
-        """Remember that a root is invalid; what waits below it is so too."""
+        """Cache a root as invalid and reject its queued copies and descendants."""
         self._invalid[root] = reason
         while len(self._invalid) > INVALID_MAX:
             self._invalid.popitem(last=False)
@@ -482,7 +487,7 @@ class ConsensusChain:
         return Accepted()
 
     async def adopt(self, block: Block, known: KnownBlock, input: bytes | None) -> None:
-        """Follow a block that has been stored. Only while holding `lock`."""
+        """Announce a stored block, update the head and resume its children. The caller must hold `lock`."""
         self._imported(block, known, input)
         await self.update_head()
         self._wake(known)
@@ -493,21 +498,21 @@ class ConsensusChain:
         self.checker.submit(known.root, known.node.slot, block.certificate, input)
 
     def _wake(self, known: KnownBlock) -> None:
-        """Go on with what has waited for a block."""
+        """Resolve the queued copies of an imported block and resume its queued children."""
         for copy in self._queue.copies(known.root):
             self._conclude(copy, AlreadyKnown())
         for child in self._queue.children(known.root):
             self._begin(child)
 
     async def update_head(self) -> None:
-        """Finalise and choose the head anew. Only while holding `lock`."""
+        """Advance finality and run fork choice. The caller must hold `lock`."""
         await self.finalise()
         self._followed_epoch = epoch_of(self.rules.parameters, self.slot)
         root = choose_head(self.tree.nodes, self.tree.final, self._followed_epoch, self.refuted, self.suspect)
         new, old = self.tree.get(root), self.head
         assert new is not None
-        # Also where the head stays: execution follows a block as soon as it is stored, also a refuted one, on
-        # which nothing is to be built.
+        # Switch even if the head is unchanged. The execution chain follows a block as soon as it stores it,
+        # even a refuted block that the node must not build on.
         await self.execution.switch_to(new.payload_hash)
         if root == old.root:
             self._tell_finality()
@@ -528,7 +533,7 @@ class ConsensusChain:
             self.events.finality.publish(found)
 
     async def finalise(self) -> None:
-        """Move the final checkpoint as far as it goes. Only while holding `lock`, or before the start."""
+        """Advance the final checkpoint and prune. Once the chain has started, the caller must hold `lock`."""
         final = final_checkpoint(self.tree.nodes, self.tree.final)
         if final == self.tree.final:
             return
@@ -605,7 +610,7 @@ class ConsensusChain:
             for arrival in self._queue.expire(self._now(), self._final_slot):
                 self._conclude(arrival, Ignored("it waited too long"))
             if epoch_of(self.rules.parameters, slot) != self._followed_epoch:
-                # What another chain knows may be old enough now.
+                # Another branch's justification may now be old enough to change the head (protocol 4.7).
                 self._follow_soon()
 
     @staticmethod

@@ -1,4 +1,4 @@
-"""What consensus asks of a block's state, answered from the system contracts (protocol 4.1)."""
+"""Reads the state that consensus needs from the system contracts (protocol 4.1)."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from noria.primitives.types import Address, Hash32
 from noria.work.batches import BatchCommitment
 
 PositionsOf = Callable[[int, int], int]
-"""(epoch of a snapshot, registry indices as bits) to rows of that snapshot as bits."""
+"""Maps a snapshot's epoch and a bitfield of registry indices to a bitfield of that snapshot's rows."""
 
 
 @final
 class ContractView:
-    """The state after one block as `noria.consensus.state.StateView`.
+    """Implements `noria.consensus.state.StateView` for the state after one block.
 
-    It may be used by several threads at once; what has been read is kept.
+    The view is thread-safe and caches its reads.
 
     Parameters
     ----------
     contracts
-        The state after the block.
+        The system contracts' state after the block.
     genesis_root
-        The chain's; credited batches carry it.
+        The chain identifier in ordinary credited batches.
     origin
-        What batches of genesis work carry instead.
+        The chain identifier in batches of genesis work.
     """
 
     def __init__(self, contracts: ConsensusState, genesis_root: Hash32, origin: Hash32) -> None:
@@ -39,7 +39,7 @@ class ContractView:
         self._genesis_root = genesis_root
         self._origin = origin
 
-    # ------------------------------------------------------------ the seam of consensus
+    # ------------------------------------------------------------ StateView
 
     def miners(self) -> Iterable[MinerRecord]:
         """Return every registered miner (protocol 5.1)."""
@@ -48,15 +48,15 @@ class ContractView:
     def miner(self, miner: Address) -> MinerRecord | None:
         """Return one registered miner (protocol 5.1).
 
-        Its sign of life is that of its registration or last `wake`: who asks for one miner wants to know what
-        it may do now, and reading all votes for that would cost more than everything else about a block.
-        `miners`, from which snapshots are taken, counts votes too.
+        Its `sign_of_life_epoch` covers only its registration and its last `wake` call. Reading all votes
+        would dominate the cost of a block, and only snapshots need them. Snapshots use `miners`, which does
+        count votes.
         """
         found = self.contracts.miners.get(miner)
         return None if found is None else _record(found, found.life_epoch)
 
     def credits(self, miner: Address) -> Sequence[CreditEntry]:
-        """Return a miner's ledger, read as it is looked at (protocol 4.3)."""
+        """Return a miner's credit ledger, which loads entries on access (protocol 4.3)."""
         return _Credits(self.contracts, miner, self.contracts.credits(miner))
 
     def commitment(self, miner: Address, batch_root: Hash32) -> BatchCommitment | None:
@@ -77,11 +77,11 @@ class ContractView:
         )
 
     def voting_epochs_since(self, miner: Address, epoch: int) -> int:
-        """Return in how many epochs after one a miner was in the voting set (protocol 4.3)."""
+        """Return the number of epochs after ``epoch`` with the miner in the voting set (protocol 4.3)."""
         found = self.contracts.miners.get(miner)
         return 0 if found is None else self.contracts.voting_epochs_since(found, epoch)
 
-    # ------------------------------------------------------------ what is carried from block to block
+    # ------------------------------------------------------------ randomness and finality
 
     def randomness(self) -> Randomness:
         """Return the lottery's randomness after the block (protocol 4.4)."""
@@ -89,12 +89,12 @@ class ContractView:
         return Randomness(found.epoch, found.eta, found.running)
 
     def finality(self, positions: PositionsOf) -> FinalityState:
-        """Return what the chain has justified and finalised after the block (protocol 4.7).
+        """Return the checkpoints and open tallies after the block (protocol 4.7).
 
         Parameters
         ----------
         positions
-            Turns a set of registry indices into one of rows of an epoch's snapshot.
+            Converts registry indices to rows of an epoch's snapshot.
         """
         tallies = tuple(
             Tally(
@@ -133,7 +133,7 @@ def _checkpoint(found: CheckpointState) -> Checkpoint:
 
 
 class _Credits(Sequence[CreditEntry]):
-    """A ledger whose lines say whether the court has voided them."""
+    """A lazy credit ledger whose entries include whether the court has voided them."""
 
     def __init__(self, contracts: ConsensusState, miner: Address, lines: Sequence[CreditLine]) -> None:
         self._contracts = contracts

@@ -1,4 +1,4 @@
-"""What a chain of drawn blocks tells: its head as consensus sees it, what is justified and what is final."""
+"""Events of the consensus chain: changes of the head and of the justified and final checkpoints."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from noria.primitives.subscriptions import Subscription, Topic
 from noria.primitives.types import Hash32
 
 CAPACITY: Final = 1_024
-"""Events kept for a subscriber that does not read."""
+"""Default number of unread events buffered per subscriber."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewHead:
-    """The head has moved.
+    """The head has changed.
 
     Attributes
     ----------
     root, slot, height
-        The new head; height counts blocks since genesis.
+        The new head's position. The height counts blocks since genesis.
     payload_hash
-        The engine's name for it.
+        Hash of the new head's execution payload.
     depth
-        Blocks of the old head's chain that are not on the new one's: 0 unless the chain reorganised.
+        Number of blocks removed from the canonical chain; 0 unless the chain reorganised.
     """
 
     root: Hash32
@@ -36,14 +36,14 @@ class NewHead:
 
 @dataclass(frozen=True, slots=True)
 class NewFinality:
-    """Something has become justified or final on the head's chain."""
+    """The justified or the final checkpoint of the canonical chain has changed."""
 
     justified: Checkpoint
     finalised: Checkpoint
 
 
 class ConsensusEvents:
-    """Subscriptions to what happens on the chain."""
+    """The event topics of a consensus chain."""
 
     __slots__ = ("finality", "heads")
 
@@ -52,11 +52,11 @@ class ConsensusEvents:
         self.finality: Topic[NewFinality] = Topic()
 
     def subscribe_heads(self, capacity: int = CAPACITY) -> Subscription[NewHead]:
-        """Subscribe to every change of the head from now on."""
+        """Subscribe to future changes of the head."""
         return self.heads.subscribe(capacity)
 
     def subscribe_finality(self, capacity: int = CAPACITY) -> Subscription[NewFinality]:
-        """Subscribe to every change of justified and final checkpoint from now on."""
+        """Subscribe to future changes of the justified and final checkpoints."""
         return self.finality.subscribe(capacity)
 
     def close(self, reason: str = "chain-stopped") -> None:

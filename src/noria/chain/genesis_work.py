@@ -1,6 +1,6 @@
-"""Work that a chain begins with: units that are really run, their receipts, and what the specification says.
+"""Runs the units that give miners their initial credit, and builds their batches (protocol 4.3).
 
-Protocol 4.3. Receipts of genesis work carry the chain's origin, because the genesis root covers them.
+The genesis root covers these receipts, so they contain the chain's origin instead.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from noria.work.workers import ProgramSource, WorkerPool
 
 
 class UnusableWork(ValueError):
-    """Units that would carry no weight."""
+    """The units would carry no weight."""
 
 
 @dataclass(frozen=True, slots=True)
 class GenesisBatch:
-    """A batch of units that were run, as its miner keeps it.
+    """A batch of genesis work with the data that its miner must archive.
 
     Attributes
     ----------
     batch, units, inputs
-        The receipts and what is behind them, in their order.
+        The receipts, and the unit and input of each receipt in the same order.
     """
 
     batch: Batch
@@ -38,7 +38,7 @@ class GenesisBatch:
 
     @property
     def entry(self) -> GenesisWork:
-        """What the chain specification says of it."""
+        """The batch's entry in the chain specification."""
         c = self.batch.commitment
         return GenesisWork(
             miner=c.miner,
@@ -52,7 +52,7 @@ class GenesisBatch:
         )
 
     def keep(self, work: WorkArchive) -> None:
-        """Give it to its miner."""
+        """Store the batch in its miner's work archive."""
         work.keep(self.batch, self.units, [(data,) for data in self.inputs])
 
 
@@ -69,32 +69,31 @@ def run_genesis_work(
     k: int = 0,
     first_index: int = 0,
 ) -> GenesisBatch:
-    """Run units in the work engine and return the miner's batch of them.
+    """Run units and return their receipts as one miner's batch.
 
     Parameters
     ----------
     pool
-        Runs them.
+        The workers that run the units.
     program
-        Pinned by the chain's specification.
+        A program that the chain specification pins.
     inputs
-        Of the units, one after the other; different ones for each miner, for the same unit twice is worth
-        nothing to anybody.
+        One input per unit. Give each miner different inputs, because a repeated unit is not useful work.
     miner, origin
-        Whose receipts, of which chain: `noria.execution.spec.ChainSpec.origin`.
+        The miner and the chain that the receipts name. See `noria.execution.spec.ChainSpec.origin`.
     parameters
-        Bounds on what carries weight.
+        Supplies the fuel and input limits for units with weight.
     fuel_limit
-        Of each unit; as much as may carry weight if left out.
+        Fuel limit per unit. Defaults to ``unit_fuel_max``, the highest limit that carries weight.
     job, k, first_index
-        Where the receipts stand.
+        The job, the assignment index and the index of the first receipt.
 
     Raises
     ------
     UnusableWork
-        Where a unit may carry no weight or burns no fuel, or there are none or too many.
+        If a unit exceeds the limits or burns no fuel, or the batch is empty or too large.
     MachineFailure, InvalidProgram, ProgramMissing
-        Where they cannot be run.
+        If the units cannot run.
     """
     limit = parameters.unit_fuel_max if fuel_limit is None else fuel_limit
     if not 0 < limit <= parameters.unit_fuel_max:

@@ -1,7 +1,10 @@
-"""Blocks that cannot be judged yet: too early, or without their parent or their input. Bounded in every way.
+"""Memory limits for blocks that have been received but not imported.
 
-Pure: it is told the time. What a root does not cover, such as the signature, may differ between copies of a
-block, so that copies wait side by side, few of them.
+`ImportQueue` holds blocks that wait for their slot, parent, input or snapshot. Copies of a block can differ
+in bytes that the root does not cover, such as the signature, so the queue keeps a few copies per root.
+`InFlightBlocks` counts the blocks that are being validated or wait for the chain's lock.
+
+Neither class does I/O or reads a clock.
 """
 
 from __future__ import annotations
@@ -18,13 +21,13 @@ from noria.primitives.types import Hash32
 BLOCKS_MAX: Final = 512
 BYTES_MAX: Final = 64 << 20
 COPIES_MAX: Final = 3
-"""Copies of one root."""
+"""Maximum number of queued copies per root."""
 PER_SOURCE_MAX: Final = 128
 WAIT_SECONDS: Final = 60.0
 
 
 class Missing(Enum):
-    """What a block waits for."""
+    """The dependency that a queued block waits for."""
 
     PARENT = "parent"
     SLOT = "slot"
@@ -34,18 +37,18 @@ class Missing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ReceivedBlock:
-    """A block as it came.
+    """A decoded block with its original bytes and its sender.
 
     Attributes
     ----------
     block, root
-        What it is.
+        The decoded block and its root.
     data
-        Its encoding.
+        The block's encoding, as received.
     input
-        The input that came with it.
+        The certificate input that accompanied the block, if any.
     source
-        Who sent it; empty for this node itself.
+        The sender's peer id; empty for a local block.
     """
 
     block: Block
@@ -56,18 +59,18 @@ class ReceivedBlock:
 
     @property
     def key(self) -> Hash32:
-        """Name of this very copy."""
+        """A hash that distinguishes this copy from others with the same root."""
         return blake3(self.data + (self.input or b""))
 
     @property
     def size(self) -> int:
-        """What it takes, bytes."""
+        """Size of the block and its input, in bytes."""
         return len(self.data) + len(self.input or b"")
 
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """An arrival that waits, since when and for what."""
+    """A queued block, its missing dependency and the time at which it was queued."""
 
     arrival: ReceivedBlock
     missing: Missing
@@ -75,7 +78,7 @@ class Waiting:
 
 
 class ImportQueue:
-    """Arrivals that wait, oldest first."""
+    """Blocks that cannot be validated yet, oldest first."""
 
     def __init__(self) -> None:
         self._waiting: OrderedDict[Hash32, Waiting] = OrderedDict()
@@ -85,28 +88,28 @@ class ImportQueue:
         self._bytes = 0
 
     def __len__(self) -> int:
-        """Return how many arrivals wait."""
+        """Return the number of queued blocks."""
         return len(self._waiting)
 
     @property
     def size_bytes(self) -> int:
-        """What they take together."""
+        """Total size of the queued blocks and their inputs."""
         return self._bytes
 
     def has(self, root: Hash32) -> bool:
-        """Tell whether a copy of a block waits."""
+        """Return whether any copy of a block is queued."""
         return root in self._by_root
 
     def waits(self, arrival: ReceivedBlock) -> bool:
-        """Tell whether this very copy waits."""
+        """Return whether this exact copy is queued."""
         return arrival.key in self._waiting
 
     def has_children(self, root: Hash32) -> bool:
-        """Tell whether others wait for a block."""
+        """Return whether a child of the block is queued."""
         return root in self._children
 
     def ancestor(self, root: Hash32) -> Hash32:
-        """Return the first root on the way back from a waiting block that does not wait here itself."""
+        """Follow parent links from ``root`` and return the first root that is not queued."""
         seen: set[Hash32] = set()
         while (keys := self._by_root.get(root)) and root not in seen:
             seen.add(root)
@@ -114,7 +117,7 @@ class ImportQueue:
         return root
 
     def add(self, arrival: ReceivedBlock, missing: Missing, now: float) -> list[ReceivedBlock]:
-        """Let an arrival wait; return what had to go to make room, itself included."""
+        """Queue a block. Return the blocks dropped to stay within the limits, possibly including this one."""
         key = arrival.key
         if key in self._waiting:
             return []
@@ -133,11 +136,11 @@ class ImportQueue:
         return gone
 
     def children(self, parent: Hash32) -> list[ReceivedBlock]:
-        """Take out what waits for a parent that has come."""
+        """Remove and return the queued children of a block."""
         return [self._remove(key) for key in list(self._children.get(parent, ()))]
 
     def descendants(self, root: Hash32) -> list[ReceivedBlock]:
-        """Take out everything that waits below a block that will never come."""
+        """Remove and return the queued descendants of a block."""
         found, todo = [], [root]
         while todo:
             for arrival in self.children(todo.pop()):
@@ -146,11 +149,11 @@ class ImportQueue:
         return found
 
     def copies(self, root: Hash32) -> list[ReceivedBlock]:
-        """Take out all copies of a block."""
+        """Remove and return all copies of a block."""
         return [self._remove(key) for key in list(self._by_root.get(root, ()))]
 
     def due(self, slot: int) -> list[ReceivedBlock]:
-        """Take out what has waited for its slot and may be tried again in this one."""
+        """Remove and return the blocks that wait for a slot or a snapshot and can be retried in ``slot``."""
         keys = [
             key
             for key, waiting in self._waiting.items()
@@ -161,7 +164,7 @@ class ImportQueue:
         return [self._remove(key) for key in keys]
 
     def expire(self, now: float, final_slot: int) -> list[ReceivedBlock]:
-        """Take out what has waited too long, or can no longer matter."""
+        """Remove and return the blocks that have timed out or are not after the final slot."""
         keys = [
             key
             for key, waiting in self._waiting.items()
@@ -170,7 +173,7 @@ class ImportQueue:
         return [self._remove(key) for key in keys]
 
     def clear(self) -> list[ReceivedBlock]:
-        """Take out everything."""
+        """Remove and return all blocks."""
         return [self._remove(key) for key in list(self._waiting)]
 
     def _remove(self, key: Hash32) -> ReceivedBlock:

@@ -1,6 +1,7 @@
-"""What miners say beside blocks: votes, evidence and alarms (protocol 4.5, 4.7, 4.8).
+"""The pool of votes, slashing evidence and alarms (protocol 4.5, 4.7, 4.8).
 
-Each is judged once, kept where it is of use, and noticed where it convicts somebody.
+The pool validates each message once, keeps votes and evidence for later blocks, and reports offences that the
+slasher detects.
 """
 
 from __future__ import annotations
@@ -56,15 +57,15 @@ from noria.consensus.wire import InvalidMessage
 from noria.primitives.types import Address, BlsSignature, Hash32
 
 ALARMS_MAX: Final = 4096
-"""Alarms that were looked into and are known when they come again."""
+"""Maximum number of processed alarms kept to detect duplicates."""
 GUILTY_TOLD: Final = 16
-"""Of who is guilty of one offence, in the log."""
+"""Maximum number of accused miners in one log line."""
 
 _log = structlog.get_logger(__name__)
 
 
 class GossipPublisher(Protocol):
-    """Where what is said goes out to everybody."""
+    """Broadcasts this node's messages to the network."""
 
     def publish_block(self, data: bytes) -> None:
         """Send a block with its input."""
@@ -75,7 +76,7 @@ class GossipPublisher(Protocol):
         ...
 
     def publish_evidence(self, data: bytes) -> None:
-        """Send one piece of evidence, in a list of one."""
+        """Send one piece of evidence, encoded as a one-item list."""
         ...
 
     def publish_alarm(self, data: bytes) -> None:
@@ -84,7 +85,7 @@ class GossipPublisher(Protocol):
 
 
 class NullPublisher:
-    """Nobody is there to hear."""
+    """A publisher that discards all messages, for a node without a network."""
 
     def publish_block(self, data: bytes) -> None:
         """Send nothing."""
@@ -104,7 +105,7 @@ class Signer(Protocol):
 
     @property
     def public_key(self) -> bytes:
-        """What others check signatures with."""
+        """The public key that verifies this signer's signatures."""
         ...
 
     def sign(self, message: bytes) -> BlsSignature:
@@ -113,21 +114,21 @@ class Signer(Protocol):
 
 
 class OperationPool:
-    """Votes, evidence and alarms of one chain. Belongs to the chain's event loop.
+    """The votes, evidence and alarms of one chain. Belongs to the chain's event loop.
 
     Parameters
     ----------
     chain
-        The chain.
+        The chain to validate against. The pool registers itself as a listener.
 
     Attributes
     ----------
     votes, evidence
-        What waits to be included in a block.
-    mouth
-        Where what this node finds out goes.
-    alarmist
-        (address, key) with which this node warns of refuted certificates; `None` if it is no miner.
+        Operations that await inclusion in a block.
+    publisher
+        Broadcasts the messages that this node creates.
+    alarm_signer
+        The address and key that sign alarms about refuted certificates; `None` if the node has no miner.
     """
 
     def __init__(self, chain: ConsensusChain) -> None:
@@ -143,7 +144,7 @@ class OperationPool:
     # ------------------------------------------------------------ votes
 
     async def process_gossip_vote(self, data: bytes, source: str = "") -> ValidationOutcome:
-        """Take a vote that came by gossip."""
+        """Decode, validate and pool a gossip vote."""
         try:
             vote = decode_signed_vote(data)
         except InvalidMessage as error:
@@ -151,7 +152,7 @@ class OperationPool:
         return await self.import_vote(vote)
 
     async def import_vote(self, vote: SignedVote) -> ValidationOutcome:
-        """Check a vote, and keep it until a block has it."""
+        """Validate a vote and keep it for inclusion in a block."""
         chain, target = self._chain, vote.vote.target.epoch
         if self.votes.has(vote):
             return AlreadyKnown()
@@ -180,7 +181,7 @@ class OperationPool:
         return Accepted()
 
     def _tally(self, epoch: int) -> Tally | None:
-        """Return what the head's chain counts for a target epoch."""
+        """Return the canonical chain's tally for a target epoch."""
         head, parameters = self._chain.head, self._chain.rules.parameters
         head_epoch = epoch_of(parameters, head.node.slot)
         finality = head.state.finality
@@ -195,7 +196,7 @@ class OperationPool:
     # ------------------------------------------------------------ evidence
 
     async def process_gossip_evidence(self, data: bytes, source: str = "") -> ValidationOutcome:
-        """Take a piece of evidence that came by gossip."""
+        """Decode, validate and pool a piece of evidence from gossip."""
         try:
             items = decode_evidence(data)
         except InvalidMessage as error:
@@ -211,7 +212,7 @@ class OperationPool:
         view = self._chain.tree.view(self._chain.head.root)
         if view is None:
             return Postponed("HeadUnknown", "the head is changing")
-        # As with votes, the next epoch may have begun elsewhere.
+        # As with votes, allow for peers whose clocks are already in the next epoch.
         epoch = epoch_of(rules.parameters, self._chain.slot) + 1
         about = (rules.parameters, rules.scheme, rules.genesis_root, view.state)
         try:
@@ -242,7 +243,7 @@ class OperationPool:
     # ------------------------------------------------------------ alarms
 
     async def process_gossip_alarm(self, data: bytes, source: str = "") -> ValidationOutcome:
-        """Take an alarm that came by gossip."""
+        """Validate a gossip alarm and prioritise the certificate check of its block."""
         try:
             alarm = decode_alarm(data)
         except InvalidMessage as error:
@@ -268,7 +269,7 @@ class OperationPool:
             return Rejected(type(error).__name__, str(error), False)
         except NotYet as error:
             return Postponed(type(error).__name__, str(error))
-        # Others of the same signer may have been looked at meanwhile.
+        # Another alarm from this signer may have been accepted during the signature check.
         unheard = why_unheard(self._alarm_record, alarm, self._epoch, self._is_pending)
         if unheard is not None:
             return Ignored(unheard)
@@ -301,20 +302,20 @@ class OperationPool:
         view = self._chain.tree.view(self._chain.head.root)
         record = None if view is None else view.state.miner(miner)
         if record is None or record.bls_key != key.public_key:
-            return  # Nobody would believe it, and who sends it would be blamed.
+            return  # Peers would reject the alarm and penalise this node.
         signature = key.sign(alarm_message(self._chain.rules.genesis_root, root))
         self.publisher.publish_alarm(encode_alarm(Alarm(root, miner, signature)))
 
-    # ------------------------------------------------------------ the chain's listener
+    # ------------------------------------------------------------ chain listener
 
     def forwardable(self, block: Block) -> None:
-        """Notice a proposer that has signed another block for the slot."""
+        """Check whether the proposer has signed another block for the same slot."""
         evidence = self._watch.proposal(block.signed_header)
         if evidence is not None:
             self._accuse([evidence])
 
     def imported(self, block: Block, known: KnownBlock) -> None:
-        """Notice what the block's voters have signed beside it."""
+        """Check the block's votes against their signers' earlier votes."""
         view = self._chain.tree.view(known.root)
         if view is None:
             return
@@ -325,7 +326,7 @@ class OperationPool:
             self._accuse(self._watch.vote(vote))
 
     def certificate_checked(self, root: Hash32, state: CheckState) -> None:
-        """Warn of a lie, and learn whose alarms were false."""
+        """Raise an alarm for a refuted certificate, or record the signers of false alarms."""
         if state is CheckState.REFUTED:
             self._warn(root)
         is_right = state is CheckState.RIGHT
@@ -336,7 +337,7 @@ class OperationPool:
             _log.warning("false_alarm", miner="0x" + miner.hex())
 
     def finalised(self, final: KnownBlock) -> None:
-        """Forget what can no longer be of use."""
+        """Prune obsolete votes and evidence."""
         rules = self._chain.rules
         if len(self.evidence) and self._chain.running:
             self._chain.spawn(self._forget_evidence(final))
@@ -346,7 +347,7 @@ class OperationPool:
         rules, chain = self._chain.rules, self._chain
         views = [chain.tree.view(root) for root in (final.root, chain.head.root)]
         now = epoch_of(rules.parameters, chain.slot)
-        # Who has registered since is known at the head alone.
+        # Check the head too: the final state lacks miners that registered later.
         stale = [
             await chain.importer.thread(
                 self.evidence.stale, rules.parameters, rules.scheme, rules.genesis_root, view.state, now

@@ -1,7 +1,7 @@
-"""Whether a payload's transactions are those that its header names (protocol 4.6).
+"""Checks that a payload's transactions match its header (protocol 4.6).
 
-A block's root covers the header, and through it the transactions; bytes that claim that root may carry any.
-This is found out before anything else is blamed on the root.
+The block root covers the transactions only through the header, so a peer can attach any body to a valid root.
+The node must detect this before execution, or it would cache the valid root as invalid.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from noria.primitives.types import HASH_BYTES
 TRANSACTIONS_MAX: Final = 65_536
 _LIST_PREFIX: Final = 0xC0
 _TYPE_END: Final = 0x80
-"""EIP-2718: no type of transaction is as high."""
+"""Exclusive upper bound of transaction types (EIP-2718)."""
 
 
 def check_body(payload: bytes) -> None:
-    """Check that transactions and header belong together.
+    """Check the payload's transactions against the header's transactions root.
 
     Raises
     ------
     PayloadBodyMismatch
-        Where they do not.
+        If the roots differ or the body is malformed.
     """
     try:
         named, transactions = _read(payload)
@@ -56,16 +56,16 @@ def _read(payload: bytes) -> tuple[bytes, list[bytes]]:
         if len(transactions) == TRANSACTIONS_MAX:
             raise InvalidMessage(f"payload: more than {TRANSACTIONS_MAX} transactions")
         raw = body.raw("transaction", max_bytes=PAYLOAD_BYTES_MAX)
-        # A legacy transaction is a list and stands in the tree as it is; a typed one without its length.
+        # The trie holds a legacy transaction as its RLP list, and a typed one without its length prefix.
         transactions.append(raw if raw[0] >= _LIST_PREFIX else _typed(raw))
     return named, transactions
 
 
 def _typed(raw: bytes) -> bytes:
-    """Return a typed transaction as it stands in the tree.
+    """Return a typed transaction's value in the trie.
 
-    A body has one form for one root: what is empty leaves the tree as it is, and a legacy transaction inside
-    of a string would stand there like the list that it is.
+    Only one body may match a root. Reject an empty transaction, which would leave the trie unchanged, and a
+    legacy transaction wrapped in a string, which would have the same value as the unwrapped list.
     """
     found = Reader(raw, "payload", 0, len(raw)).blob("transaction", min_bytes=1, max_bytes=PAYLOAD_BYTES_MAX)
     if found[0] >= _TYPE_END:

@@ -1,8 +1,8 @@
-"""Opening a chain of drawn blocks, and bringing its two stores together after whatever has happened.
+"""Opens a consensus chain and reconciles the engine's store with the block store.
 
-The engine stores a payload before the block store has its block, so that after ``kill -9`` the engine may be
-ahead: what it has beyond the block store is not asked for. Should the engine have lost what the block store
-has (another folder, or a power cut without durable writes), those blocks are executed again.
+The engine stores a payload before the block store stores its block. After ``kill -9`` the engine may be
+ahead, and the node ignores its extra payloads. If the engine is behind (a replaced folder, or a power cut
+without durable writes), the node executes the missing blocks again.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from noria.execution.spec import ChainSpec
 from noria.primitives.types import Hash32
 
 CLOSED_MAX: Final = 4096
-"""Tallies without further votes that are kept in memory."""
+"""Maximum number of closed tallies cached in memory."""
 
 _log = structlog.get_logger(__name__)
 
@@ -50,29 +50,29 @@ async def open_chain(
     draw: Callable[[], float] | None = None,
     durable: bool = True,
 ) -> ConsensusChain:
-    """Open the chain of a node; its service is not started yet, and its store is closed by `close_chain`.
+    """Open a node's consensus chain. The caller starts it, and closes its store after stopping it.
 
     Parameters
     ----------
     execution
-        Engine and mempool, started.
+        The execution chain, already started.
     path
-        File of the block store.
+        The block store's file, created if missing.
     wall
-        Unix seconds.
+        Returns the current time in Unix seconds.
     runner
-        Runs units of certificates again.
+        Re-executes the units of work certificates.
     scheme
-        How miners sign.
+        The signature scheme for blocks and votes.
     draw
-        A private random number from 0 to 1, exclusive.
+        Returns a private random number in [0, 1), used to sample certificates.
     durable
-        Whether the block store survives a power cut.
+        Whether durable writes to the block store survive a power cut.
 
     Raises
     ------
     BlockStoreError
-        Where the store cannot be used.
+        If the block store is unusable.
     """
     engine, spec = execution.engine, execution.spec
     genesis_header = engine.header(engine.genesis_hash)
@@ -99,7 +99,7 @@ async def open_chain(
 
 
 def contract_views(engine: Engine, spec: ChainSpec, genesis_root: Hash32) -> Callable[[Hash32], ContractView]:
-    """Return what makes the view of the contracts after a payload."""
+    """Return a function that maps a payload hash to a view of its post-state. The views share caches."""
     closed: dict[tuple[int, Hash32], TallyState] = {}
     reader = KeptAnswers(engine)
 
@@ -113,16 +113,16 @@ def contract_views(engine: Engine, spec: ChainSpec, genesis_root: Hash32) -> Cal
 
 
 def open_engine(path: Path, spec: ChainSpec) -> Engine:
-    """Open the engine's store of a node; begin it anew if the machine stopped while it was catching up.
+    """Open the engine's store, or recreate it if the machine stopped while disk flushes were deferred.
 
-    Its blocks are executed again from the block store then, and whatever is missing there is fetched.
+    `open_chain` then executes the blocks of the block store again, and sync fetches the rest.
 
     Raises
     ------
     StoreError
-        Where it cannot be used.
+        If the store is unusable.
     OSError
-        Where it cannot be removed.
+        If the old store cannot be removed.
     """
     try:
         return Engine(str(path), spec.engine_json())
@@ -133,13 +133,13 @@ def open_engine(path: Path, spec: ChainSpec) -> Engine:
 
 
 async def _restore(chain: ConsensusChain) -> None:
-    """Fill the tree from the store; execute again what the engine does not have."""
+    """Rebuild the tree from the block store, executing the payloads that the engine lacks."""
     store, tree, engine = chain.store, chain.tree, chain.execution.engine
     checkpoint: Checkpoint | None = None
     lost = False
     for candidate in store.final_checkpoints():
         stored = store.block(candidate.root)
-        # The final chain is one line: if its end is in the engine, so is all of it.
+        # The final chain has no forks: if the engine has its last block, it has all of it.
         if stored is not None and engine.header(stored.payload) is not None:
             checkpoint = candidate
             break
@@ -184,7 +184,7 @@ async def _execute_again(chain: ConsensusChain, stored: StoredBlock) -> bool:
         return False
     chain.restored.append(known)
     if known.node.finalised.epoch > chain.tree.final.epoch:
-        # As it was the first time: neither the tree nor what the start tells listeners grows with the chain.
+        # Finalise during the replay, so that neither the tree nor `restored` grows with the chain.
         await chain.finalise()
         chain.restored = [each for each in chain.restored if each.root in chain.tree]
     return True

@@ -1,4 +1,4 @@
-"""From a chain's specification to the rules that consensus works with, and to the chain's root."""
+"""Derives the consensus rules and the genesis root from a chain specification."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from noria.work.ids import ProgramId
 
 
 def chain_genesis(spec: ChainSpec, header: Header) -> Genesis:
-    """Return everything that makes the chain this one (protocol 1).
+    """Return the data that identifies a chain (protocol 1).
 
     Parameters
     ----------
     spec
-        The chain's specification.
+        The specification that defines the chain.
     header
-        Of the genesis payload that the engine has made of it.
+        Header of the genesis payload that the engine built from ``spec``.
     """
     draft = ChainDraft(
         name=spec.name,

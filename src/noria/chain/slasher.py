@@ -1,4 +1,4 @@
-"""Noticing offences in what goes by, and keeping the evidence until a block has it (protocol 4.8)."""
+"""Detects slashable offences and pools the evidence for inclusion in a block (protocol 4.8)."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
 
 PROPOSALS_MAX: Final = 8192
-"""(proposer, slot) pairs whose headers are remembered."""
+"""Maximum number of (proposer, slot) pairs whose headers the slasher keeps."""
 VOTERS_MAX: Final = 4096
 VOTES_PER_VOTER: Final = 128
 POOL_MAX: Final = 256
 EACH_MAX: Final = 4
-"""Pieces about one miner: whoever offends again and again leaves room for what others have done."""
+"""Pieces of evidence kept per miner, so that a repeat offender cannot crowd out evidence against others."""
 
 
 class Slasher:
-    """Remembers what miners signed, and sees when two of it may not both be signed.
+    """Records signed headers and votes, and detects conflicting pairs.
 
-    It is told only what has been checked: signatures are the signers'.
+    The caller must verify the signatures first.
     """
 
     def __init__(self, genesis_root: Hash32) -> None:
@@ -50,7 +50,7 @@ class Slasher:
         self._votes: OrderedDict[Address, OrderedDict[int, AttributedVote]] = OrderedDict()
 
     def proposal(self, header: SignedHeader) -> ProposalEvidence | None:
-        """Take note of a block's header; return evidence if its proposer has signed another one."""
+        """Record a header. Return evidence if its proposer signed another header for the same slot."""
         key = (header.header.proposer, header.header.slot)
         first = self._proposals.get(key)
         if first is None:
@@ -61,7 +61,8 @@ class Slasher:
         return ProposalEvidence(first, header) if double_proposal(self._genesis_root, first, header) else None
 
     def vote(self, vote: AttributedVote) -> list[VoteEvidence]:
-        """Take note of a vote, single or of many; return evidence against who should not have signed it."""
+        """Record a single or aggregated vote. Return evidence for each earlier vote that it conflicts with.
+        """
         found: dict[AttributedVote, VoteEvidence] = {}
         target = vote.vote.target.epoch
         for signer in vote.signers:
@@ -80,7 +81,7 @@ class Slasher:
 
 @dataclass(frozen=True, slots=True)
 class _Piece:
-    """Evidence, whom it accuses, and the epoch of their offence."""
+    """A piece of evidence, the miners that it accuses and the epoch of their offence."""
 
     evidence: Evidence
     accused: tuple[Address, ...]
@@ -88,10 +89,10 @@ class _Piece:
 
 
 class EvidencePool:
-    """Evidence that no block of the chain has yet.
+    """Evidence that awaits inclusion in a block.
 
-    Of what there is about one miner the earliest offences are kept, which can be punished first, and of those
-    what came first.
+    For each miner the pool prefers the earliest offences, because a block can punish them soonest. Within an
+    epoch it prefers the evidence that arrived first.
     """
 
     def __init__(self) -> None:
@@ -99,17 +100,17 @@ class EvidencePool:
         self._about: Counter[Address] = Counter()
 
     def __len__(self) -> int:
-        """Return how many pieces there are."""
+        """Return the number of pieces of evidence."""
         return len(self._pool)
 
     def has(self, evidence: Evidence) -> bool:
-        """Tell whether a piece is here."""
+        """Return whether the pool contains this evidence."""
         return evidence_id(evidence) in self._pool
 
     def wants(self, parameters: ChainParameters, evidence: Evidence) -> bool:
-        """Tell whether a piece that is not here would be kept: there may be enough about all it accuses.
+        """Return whether the pool would keep new evidence, given the limit per accused miner.
 
-        One that accuses nobody is no evidence, as its check will tell.
+        Evidence that accuses no miner passes, so that validation rejects it with the proper reason.
         """
         piece = _piece(parameters, evidence)
         miners = set(piece.accused)
@@ -122,7 +123,7 @@ class EvidencePool:
         )
 
     def add(self, parameters: ChainParameters, evidence: Evidence) -> bool:
-        """Keep a checked piece if it is wanted; return whether it is kept."""
+        """Add verified evidence, enforce the limits and return whether the pool kept it."""
         key = evidence_id(evidence)
         if key in self._pool:
             return True
@@ -136,7 +137,7 @@ class EvidencePool:
         return key in self._pool
 
     def _spare(self, each: int) -> Hash32 | None:
-        """Return the latest offence of those about miners on each of whom there are more than so many."""
+        """Return the id of the latest offence whose accused miners all have more than ``each`` entries."""
         found: Hash32 | None = None
         for key, piece in self._pool.items():
             is_latest = found is None or piece.epoch >= self._pool[found].epoch
@@ -159,9 +160,9 @@ class EvidencePool:
         state: StateView,
         epoch: int,
     ) -> list[Hash32]:
-        """Return the names of what convicts nobody any more in a final state, nor after an epoch.
+        """Return the ids of evidence that convicts no miner in ``state``, except offences after ``epoch``.
 
-        Checks signatures: not on the event loop, where the pool may change meanwhile.
+        This verifies signatures, so call it in a thread. The event loop may change the pool meanwhile.
         """
         found: list[Hash32] = []
         for key, piece in list(self._pool.items()):
@@ -174,7 +175,7 @@ class EvidencePool:
         return found
 
     def forget(self, names: Iterable[Hash32]) -> None:
-        """Let go of pieces by name, of those that are here."""
+        """Remove evidence by id, ignoring unknown ids."""
         for name in names:
             if name in self._pool:
                 self._remove(name)
@@ -187,7 +188,7 @@ class EvidencePool:
         state: StateView,
         epoch: int,
     ) -> tuple[tuple[Evidence, ...], tuple[Address, ...]]:
-        """Return what a block of an epoch on a state may carry, and whom it convicts, ascending."""
+        """Select evidence for a block of ``epoch``. Also return the convicted miners, in ascending order."""
         chosen: list[Evidence] = []
         convicted: set[Address] = set()
         for evidence in [piece.evidence for piece in self._pool.values()]:
@@ -209,12 +210,12 @@ def _piece(parameters: ChainParameters, evidence: Evidence) -> _Piece:
 
 
 def accused(evidence: Evidence) -> tuple[Address, ...]:
-    """Return who has signed both, ascending, whether or not it can still be punished."""
+    """Return the miners that signed both messages, in ascending order, even if already slashed."""
     if isinstance(evidence, ProposalEvidence):
         return (evidence.first.header.proposer,)
     return tuple(sorted(set(evidence.first.signers) & set(evidence.second.signers)))
 
 
 def evidence_id(evidence: Evidence) -> Hash32:
-    """Return the name of a piece of evidence."""
+    """Return the hash that identifies a piece of evidence."""
     return blake3(encode_evidence([evidence]))

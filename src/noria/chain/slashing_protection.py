@@ -1,6 +1,6 @@
-"""What this node has signed, on the disk before anybody sees it (protocol 4.7, invariant 6).
+"""Slashing protection: records votes and proposals on disk before sending (protocol 4.7, invariant 6).
 
-One small file, replaced as a whole. A node that cannot write it signs nothing.
+The record is one small file that is replaced atomically. A node that cannot write it stops signing.
 """
 
 from __future__ import annotations
@@ -23,45 +23,45 @@ JOURNAL_BYTES_MAX: Final = SIGNED_VOTE_BYTES_MAX + 256
 
 
 class SlashingProtectionError(Exception):
-    """The journal cannot be used, so that nothing may be signed; the message says what to do."""
+    """The signing record is unusable, so the miner must not sign. The message gives the remedy."""
 
 
 class SigningRecordDamaged(SlashingProtectionError):
-    """The file is not what was written."""
+    """The file is corrupt."""
 
 
 class SigningRecordForeign(SlashingProtectionError):
-    """The file is another miner's, or of another chain."""
+    """The file belongs to another miner or chain."""
 
 
 class SlashingProtection:
-    """The record of one miner on one chain. Votes and proposals may come from different threads.
+    """The durable signing record of one miner on one chain. Thread-safe.
 
     Parameters
     ----------
     path
-        The file.
+        The record's file, created if missing.
     genesis_root, miner
-        Whose record.
+        The chain and the miner that the file must belong to.
     new_from
-        First slot and epoch for which anything may be signed where there is no file: what was signed before
-        is not known then.
+        The first slot and epoch that are safe to sign for. Used only if the file is missing, because the
+        miner's earlier signatures are then unknown.
 
     Attributes
     ----------
     record
-        What has been signed so far.
+        The last vote, the highest source epoch and the highest proposed slot.
     last_vote
-        The last vote with its signature, to be sent again after a restart.
+        The last signed vote, which the node resends after a restart.
     first_vote_epoch
-        No vote for an earlier target may be signed.
+        The earliest target epoch that the miner may vote for.
 
     Raises
     ------
-    JournalDamaged, JournalForeign
-        Where the file is not this miner's.
+    SigningRecordDamaged, SigningRecordForeign
+        If the file is corrupt, or belongs to another miner or chain.
     SlashingProtectionError
-        Where it cannot be read or written.
+        If the file cannot be read or written.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class SlashingProtection:
         self.record = SigningRecord()
         self.last_vote: SignedVote | None = None
         self.first_vote_epoch = 0
-        # Held from reading the record until it is replaced: each entry contains all that came before it.
+        # Held from reading the record until replacing it, so that no write loses an earlier one.
         self._lock = threading.Lock()
         try:
             data = path.read_bytes() if path.exists() else None
@@ -85,31 +85,31 @@ class SlashingProtection:
 
     @property
     def is_new(self) -> bool:
-        """Whether it has no vote, and began when there may have been votes already."""
+        """Whether the record has no vote and was created after the miner could already have voted."""
         return self.last_vote is None and self.first_vote_epoch > 0
 
     def propose(self, slot: int) -> None:
-        """Note that a block of a slot is about to be signed.
+        """Record a slot before signing its block.
 
         Raises
         ------
         WouldBeSlashable
-            Where one for this slot or a later one may have been signed.
+            If the miner may have signed a block for this slot or a later one.
         SlashingProtectionError
-            Where it cannot be written: sign nothing.
+            If the write fails. The caller must not sign the block.
         """
         with self._lock:
             self._write(record_proposal(self.record, slot), self.last_vote)
 
     def vote(self, vote: SignedVote) -> None:
-        """Note a vote that is about to be sent.
+        """Record a vote before sending it.
 
         Raises
         ------
         WouldBeSlashable
-            Where it contradicts one that was sent before.
+            If the vote conflicts with an earlier one.
         SlashingProtectionError
-            Where it cannot be written: send nothing.
+            If the write fails. The caller must not send the vote.
         """
         with self._lock:
             self._write(record_vote(self.record, vote.vote), vote)
@@ -148,7 +148,7 @@ class SlashingProtection:
             integer_to_bytes(self.first_vote_epoch),
             encode_signed_vote(vote) if vote else b"",
         ]
-        # The check covers everything before it, list prefix included.
+        # The checksum covers all preceding bytes, including the list prefix.
         unchecked = rlp.encode([*fields, bytes(HASH_BYTES)])[:-HASH_BYTES]
         partial = self._path.with_name(self._path.name + ".partial")
         try:

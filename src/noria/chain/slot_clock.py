@@ -1,4 +1,4 @@
-"""When slots begin, by a clock that is handed in (protocol 4.2)."""
+"""Converts wall-clock time to slots (protocol 4.2)."""
 
 from __future__ import annotations
 
@@ -9,20 +9,22 @@ from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import slot_start_seconds
 
 _SLEEP_SECONDS_MIN = 0.001
-"""Clocks differ in how finely they tick."""
+"""Shortest sleep, because clocks differ in resolution."""
 _SLEEP_SECONDS_MAX = 60.0
-"""The wall clock may be set meanwhile: nobody sleeps longer by what it said."""
+"""Longest sleep before reading the wall clock again, which may have been adjusted."""
 
 
 class SlotClock:
-    """A chain's slots on a wall clock.
+    """A chain's slot clock.
 
     Parameters
     ----------
-    parameters, genesis_seconds
-        The chain's.
+    parameters
+        Supplies the length of a slot.
+    genesis_seconds
+        Start of slot 0, in Unix seconds.
     wall
-        Unix seconds.
+        Returns the current time in Unix seconds.
     """
 
     def __init__(self, parameters: ChainParameters, genesis_seconds: int, wall: Callable[[], float]) -> None:
@@ -30,15 +32,15 @@ class SlotClock:
         self._wall = wall
 
     def milliseconds(self) -> int:
-        """Return the time, Unix milliseconds."""
+        """Return the current time in Unix milliseconds."""
         return int(self._wall() * 1000)
 
     def slot(self) -> int:
-        """Return the slot that it is now; 0 before genesis."""
+        """Return the current slot, or 0 before genesis."""
         return max(0, (self.milliseconds() - self._genesis * 1000) // (self._parameters.slot_seconds * 1000))
 
     def seconds_until(self, slot: int) -> float:
-        """Return how long it is until a slot begins; negative once it has."""
+        """Return the seconds until a slot starts; negative once it has started."""
         return slot_start_seconds(self._parameters, self._genesis, slot) - self._wall()
 
     async def wait_for(self, slot: int) -> None:

@@ -1,4 +1,4 @@
-"""What a block tells the contracts at its start, derived from it and its parent alone (protocol 4.1)."""
+"""Derives the arguments of `Consensus.begin_slot` from a block and its parent (protocol 4.1)."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from noria.primitives.types import Address, BlsSignature
 
 
 class Parent(Protocol):
-    """What must be known of the parent: `noria.consensus.validity.ParentView` on contracts."""
+    """A `noria.consensus.validity.ParentView` whose state comes from the system contracts."""
 
     @property
     def block(self) -> BlockState:
-        """Return what consensus carries on from it."""
+        """The consensus state after the parent."""
         ...
 
     @property
     def state(self) -> ContractView:
-        """Return the contracts' state after it."""
+        """The system contracts' state after the parent."""
         ...
 
     def snapshot(self, epoch: int) -> Snapshot | None:
@@ -38,7 +38,7 @@ class Parent(Protocol):
 def finality_with(
     rules: ChainRules, parent: Parent, slot: int, votes: Sequence[AggregatedVote]
 ) -> FinalityState:
-    """Return what a child with these checked votes has justified and finalised (protocol 4.7)."""
+    """Return the finality state after a child block with these verified votes (protocol 4.7)."""
     before, epoch = parent.block, epoch_of(rules.parameters, slot)
     finality = enter_epoch(
         rules.parameters, before.finality, before.root, epoch_of(rules.parameters, before.slot), epoch
@@ -59,18 +59,18 @@ def slot_start(
     finality: FinalityState,
     guilty: Sequence[Address],
 ) -> SlotStart:
-    """Return what a block of a slot tells `Consensus` (protocol 4.1).
+    """Return the arguments of a block's system call (protocol 4.1).
 
     Parameters
     ----------
     rules, parent
-        The chain's rules and the block's parent.
+        The consensus rules and the state after the block's parent.
     slot, vrf_proof, votes
-        The block's, checked.
+        The block's fields, already validated.
     finality
-        After those votes.
+        The finality state after counting ``votes``.
     guilty
-        Whom its evidence convicts, ascending.
+        The miners that the block's evidence convicts, in ascending order.
     """
     parameters = rules.parameters
     epoch, before = epoch_of(parameters, slot), epoch_of(parameters, parent.block.slot)
@@ -100,7 +100,7 @@ def slot_start(
 
 
 def positions_in(snapshot: Snapshot, contracts_miners: ContractView, indices: int) -> int:
-    """Turn a set of registry indices into one of a snapshot's rows."""
+    """Convert a bitfield of registry indices to a bitfield of snapshot rows."""
     by_index = {found.index: address for address, found in contracts_miners.contracts.miners.items()}
     rows = (snapshot.position(by_index[index]) for index in positions_of(indices) if index in by_index)
     return bits_of(row for row in rows if row is not None)
@@ -123,6 +123,6 @@ def _ballots(parent: Parent, votes: Sequence[AggregatedVote], finality: Finality
         miners = [voting_set.rows[position].miner for position in positions_of(aggregate.bits)]
         target = tally.target.epoch
         voters[target] = voters.get(target, 0) | parent.state.contracts.index_bits(miners)
-        # The tally is that after all of the block's votes.
+        # The tally already includes all votes of this block.
         justified[target] = 3 * voting_set.weight_of(tally.bits) > 2 * voting_set.total_weight
     return tuple(Ballot(target, voters[target], justified[target]) for target in sorted(voters))

@@ -12,38 +12,42 @@ from noria.chain.import_queue import ReceivedBlock
 BLOCKS_MAX: Final = 256
 BYTES_MAX: Final = 64 << 20
 SHARE: Final = 4
-"""One sender may take this part of either."""
+"""Each sender may use 1/IN_FLIGHT_SHARE of both in-flight limits."""
 
 
 class InFlightBlocks:
-    """Counts what is under way."""
+    """Counts the blocks that are being validated or await import, in total and per sender.
+
+    Without a limit, a peer could exhaust memory by sending blocks faster than the node validates them, or
+    during a long write.
+    """
 
     def __init__(self) -> None:
         self._sources: dict[str, tuple[int, int]] = {}
         self._count = self._bytes = 0
 
     def __len__(self) -> int:
-        """Return how many blocks are under way."""
+        """Return the number of blocks in flight."""
         return self._count
 
     @property
     def size_bytes(self) -> int:
-        """What they take together."""
+        """Total size of the blocks in flight and their inputs."""
         return self._bytes
 
     def has_room(self, arrival: ReceivedBlock) -> bool:
-        """Tell whether one more may be begun; the first of a sender wherever there is room at all."""
+        """Return whether a block fits the limits. A sender's first block only has to fit the total."""
         if self._count >= BLOCKS_MAX or self._bytes + arrival.size > BYTES_MAX:
             return False
         count, size = self._sources.get(arrival.source, (0, 0))
         return not count or (count < BLOCKS_MAX // SHARE and size + arrival.size <= BYTES_MAX // SHARE)
 
     def begin(self, arrival: ReceivedBlock) -> None:
-        """Count one."""
+        """Start counting a block."""
         self._add(arrival, 1)
 
     def end(self, arrival: ReceivedBlock) -> None:
-        """Count one no more."""
+        """Stop counting a block."""
         self._add(arrival, -1)
 
     def _add(self, arrival: ReceivedBlock, sign: int) -> None:

@@ -1,4 +1,4 @@
-"""Running a certificate's unit again: in a worker, and once more in a fresh process on another engine."""
+"""Re-executes a certificate's unit in a worker, or in a fresh process on the second engine."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from noria.work.ids import ProgramId
 from noria.work.workers import Outcome, ProgramMissing, ProgramSource, WorkerPool
 
 CONFIRM_SECONDS: Final = 3600.0
-"""Longest time for a unit on the second engine, an interpreter: twice what the slowest largest unit takes."""
+"""Time limit on the second engine, an interpreter: twice the worst case for the largest unit."""
 
 
 class UnitRunner(Protocol):
-    """What checking certificates needs of the work engine.
+    """The interface through which the certificate checker runs units.
 
-    Both methods raise `MachineFailure`, `ProgramMissing` or `CacheFailure` where this machine cannot tell.
+    Both methods raise `MachineFailure`, `ProgramMissing` or `CacheFailure` if this machine cannot produce a
+    result.
     """
 
     async def run(self, program: ProgramId, input: bytes, fuel_limit: int, *, priority: int = 0) -> Outcome:
@@ -35,13 +36,13 @@ class PoolRunner:
     Parameters
     ----------
     pool
-        May be shared with whatever else runs units; it is not closed.
+        The workers, which other services may share. The caller closes the pool.
     programs
-        Where the modules of the pinned programs lie.
+        The module file of each pinned program.
     cache
-        Folder of compiled code.
+        The folder for compiled code.
     second_engine
-        As for `noria._core.Sandbox`; another one than the pool's.
+        An engine name as for `noria._core.Sandbox`. It must differ from the pool's engine.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What is found of something that came, and where a chain stands."""
+"""The possible outcomes of validating a message from a peer."""
 
 from __future__ import annotations
 
@@ -11,34 +11,34 @@ from noria.primitives.types import Hash32
 
 @dataclass(frozen=True, slots=True)
 class AlreadyKnown:
-    """There is nothing to do: it is here already."""
+    """The node already has the message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ignored:
-    """It is not wanted: too old, or one too many."""
+    """The message is too old or over a limit. The sender is not penalised."""
 
     reason: str
 
 
 ValidationOutcome = Accepted | Rejected | Postponed | AlreadyKnown | Ignored
-"""What is found of something that came."""
+"""The result of validating a block, a vote, a piece of evidence or an alarm."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChainStatus:
-    """Where a chain stands.
+    """A summary of the consensus chain.
 
     Attributes
     ----------
     slot, epoch
-        What it is now by the clock.
+        The current slot and epoch by the clock.
     head_root, head_slot, head_height
-        The head.
+        The position of the head block.
     justified, finalised
-        On the head's chain; the latter is the node's, which never goes back.
+        The canonical chain's justified checkpoint, and the node's final checkpoint, which never reverts.
     waiting
-        Blocks that cannot be judged yet.
+        Number of blocks in the import queue.
     """
 
     slot: int

@@ -1,6 +1,6 @@
-"""What a miner does: it votes once an epoch, and makes the block of each slot that it wins.
+"""A miner's consensus duties: one vote per epoch and a block for each slot won (protocol 4.4 to 4.7).
 
-Protocol 4.4 to 4.7. Whatever is signed is on the disk before it is sent.
+The miner records every vote and block on disk before it sends them.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ from noria.execution.block_start import SlotStart
 from noria.primitives.types import Address, BlsSignature, Hash32
 
 BUILD_SHARE: Final = 0.3
-"""Of a slot: how long transactions are taken into a block."""
+"""Fraction of a slot during which the miner adds transactions to its block."""
 NOT_LEVEL: Final = "what was voted for before is not known until this node has what its peers have"
 COMING_EPOCHS: Final = 2
-"""How long a miner without a journal waits for what others have where nothing new is justified."""
+"""Epochs that a miner with a new signing record waits for other branches if justification has stalled."""
 _NO_SIGNATURE: Final = BlsSignature(bytes(96))
 
 _log = structlog.get_logger(__name__)
@@ -58,18 +58,18 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class MinerStatus:
-    """What a miner has done since it was started.
+    """A miner's activity since the node started.
 
     Attributes
     ----------
     address
-        The miner.
+        The miner's account address.
     blocks, votes
-        Made and cast.
+        Number of blocks produced and of votes cast.
     lost
-        Slots that were won and for which no block could be made.
+        Number of slots that the miner won but could not produce a block for.
     last_reason
-        Why the last vote or block did not come about; empty if it did.
+        The reason why the last vote or proposal failed; empty if it succeeded.
     """
 
     address: Address
@@ -81,7 +81,7 @@ class MinerStatus:
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """Everything about a block that is decided before its payload is built."""
+    """The parts of a block that are fixed before its payload is built."""
 
     slot: int
     vrf_proof: BlsSignature
@@ -94,34 +94,35 @@ class _Plan:
 
 
 def first_unsigned(chain: ConsensusChain) -> tuple[int, int]:
-    """Return the first slot and epoch for which a miner without a journal has certainly not signed.
+    """Return the first slot and epoch that are safe for a miner without a signing record.
 
-    By the clock, or by the newest block where the clock has been set back.
+    They follow the current slot, or the newest block's slot if the clock has been set back.
     """
     slot = max(chain.slot, *(node.slot for node in chain.tree.nodes.values()))
     return (slot + 1, epoch_of(chain.rules.parameters, slot) + 1) if slot else (0, 0)
 
 
 class ValidatorDuties:
-    """One miner of the chain. Belongs to the chain's event loop.
+    """Votes and proposes blocks for one miner. Belongs to the chain's event loop.
 
     Parameters
     ----------
-    chain, hearsay
-        What it extends, and where it finds votes and evidence.
+    chain, operations
+        The chain to extend, and the pool that supplies votes and evidence.
     address, key
-        Who it is.
-    journal
-        What it has signed.
+        The miner's account address and BLS key.
+    protection
+        The miner's durable signing record.
     work
-        Its credited work; `None` if it has none.
+        The archive of the miner's credited work; `None` if it has none.
     fee_recipient
-        Who gets tips and rewards; the miner itself if left out.
+        The account that receives tips and rewards. Defaults to the miner.
     extra_data
-        Of its payloads, at most 32 bytes.
-    is_level
-        Whether this node has what its peers have. Asked before the first vote under a journal that is younger
-        than the chain, where nothing has been justified since: what was voted for before the blocks tell.
+        The ``extraData`` of the miner's payloads, at most 32 bytes.
+    is_synced
+        Returns whether the node has the head of every peer. If the signing record is newer than the chain and
+        no recent checkpoint is justified, the first vote waits for this, because only blocks then reveal the
+        sources of earlier votes.
     """
 
     def __init__(
@@ -151,11 +152,11 @@ class ValidatorDuties:
 
     @property
     def status(self) -> MinerStatus:
-        """What it has done since it was started."""
+        """The miner's activity since the node started."""
         return MinerStatus(self._address, self._blocks, self._votes, self._lost, self._reason)
 
     async def run(self) -> None:
-        """Vote and make blocks, until cancelled."""
+        """Vote and propose until cancelled."""
         await self._repeat_last_vote()
         self._running = True
         slot = self._chain.slot
@@ -175,7 +176,7 @@ class ValidatorDuties:
     # ------------------------------------------------------------ votes
 
     async def vote(self, slot: int) -> SignedVote | None:
-        """Cast this epoch's vote if it is due and may be cast."""
+        """Cast this epoch's vote if it is due and safe."""
         async with self._voting:
             return await self._vote(slot)
 
@@ -224,9 +225,9 @@ class ValidatorDuties:
         return vote
 
     def _may_surround(self, tally: Tally) -> bool:
-        """Tell whether this may surround a vote of which neither journal nor blocks tell.
+        """Return whether this vote could surround one that neither the record nor known blocks reveal.
 
-        Other chains than the longest take some time to come.
+        Branches other than the longest take some time to arrive.
         """
         journal = self._journal
         first = journal.first_vote_epoch
@@ -235,7 +236,7 @@ class ValidatorDuties:
         return tally.target.epoch < first + COMING_EPOCHS or not self._is_level()
 
     def _record(self) -> SigningRecord:
-        """Return what was signed, or, before the first vote under a new journal, may have been."""
+        """Return the signing record or, before a new record's first vote, a conservative estimate."""
         journal, tree = self._journal, self._chain.tree
         if not journal.is_new:
             return journal.record
@@ -246,7 +247,7 @@ class ValidatorDuties:
         self._operations.publisher.publish_vote(encode_signed_vote(vote))
 
     async def _repeat_last_vote(self) -> None:
-        """Send again what may have been signed and not sent before a restart: it is the same signature."""
+        """Resend the last vote, which a crash may have left unsent. An identical vote is not slashable."""
         last = self._journal.last_vote
         if last is None:
             return
@@ -260,7 +261,7 @@ class ValidatorDuties:
         return record is not None and self._is_own(record) and in_set and not record.jailed(epoch)
 
     def _is_own(self, record: MinerRecord) -> bool:
-        """Tell whether what this key signs counts as the miner's; the first time that it does not, say so."""
+        """Return whether the miner is registered with this key. Log the first mismatch."""
         if record.bls_key == self._key.public_key:
             return True
         self._reason = "the key is not the one with which the miner is registered"
@@ -278,10 +279,10 @@ class ValidatorDuties:
     # ------------------------------------------------------------ blocks
 
     async def propose(self, slot: int) -> Block | None:
-        """Make this slot's block if it is won."""
+        """Produce and publish a block if the miner wins the slot."""
         chain = self._chain
         async with chain.lock:
-            # Where a write failed after the engine's, execution is ahead of the head: it is set back here.
+            # If a write failed after the engine's commit, the execution chain is ahead. This resets it.
             await chain.update_head()
             head = chain.head
             if head.node.slot >= slot or slot <= self._journal.record.proposed_slot:
@@ -334,7 +335,7 @@ class ValidatorDuties:
         return block
 
     def _plan(self, view: BlockView, slot: int) -> _Plan | None:
-        """Decide everything but the payload; `None` where the slot is not won."""
+        """Prepare all of the block except its payload. Return `None` if the miner does not win the slot."""
         rules, parameters = self._chain.rules, self._chain.rules.parameters
         epoch = epoch_of(parameters, slot)
         snapshot = snapshot_of(view, epoch)
@@ -416,7 +417,7 @@ class ValidatorDuties:
 
 
 class _Settled:
-    """Lets the miner vote as soon as a check has ended that it waited for."""
+    """A chain listener that retries the miner's vote as soon as a certificate check finishes."""
 
     def __init__(self, miner: ValidatorDuties) -> None:
         self._miner = miner
@@ -428,9 +429,9 @@ class _Settled:
         """Do nothing."""
 
     def certificate_checked(self, root: Hash32, state: CheckState) -> None:
-        """Look again whether a vote is due."""
+        """Retry the vote, which may have been waiting for this check."""
         chain = self._miner._chain
-        # Before the start the head is not chosen yet, and a miner that catches up votes for nothing old.
+        # Before the duties start, the head may be unset or stale, so the miner must not vote.
         if chain.running and self._miner._running:
             chain.spawn(self._miner.vote(chain.slot))
 

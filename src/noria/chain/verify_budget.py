@@ -1,7 +1,7 @@
-"""How much of one core checking certificates may take, and so how many are checked (protocol 4.5).
+"""The CPU budget for certificate checks and the resulting sampling probability (protocol 4.5).
 
-Pure: it is told the time and handed its randomness, which must be private: nobody may know which certificates
-a node looks at.
+The caller supplies the time and the randomness. The randomness must be private, so that a proposer cannot
+predict which certificates a node checks.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from noria.consensus.parameters import WHOLE_PERCENT, ChainParameters
 from noria.consensus.sampling import CERTAIN, check_chance
 
 HORIZON_SECONDS: Final = 60.0
-"""Over which demand is averaged, and how much budget can be saved up."""
+"""The period over which demand is averaged and unused budget accumulates."""
 SECONDS_PER_FUEL_AT_FIRST: Final = 1e-9
 SECONDS_PER_FUEL_MAX: Final = 30e-9
-"""What the slowest program that can be found takes, by calibration of the price of instructions."""
+"""The cost of the slowest known program under the calibrated instruction prices."""
 _LEARNING: Final = 0.2
 
 
 class VerifyBudget:
-    """The share of a core for one kind of checks.
+    """A share of one core for one kind of check.
 
     Parameters
     ----------
     parameters
-        The chain's: ``VERIFY_SHARE`` and the length of an epoch.
+        Supplies ``VERIFY_SHARE`` and the length of an epoch.
     draw
-        A private random number from 0 to 1, exclusive.
+        Returns a private random number in [0, 1).
     now
-        Seconds on any clock.
+        The current time in seconds, on the clock that all later calls use.
     """
 
     def __init__(self, parameters: ChainParameters, draw: Callable[[], float], now: float) -> None:
@@ -45,28 +45,28 @@ class VerifyBudget:
 
     @property
     def probability(self) -> float:
-        """The probability with which a certificate is checked: the largest that keeps within the share."""
+        """The highest sampling probability that stays within the budget."""
         epoch_seconds = self._parameters.epoch_slots * self._parameters.slot_seconds
-        # Units differ in length: an epoch's certificates count as one that takes as long as all together.
+        # Units differ in length, so treat an epoch's certificates as one with their total run time.
         together = math.ceil(self._demand * epoch_seconds * 1000)
         return (
             check_chance(self._parameters, certificates_per_epoch=1, mean_run_milliseconds=together) / CERTAIN
         )
 
     def drawn(self, fuel: int, now: float) -> bool:
-        """Take note of a certificate and tell whether it is to be checked."""
+        """Add a certificate to the measured demand and return whether to check it."""
         self._demand *= math.exp(-max(0.0, now - self._demand_at) / HORIZON_SECONDS)
         self._demand_at = max(now, self._demand_at)
         self._demand += fuel * self._seconds_per_fuel / HORIZON_SECONDS
         return self.probability >= 1.0 or self._draw() < self.probability
 
     def seconds_until_free(self, now: float) -> float:
-        """Return how long to wait before the next check may begin; 0 if it may."""
+        """Return the seconds until the budget allows another check, or 0 if it already does."""
         self._save(now)
         return 0.0 if self._saved > 0 else -self._saved / self._share
 
     def spent(self, fuel: int, seconds: float, now: float) -> None:
-        """Take note of a check that took this long."""
+        """Charge a check to the budget and update the estimate of seconds per fuel."""
         self._save(now)
         self._saved -= seconds
         if fuel > 0:

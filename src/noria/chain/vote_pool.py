@@ -1,4 +1,4 @@
-"""Votes that wait to be included in a block (protocol 4.7). Bounded; what is put in has been checked."""
+"""A bounded pool of verified votes that await inclusion in a block (protocol 4.7)."""
 
 from __future__ import annotations
 
@@ -18,34 +18,37 @@ from noria.consensus.weight import Snapshot
 from noria.primitives.types import Address
 
 VOTES_MAX: Final = 64
-"""Different things that are voted for. A voter may name anything; per target a chain counts one."""
+"""Maximum number of (source, target) pairs. A voter can name any pair; a chain counts one per target epoch.
+"""
 
 
 class VotePool:
-    """Checked votes by what they are for."""
+    """Verified votes, grouped by source and target."""
 
     def __init__(self) -> None:
         self._votes: dict[Vote, dict[Address, SignedVote]] = {}
         self._counting: set[Vote] = set()
 
     def __len__(self) -> int:
-        """Return how many votes there are."""
+        """Return the number of votes."""
         return sum(map(len, self._votes.values()))
 
     def has(self, vote: SignedVote) -> bool:
-        """Tell whether a vote is here."""
+        """Return whether the pool contains a vote."""
         return vote.miner in self._votes.get(vote.vote, ())
 
     def add(self, vote: SignedVote, *, counts: bool) -> None:
-        """Keep a checked vote.
+        """Add a verified vote.
+
+        A full pool evicts one group of votes. It prefers to keep groups that count, then groups with more
+        voters, then newer groups, which may still gain voters.
 
         Parameters
         ----------
         vote
-            What was cast.
+            A vote whose signature the caller has verified.
         counts
-            Whether the chain of the present head counts it. Where there is too much, such votes stay, and of
-            the rest what has most voters; among equals the latest, since others may still agree with it.
+            Whether the canonical chain counts this source and target.
         """
         self._votes.setdefault(vote.vote, {})[vote.miner] = vote
         if counts:
@@ -54,7 +57,7 @@ class VotePool:
             self._forget(min(self._votes, key=lambda it: (it in self._counting, len(self._votes[it]))))
 
     def prune(self, first_epoch: int) -> None:
-        """Forget votes for targets before an epoch."""
+        """Remove the votes for targets before an epoch."""
         for vote in [vote for vote in self._votes if vote.target.epoch < first_epoch]:
             self._forget(vote)
 
@@ -69,24 +72,24 @@ class VotePool:
         snapshot: Callable[[int], Snapshot],
         may_vote: Callable[[Address], bool],
     ) -> tuple[AggregatedVote, ...]:
-        """Return what a block may include.
+        """Return the aggregated votes for a new block.
 
         Parameters
         ----------
         scheme
-            Adds signatures up.
+            Aggregates the voters' signatures.
         finality
-            At the beginning of the block, its epoch entered.
+            The finality state at the start of the block, after entering its epoch.
         snapshot
-            An epoch's, on the block's chain.
+            Returns an epoch's snapshot on the block's chain.
         may_vote
-            Whether a miner is not in jail after the parent.
+            Returns whether a miner is out of jail in the state after the parent.
         """
         chosen: list[AggregatedVote] = []
         for tally in finality.tallies:
             voting_set = snapshot(tally.voting_epoch)
             new = []
-            # Votes may come while a thread selects.
+            # Copy the items: the event loop may add votes while this thread iterates.
             for miner, vote in list(self._votes.get(tally.vote, {}).items()):
                 position = voting_set.position(miner)
                 if position is not None and not tally.bits >> position & 1 and may_vote(miner):

@@ -1,8 +1,8 @@
-"""A miner's own credited work: the receipts and inputs that its blocks must show when they are drawn.
+"""The receipts and inputs that a miner needs for its work certificates (protocol 4.5, 5.5).
 
-Protocol 4.5, 5.5. A batch is two files: ``….inputs`` has the parts of all inputs, each once, because units
-of one map share most of theirs; ``….batch`` has the receipts and says where each input lies. It is written
-when the other is whole, so that a batch is kept whole or not at all.
+Each batch has two files. ``….inputs`` holds the deduplicated parts of all inputs, because the units of one
+map share most of their input. ``….batch`` holds the receipts and the location of each input. The archive
+writes it last, so a batch is either complete or absent.
 """
 
 from __future__ import annotations
@@ -25,35 +25,35 @@ from noria.work.ids import BlobId, ProgramId, blob_id
 from noria.work.receipts import ReceiptError, check_unit
 
 PARTS_MAX: Final = 16
-"""Parts of one input."""
+"""Maximum number of parts per input."""
 _INPUT_BYTES_MAX: Final = 64 << 20
 _PIECE_BYTES_MAX: Final = 12 + 2
 _UNIT_BYTES_MAX: Final = 2 * (HASH_BYTES + 1) + 9 + 8 + PARTS_MAX * _PIECE_BYTES_MAX
 _FILE_BYTES_MAX: Final = BATCH_BYTES_MAX + BATCH_RECEIPTS_MAX * _UNIT_BYTES_MAX + 32
 _BATCHES_HELD: Final = 16
 _PARTS_SHARED: Final = 1024
-"""Parts of inputs that are remembered while a batch is written, so that they need not be written again."""
+"""Number of recently used input parts that are tracked for deduplication while writing a batch."""
 
 
 class WorkArchiveError(Exception):
-    """Work of one's own that cannot be shown; base of the errors below."""
+    """Base class for errors that prevent the miner from building a certificate."""
 
 
 class BatchMissing(WorkArchiveError):
-    """A batch that is not here, though it is credited to this miner."""
+    """The archive lacks a batch that is credited to this miner."""
 
 
 class BatchDamaged(WorkArchiveError):
-    """A file that is not the batch that its name says."""
+    """A batch file is corrupt or does not match its name."""
 
 
 class ArchivedInputMissing(WorkArchiveError):
-    """An input that is gone, or is not what its receipt says."""
+    """An input is missing or does not match its receipt."""
 
 
 @dataclass(frozen=True, slots=True)
 class ArchivedUnit:
-    """What a receipt's unit is made of."""
+    """The program, input id and fuel limit behind a receipt's unit id."""
 
     program: ProgramId
     input_id: BlobId
@@ -62,7 +62,7 @@ class ArchivedUnit:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedBatch:
-    """A batch with the units of its receipts in their order, and the pieces of each input: (begin, end)."""
+    """A batch with each receipt's unit and the (begin, end) byte ranges of its input, in receipt order."""
 
     batch: Batch
     units: tuple[ArchivedUnit, ...]
@@ -70,14 +70,14 @@ class ArchivedBatch:
 
 
 class WorkArchive:
-    """The batches of one miner in a folder. Any thread may use it.
+    """A folder with the batches of one miner. Thread-safe.
 
     Parameters
     ----------
     folder
-        Made if it is not there.
+        The archive's folder, created if missing.
     durable
-        Whether what is kept survives a power cut.
+        Whether stored batches survive a power cut.
     """
 
     def __init__(self, folder: Path, *, durable: bool = True) -> None:
@@ -88,22 +88,22 @@ class WorkArchive:
         self._lock = threading.Lock()
 
     def keep(self, batch: Batch, units: Sequence[ArchivedUnit], inputs: Iterable[Sequence[bytes]]) -> None:
-        """Keep a batch with its inputs, until `forget`.
+        """Store a batch and its inputs until `forget` deletes them.
 
         Parameters
         ----------
         batch, units
-            The receipts and what they are of, in their order.
+            The receipts, and their units in the same order.
         inputs
-            Of each unit, in parts that others may share; none of a unit that carries no weight, because
-            nobody will ask for it.
+            Each unit's input, split into parts that units may share. Pass no parts for a unit without weight,
+            because no draw can select it.
 
         Raises
         ------
         ReceiptError
-            Where a unit is not that of its receipt.
+            If a unit does not match its receipt.
         OSError
-            Where it cannot be written; nothing is kept then.
+            If a write fails. The batch is then not stored.
         """
         root = batch.commitment.root
         for receipt, unit in zip(batch.receipts, units, strict=True):
@@ -121,27 +121,27 @@ class WorkArchive:
         self._write(self._path(root), [rlp.encode([batch.encode(), fields])])
 
     def forget(self, root: Hash32) -> None:
-        """Let a batch go that has left the window."""
+        """Delete a batch that has left the credit window."""
         with self._lock:
             self._held.pop(root, None)
         self._path(root).unlink(missing_ok=True)
         self._inputs_path(root).unlink(missing_ok=True)
 
     def has(self, root: Hash32) -> bool:
-        """Tell whether a batch is kept."""
+        """Return whether the archive contains a batch."""
         return self._path(root).exists()
 
     def roots(self) -> list[Hash32]:
-        """Return the batches that are kept."""
+        """Return the roots of all stored batches, sorted."""
         return sorted(Hash32(bytes.fromhex(path.stem)) for path in self._folder.glob("*.batch"))
 
     def certificate(self, batch_root: Hash32, weight_offset: int) -> tuple[Certificate, bytes]:
-        """Return what a block shows of a draw, and the input that travels beside it (protocol 4.5).
+        """Return the certificate for a drawn receipt, and the input to send with the block (protocol 4.5).
 
         Raises
         ------
-        BatchMissing, BatchDamaged, InputMissing
-            Where it cannot be shown.
+        BatchMissing, BatchDamaged, ArchivedInputMissing
+            If the receipt or its input is unavailable.
         """
         own = self._batch(batch_root)
         proof = own.batch.proof_at_weight(weight_offset)
@@ -198,7 +198,7 @@ class WorkArchive:
     def _write_inputs(
         self, root: Hash32, inputs: Iterable[Sequence[bytes]]
     ) -> list[tuple[tuple[int, int], ...]]:
-        """Write all parts, each once as far as is remembered; return where each input's lie."""
+        """Write the deduplicated input parts and return the byte ranges of each input."""
         places: OrderedDict[Hash32, tuple[int, int]] = OrderedDict()
         found: list[tuple[tuple[int, int], ...]] = []
 
@@ -268,5 +268,5 @@ def _read_unit(row: Reader) -> tuple[ArchivedUnit, tuple[tuple[int, int], ...]]:
 
 
 def archived_unit(program: ProgramId, input: bytes, fuel_limit: int) -> ArchivedUnit:
-    """Name the parts of a unit."""
+    """Return the archive entry for a unit."""
     return ArchivedUnit(program, blob_id(input), fuel_limit)

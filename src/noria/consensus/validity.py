@@ -1,13 +1,12 @@
-"""Whether a block is valid: ordered checks, the cheap ones first, each with a name of its own (protocol 4.6).
+"""Block validity: a sequence of checks, cheapest first, each with a named error (protocol 4.6).
 
-`check_before_forwarding` needs the block and its parent; a node passes on what it has let through.
-`check_contents` follows, and gives the state from which the next block is checked. What is left belongs to
-the rooms that execute: the payload gives its stated roots, and the certificate's unit its stated result
-(`check_result`).
+`check_before_forwarding` needs only the block and its parent, and a node forwards every block that passes.
+`check_contents` follows and returns the state for validating the block's children. The caller then executes
+the payload against its stated roots and re-executes the work certificate's unit (`check_result`).
 
-An `InvalidBlock` says that no node will ever accept these bytes. Where ``remember`` is true this holds for
-every block with the same root; otherwise another sender may bring the true block of that root. A `NotYet`
-says nothing about the block: the node lacks something.
+`InvalidBlock` means that no node will ever accept these bytes. If ``remember`` is true, this holds for every
+block with the same root. Otherwise another peer may still send a valid block with that root. `NotYet` means
+that the node cannot decide yet; the block may be valid.
 """
 
 from __future__ import annotations
@@ -34,105 +33,102 @@ from noria.work.ids import BlobId, ProgramId
 
 
 class InvalidBlock(Exception):
-    """A block that no node will ever accept; base of the errors below."""
+    """Base class for the reasons why no node will ever accept a block."""
 
     remember: ClassVar[bool] = True
     """Whether every block with this root is invalid, and not only these bytes."""
 
 
 class SlotNotAfterParent(InvalidBlock):
-    """A slot that is not later than the parent's."""
+    """The slot is not later than the parent's."""
 
 
 class UnknownProposer(InvalidBlock):
-    """A proposer without weight in the epoch's snapshot."""
+    """The proposer has no weight in the epoch's snapshot."""
 
 
 class ProposerInJail(InvalidBlock):
-    """A proposer that may not produce blocks."""
+    """The proposer is in jail or no longer registered."""
 
 
 class WrongSignature(InvalidBlock):
-    """A signature over the root that is not the proposer's.
+    """The proposer did not sign the block root.
 
-    The root does not cover it: another copy may be right.
+    The root does not cover the signature, so another copy of the block may be valid.
     """
 
     remember = False
 
 
 class WrongLotteryProof(InvalidBlock):
-    """A proof that is not the proposer's for this slot and randomness."""
+    """The lottery proof is not the proposer's proof for this slot and randomness."""
 
 
 class LotteryLost(InvalidBlock):
-    """A proof that does not win the slot."""
+    """The lottery proof does not win the slot."""
 
 
 class WrongPayload(InvalidBlock):
-    """A payload that does not belong into this envelope."""
+    """The payload does not match the block's envelope or parent."""
 
 
 class WrongCertificate(InvalidBlock):
-    """A certificate that does not show what the draw names."""
+    """The certificate does not prove the receipt that the draw selects."""
 
 
 class WrongVotes(InvalidBlock):
-    """A vote that this chain cannot count."""
+    """The block contains a vote that this chain cannot count."""
 
 
 class VoterInJail(InvalidBlock):
-    """A vote of a miner that may not vote."""
+    """The block contains a vote from a miner that is in jail or no longer registered."""
 
 
 class WrongEvidence(InvalidBlock):
-    """Evidence that proves nothing, or nothing new."""
+    """A piece of evidence is invalid or convicts no further miner."""
 
 
 class PayloadRejected(InvalidBlock):
-    """A payload that the engine refuses: it breaks a rule, or does not give its stated roots."""
+    """The payload breaks an execution rule or does not produce its stated roots."""
 
 
 class PayloadBodyMismatch(InvalidBlock):
-    """Transactions that are not those of the payload's header. The root does not cover them directly."""
+    """The transactions do not match the payload header. The root does not cover them directly."""
 
     remember = False
 
 
 class NotYet(Exception):
-    """A block that cannot be judged now; base of the errors below."""
+    """Base class for the reasons why a node cannot validate a block yet."""
 
 
 class FromTheFuture(NotYet):
-    """A block that must be held until its slot starts."""
+    """The block's slot has not started, so the node must hold the block."""
 
 
 class ParentMissing(NotYet):
-    """A block whose parent is not known."""
+    """The block's parent is unknown."""
 
 
 class SnapshotMissing(NotYet):
-    """A block whose epoch's snapshot has not been computed."""
+    """A snapshot that the block needs has not been computed."""
 
 
 class InputMissing(NotYet):
-    """A block without the input of its certificate's unit."""
+    """The block arrived without the input of its certificate's unit."""
 
 
 class VerdictPending(NotYet):
-    """A block with a verdict for which the node has no result of its own (protocol 6)."""
+    """The block contains a court verdict that the node has not computed yet (protocol 6)."""
 
 
 class CertificateRefuted(Exception):
-    """A unit that gives another result than its receipt says: the block is unviable, not invalid.
-
-    Protocol 4.5.
-    """
+    """Re-execution contradicts the receipt. The block is unviable, but not invalid (protocol 4.5)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChainRules:
-    """What is the same for every block of a chain."""
+    """The rules that apply to every block of a chain."""
 
     genesis_root: Hash32
     genesis_seconds: int
@@ -143,18 +139,18 @@ class ChainRules:
 
 @dataclass(frozen=True, slots=True)
 class BlockState:
-    """What consensus carries from a block to its children, besides the contracts' state (protocol 4.1).
+    """The consensus state after a block, excluding the contracts' state (protocol 4.1).
 
     Attributes
     ----------
     root, slot, height
-        The block; height counts blocks since genesis.
+        The block's position. The height counts blocks since genesis.
     payload
-        Its payload's header.
+        Header of the block's execution payload.
     randomness
-        Of the lottery, after the block.
+        The lottery's randomness after the block.
     finality
-        After the block's votes.
+        The checkpoints and tallies after counting the block's votes.
     """
 
     root: Hash32
@@ -166,40 +162,40 @@ class BlockState:
 
 
 class ParentView(Protocol):
-    """What must be known of a parent block to check its child."""
+    """The data about a parent block that is needed to validate its child."""
 
     @property
     def block(self) -> BlockState:
-        """Return what consensus carries on from it."""
+        """The consensus state after the parent."""
         ...
 
     @property
     def state(self) -> StateView:
-        """Return the contracts' state after it."""
+        """The system contracts' state after the parent."""
         ...
 
     def snapshot(self, epoch: int) -> Snapshot | None:
-        """Return an epoch's snapshot on the parent's chain, `None` while it is not there."""
+        """Return an epoch's snapshot on the parent's chain, or `None` if it is not available yet."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """Nothing speaks against the block so far."""
+    """The message has passed all checks so far."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """No node will ever accept it; the sender is to be scored down.
+    """No node will ever accept the message, so its sender is penalised.
 
     Attributes
     ----------
     kind
-        Name of the error.
+        The class name of the error.
     message
-        What is wrong, for the log.
+        A description of the error, for the log.
     remember
-        Whether the root is to be remembered as invalid.
+        Whether to cache the block root as invalid.
     """
 
     kind: str
@@ -209,14 +205,14 @@ class Rejected:
 
 @dataclass(frozen=True, slots=True)
 class Postponed:
-    """It cannot be judged now.
+    """The node cannot validate the message yet.
 
     Attributes
     ----------
     kind
-        Name of what is missing.
+        The name of the reason, such as ``"ParentMissing"``.
     message
-        For the log.
+        A description of the reason, for the log.
     """
 
     kind: str
@@ -224,9 +220,9 @@ class Postponed:
 
 
 def outcome_of(check: Callable[[], object]) -> Accepted | Rejected | Postponed:
-    """Run checks and tell what they mean (protocol 4.6).
+    """Run a check and convert its exception, if any, to an outcome (protocol 4.6).
 
-    Errors that are neither `InvalidBlock`, `NotYet` nor `InvalidMessage` are defects and pass through.
+    Exceptions other than `InvalidBlock`, `NotYet` and `InvalidMessage` indicate bugs and propagate.
     """
     try:
         check()
@@ -242,23 +238,23 @@ def outcome_of(check: Callable[[], object]) -> Accepted | Rejected | Postponed:
 def check_before_forwarding(
     rules: ChainRules, block: Block, parent: ParentView | None, time_milliseconds: int
 ) -> None:
-    """Check what must hold before a block is passed on (protocol 4.6). Sizes have been checked by decoding.
+    """Run the checks that a block must pass before a node forwards it (protocol 4.6).
 
     Parameters
     ----------
     rules
-        The chain's.
+        The consensus rules to validate against.
     block
-        From anywhere.
+        An untrusted block. Decoding has already checked its sizes.
     parent
-        `None` if it is not known.
+        The state after the block's parent; `None` if the parent is unknown.
     time_milliseconds
-        Now, Unix time.
+        The current Unix time.
 
     Raises
     ------
     InvalidBlock, NotYet
-        One of their subclasses: the first that applies, in the order of cost.
+        A subclass that names the cheapest failed check.
     """
     header, parameters = block.header, rules.parameters
     held = held_milliseconds(parameters, rules.genesis_seconds, header.slot, time_milliseconds)
@@ -296,17 +292,19 @@ def check_before_forwarding(
 
 
 def check_contents(rules: ChainRules, block: Block, parent: ParentView) -> BlockState:
-    """Check votes and evidence of a block that may be forwarded (protocol 4.6).
+    """Check the votes and evidence of a block that has passed `check_before_forwarding` (protocol 4.6).
 
     Returns
     -------
-    BlockState
-        What its children are checked from, once its payload has been executed.
+    state
+        The state for validating the block's children, once its payload has been executed.
+    guilty
+        The miners that the block's evidence convicts, in ascending order.
 
     Raises
     ------
     InvalidBlock, NotYet
-        One of their subclasses.
+        A subclass that names the failed check.
     """
     finality = check_votes(rules, block, parent)
     check_all_evidence(rules, block, parent)
@@ -327,7 +325,7 @@ def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> Finality
     Raises
     ------
     WrongVotes, VoterInJail, SnapshotMissing
-        Where one cannot be counted.
+        If a vote cannot be counted.
     """
     parameters, before = rules.parameters, parent.block
     epoch = epoch_of(parameters, block.header.slot)
@@ -345,12 +343,12 @@ def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> Finality
 
 
 def check_all_evidence(rules: ChainRules, block: Block, parent: ParentView) -> tuple[Address, ...]:
-    """Check a block's evidence and say whom it convicts, ascending (protocol 4.6, 4.8).
+    """Verify a block's evidence and return the convicted miners in ascending order (protocol 4.6, 4.8).
 
     Raises
     ------
     WrongEvidence
-        Where a piece proves nothing, or nothing that another piece does not.
+        If a piece is invalid, or convicts only miners that earlier pieces convict.
     """
     convicted: set[Address] = set()
     epoch = epoch_of(rules.parameters, block.header.slot)
@@ -368,12 +366,12 @@ def check_all_evidence(rules: ChainRules, block: Block, parent: ParentView) -> t
 
 
 def check_result(certificate: Certificate, *, status: int, output_id: BlobId, fuel: int) -> None:
-    """Compare a certificate with what its unit gave when it was run again (protocol 4.5).
+    """Compare a certificate with the result of re-executing its unit (protocol 4.5).
 
     Raises
     ------
     CertificateRefuted
-        Where status, output or fuel differ.
+        If the status, the output or the fuel differs.
     """
     receipt = certificate.proof.receipt
     claimed, found = (receipt.status, receipt.output_id, receipt.fuel), (status, output_id, fuel)

@@ -1,4 +1,4 @@
-"""Telling the operator whom the transport has sent away, and what to do where it is this node that errs."""
+"""Logs the transport's bans, with advice if this node may be on the wrong chain."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ _log = structlog.get_logger(__name__)
 
 
 class BanWatch:
-    """Writes down each ban, and says so where a peer is on another chain.
+    """Logs each ban, with a separate event for a peer on another chain.
 
     Parameters
     ----------
     transport
-        Who bans.
+        The transport whose bans to log.
     """
 
     def __init__(self, transport: TransportProtocol) -> None:
@@ -33,11 +33,11 @@ class BanWatch:
         self._tasks = BackgroundTasks("bans")
 
     def start(self) -> None:
-        """Begin with those that are banned already."""
+        """Log the existing bans, then each new one."""
         self._tasks.spawn(self._watch())
 
     async def stop(self) -> None:
-        """Tell no more."""
+        """Stop logging bans."""
         await self._tasks.stop()
 
     async def _watch(self) -> None:

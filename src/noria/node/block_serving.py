@@ -1,4 +1,4 @@
-"""What others lack of the chain is given to them: blocks by range, and by their roots (protocol 8)."""
+"""Serves blocks to peers, by height range and by root (protocol 8)."""
 
 from __future__ import annotations
 
@@ -19,13 +19,7 @@ Message = TypeVar("Message")
 
 
 def decoded(decode: Callable[[bytes], Message], data: bytes) -> Message:
-    """Read what a peer asks.
-
-    Raises
-    ------
-    Refusal
-        Where it cannot be read.
-    """
+    """Decode a peer's request, or raise `Refusal` if it is malformed."""
     try:
         return decode(data)
     except InvalidMessage as error:
@@ -38,20 +32,20 @@ class BlockServing:
     Parameters
     ----------
     chain
-        Whose blocks they are.
+        The chain whose stored blocks to serve.
     """
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
 
     async def by_range(self, request: Request) -> bytes:
-        """Return the head's chain from a height on, as much as fits an answer."""
+        """Return canonical blocks from the requested height, up to the response size limit."""
         wanted = decoded(decode_range, request.data)
         roots = await asyncio.to_thread(self._chain.blocks_by_height, wanted.first_height, wanted.count)
         return await asyncio.to_thread(self._answer, roots)
 
     async def by_roots(self, request: Request) -> bytes:
-        """Return blocks up to the first that is not here, as much as fits an answer."""
+        """Return the requested blocks, up to the first unknown root or the response size limit."""
         return await asyncio.to_thread(self._answer, decoded(decode_roots, request.data))
 
     def _answer(self, roots: Iterable[Hash32]) -> bytes:

@@ -1,4 +1,4 @@
-"""Encrypted BLS keys of miners: one file each, EIP-2335, as staking tools read and write them."""
+"""Encrypted BLS key files in the EIP-2335 format, compatible with Ethereum staking tools."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ _CONTROL: Final = {*range(0x20), *range(0x7F, 0xA0)}
 
 
 class KeystoreError(NodeError):
-    """A key file cannot be used; the message names it and says what to do."""
+    """A key file is unusable. The message names the file and the problem."""
 
 
 class WrongKeystorePassword(KeystoreError):
-    """The password does not open the key file."""
+    """The password does not decrypt the key file."""
 
 
 class DamagedKeystore(KeystoreError):
-    """The file is no EIP-2335 key file, or its content does not fit together."""
+    """The file is not an EIP-2335 key file, or its contents are inconsistent."""
 
 
 class _Module(msgspec.Struct):
@@ -58,16 +58,16 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
     Parameters
     ----------
     path
-        Must not exist.
+        The file to create. It must not exist.
     key, password
-        What is hidden, and what opens it.
+        The secret key and the non-empty password that encrypts it.
     rounds
-        Of PBKDF2; each makes guessing slower.
+        Number of PBKDF2 iterations. More iterations slow down password guessing.
 
     Raises
     ------
     KeystoreError
-        Where the password is empty, or the file is there already or cannot be written.
+        If the password is empty, or the file exists or cannot be written.
     """
     from eth_keyfile.keyfile import create_keyfile_json
 
@@ -95,12 +95,12 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
 
 
 def read_keystore(path: Path, password: str) -> BlsSecretKey:
-    """Open a key file.
+    """Decrypt a key file.
 
     Raises
     ------
     WrongKeystorePassword, DamagedKeystore, KeystoreError
-        Where it cannot be opened. No message tells anything of key or password.
+        If the file cannot be read or decrypted. Messages never reveal the key or the password.
     """
     from eth_keyfile.keyfile import decode_keyfile_json
 
@@ -136,7 +136,7 @@ def read_password_file(path: Path) -> str:
     Raises
     ------
     KeystoreError
-        Where it cannot be read or has no line.
+        If the file is unreadable, or its first line is empty, too long or not UTF-8.
     """
     try:
         with path.open("rb") as file:
@@ -162,7 +162,7 @@ def _read(path: Path) -> bytes:
 
 
 def _check_work(path: Path, kdf: _Module) -> None:
-    """Refuse a file whose key derivation would take the machine down."""
+    """Reject a file whose key derivation would use excessive time or memory."""
 
     def number(name: str) -> int:
         value = kdf.params.get(name)
@@ -181,5 +181,5 @@ def _check_work(path: Path, kdf: _Module) -> None:
 
 
 def _password(text: str) -> bytes:
-    """As EIP-2335 wants it: NFKD, without control characters."""
+    """Normalise a password as EIP-2335 requires: NFKD, without control characters."""
     return "".join(c for c in unicodedata.normalize("NFKD", text) if ord(c) not in _CONTROL).encode()

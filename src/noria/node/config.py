@@ -1,6 +1,7 @@
-"""How a node is set up: a TOML file, environment variables and flags, each value checked where it comes from.
+"""Node configuration from flags, environment variables and a TOML file.
 
-A flag beats ``NORIA_<NAME>`` in the environment, which beats the file, which beats the default.
+A flag overrides the variable ``NORIA_<NAME>``, which overrides the file, which overrides the default. Errors
+name the source of the invalid value.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ from noria.node.logs import LEVELS
 
 ENVIRONMENT_PREFIX: Final = "NORIA_"
 PASSWORD_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}PASSWORD_FILE"
-"""Wallets read it too, on machines whose node is no miner's."""
+"""Wallets read this variable too, so it may be set for a node that does not mine."""
 SLIP: Final = 0.75
-"""How alike a variable's name and a setting's are if it was meant; those of other commands are less so."""
+"""Similarity (0 to 1) at which a variable counts as a misspelt setting. Other commands' variables score less.
+"""
 CONFIG_BYTES_MAX: Final = 1 << 20
 PORT_MAX: Final = 65_535
 WORKERS_MAX: Final = 1_024
@@ -38,51 +40,51 @@ _TRUE, _FALSE = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """How to run a node.
+    """The settings of a full node.
 
     Attributes
     ----------
     data_dir
-        Where everything of the node lives; made if it is not there.
+        The folder for all of the node's data, created if missing.
     spec
-        The chain specification. Without it, the one in the folder.
+        The chain specification's file. Defaults to the one stored in ``data_dir``.
     listen
-        Addresses for peers, like ``/ip4/0.0.0.0/tcp/30400``; port 0 lets the system choose.
+        Addresses to accept peers on, such as ``/ip4/0.0.0.0/tcp/30400``. Port 0 selects a free port.
     external
-        Where others can reach this node, if that is not where it listens.
+        Addresses to advertise to peers, if they differ from ``listen``.
     bootstrap
-        Addresses of peers that are dialled again and again.
+        Addresses of peers that the node keeps dialling.
     mdns
-        Whether to look for peers on the local network.
+        Whether to discover peers on the local network.
     peers
-        Known peers are dialled while fewer than this are connected.
+        Target number of connections, 0 to 256. Below it, the node dials known peers.
     rpc_host, rpc_port
-        Where JSON-RPC, metrics and health are served.
+        The address that serves JSON-RPC, metrics and health.
     cors_origins, allowed_hosts
-        Of the RPC server.
+        Additional browser origins and host names that the RPC server accepts.
     workers
-        Processes that run units again.
+        Number of processes that re-execute certificates' units, 1 to 1,024.
     miner_keystore
-        Key file (EIP-2335) of the miner; without it the node follows the chain and makes no blocks.
+        The miner's EIP-2335 key file. Without it, the node only follows the chain.
     miner_address
-        The miner's account.
+        The address of the miner's account.
     password_file
-        File whose first line opens the key file.
+        A file whose first line is the password of the key files.
     miner_account_keystore
-        Folder with the key file of the miner's account, as ``noria account`` keeps them; `password_file`
-        opens it. It signs receipts and what settles them: without it the miner takes no jobs.
+        A ``noria account`` keystore folder with the miner's account key, which signs receipts and settlement
+        transactions. Without it, the miner accepts no jobs.
     fee_recipient
-        Who gets tips and rewards; the miner if left out.
+        The account that receives tips and rewards. Defaults to the miner.
     mine_jobs
-        Whether a miner whose account is here takes jobs.
+        Whether the miner accepts jobs. Requires ``miner_account_keystore`` to take effect.
     job_workers
-        Processes that run units of jobs; 0 for one per core.
+        Number of processes that run the units of jobs, at most 1,024. 0 means one per core.
     job_storage_mb
-        MiB for what requesters put here.
+        Disk quota for requesters' uploads, in MiB; at least 64.
     programs
-        Folder of pinned modules, beside those that come with the package.
+        A folder with pinned modules in addition to the bundled ones.
     log_level, log_json
-        Of the log on standard error.
+        The lowest level logged to standard error, and whether to log JSON lines.
     """
 
     data_dir: Path = Path("noria-data")
@@ -110,12 +112,12 @@ class NodeConfig:
     log_json: bool = False
 
     def __post_init__(self) -> None:
-        """Check what one value alone cannot show.
+        """Validate the settings and their combinations.
 
         Raises
         ------
         InvalidConfiguration
-            Where a value is out of its bounds or needs another one.
+            If a value is out of bounds or requires a setting that is missing.
         """
         _within("rpc_port", self.rpc_port, 0, PORT_MAX)
         _within("workers", self.workers, 1, WORKERS_MAX)
@@ -150,18 +152,18 @@ class NodeConfig:
 
     @property
     def mines(self) -> bool:
-        """Whether this node is a miner's."""
+        """Whether the node runs a miner."""
         return self.miner_keystore is not None
 
     @property
     def takes_jobs(self) -> bool:
-        """Whether the miner runs units for others."""
+        """Whether the miner accepts jobs from requesters."""
         return self.mine_jobs and self.miner_account_keystore is not None
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One value and where it comes from: ``"flag"``, a variable's name, a file's name, or ``"default"``."""
+    """A setting's value and its source: ``"flag"``, a variable name, a file name or ``"default"``."""
 
     name: str
     value: Any
@@ -171,26 +173,26 @@ class Setting:
 def load_config(
     file: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> tuple[NodeConfig, list[Setting]]:
-    """Join all sources.
+    """Merge the file, the environment and the flags into one configuration.
 
     Parameters
     ----------
     file
-        TOML with the names of `NodeConfig`; none if left out.
+        A TOML file whose keys are fields of `NodeConfig`, or `None`.
     environment
-        ``NORIA_DATA_DIR`` and so on; lists are separated by commas.
+        Variables such as ``NORIA_DATA_DIR``. Commas separate list items.
     flags
-        By name; `None` and empty lists are not given.
+        Values by setting name. `None` and empty lists count as unset.
 
     Returns
     -------
     tuple
-        The configuration, and every value with its origin.
+        The configuration, and every value with its source.
 
     Raises
     ------
     InvalidConfiguration
-        For the first value that cannot be used; the message names value and origin.
+        For the first invalid value. The message names the value and its source.
     """
     hints = get_type_hints(NodeConfig)
     found: dict[str, tuple[Any, str]] = {}
@@ -247,7 +249,7 @@ def _file(path: Path | None) -> dict[str, Any]:
 
 
 def _check_variables(environment: Mapping[str, str], hints: Mapping[str, Any]) -> None:
-    """Refuse variables that are settings but for a slip; others may be anybody's, a wallet's for example."""
+    """Reject misspelt settings. Ignore other variables, which may belong to wallets or other programs."""
     for variable, value in environment.items():
         name = variable.removeprefix(ENVIRONMENT_PREFIX).lower()
         if not value or not variable.startswith(ENVIRONMENT_PREFIX):
@@ -267,7 +269,7 @@ def _similar(name: str, known: Mapping[str, Any]) -> str:
 
 def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -> Any:
     where = name if origin == "flag" else f"{origin}: {name}"
-    # In a file, lists and numbers are written as such; the environment has only text.
+    # TOML values are typed, but environment variables are always strings.
     text = origin.startswith(ENVIRONMENT_PREFIX) and isinstance(value, str)
     if kind == tuple[str, ...]:
         items = value.split(",") if text else value
@@ -295,7 +297,7 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
     if kind in (str, str | None):
         return value
     path = Path(value).expanduser()
-    # A file speaks of paths beside itself, wherever the node is started.
+    # Paths in a file are relative to that file, not to the working directory.
     return file.absolute().parent / path if file is not None and origin == str(file) else path
 
 

@@ -1,4 +1,4 @@
-"""What a development node keeps in its folder: the chain's specification beside its store."""
+"""The parts of a data directory that all nodes have: the chain specification and the engine's store."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ STORE_FOLDER: Final = "store"
 
 
 class ForeignDataDirectory(NodeError):
-    """The folder holds something that is not this node's chain."""
+    """The folder contains files but no chain."""
 
 
 class UnusableDataDirectory(NodeError):
-    """The folder cannot be made, read or written."""
+    """The folder cannot be created, read or written."""
 
 
 def store_path(data_dir: Path) -> Path:
-    """Return where the engine's store lies."""
+    """Return the path of the engine's store."""
     return data_dir / STORE_FOLDER
 
 
 def saved_spec(data_dir: Path) -> ChainSpec | None:
-    """Return the specification of the chain in a folder; ``None`` if the folder is empty or not there.
+    """Return the specification stored in a folder, or ``None`` if the folder is empty or missing.
 
     Raises
     ------
     ForeignDataDirectory
-        It holds other things, but no chain.
+        If the folder contains other files but no chain.
     UnusableDataDirectory
-        It cannot be read.
+        If the folder cannot be read.
     SpecError
-        The specification in it is damaged.
+        If the stored specification is damaged.
     """
     path = data_dir / SPEC_FILE
     try:
@@ -55,14 +55,14 @@ def saved_spec(data_dir: Path) -> ChainSpec | None:
 
 
 def save_spec(data_dir: Path, spec: ChainSpec) -> ChainSpec:
-    """Write the specification into a new folder, whole or not at all, and return the one that is there then.
+    """Write a specification into a new folder atomically, and return the stored specification.
 
-    Where another process was faster, that is the other's.
+    If another process writes one first, return that one.
 
     Raises
     ------
     UnusableDataDirectory
-        It cannot be written.
+        If the folder cannot be written.
     """
     path = data_dir / SPEC_FILE
     partial = data_dir / f"{SPEC_FILE}.{os.getpid()}"

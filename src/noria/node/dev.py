@@ -1,4 +1,4 @@
-"""The development node: one process, funded accounts, blocks as soon as there are transactions."""
+"""The development node: an execution chain with funded accounts and no consensus."""
 
 from __future__ import annotations
 
@@ -28,26 +28,27 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DevConfig:
-    """How to run a development node.
+    """The settings of a development node.
 
     Attributes
     ----------
     data_dir
-        Where the chain lives, made if it is not there; with a chain in it, that chain goes on. ``None``: in a
+        The chain's folder, created if missing. The node resumes an existing chain. ``None`` selects a
         temporary folder that is removed when the node stops.
     accounts
         Number of funded accounts, derived from ``mnemonic``.
     mnemonic
-        BIP-39 words.
+        The BIP-39 phrase that the account keys derive from.
     block_time_seconds
-        Make blocks at this pace; ``None``: as soon as transactions are pending.
+        Interval between blocks, at most one day. ``None`` produces a block as soon as a transaction is
+        pending.
     automine
-        ``False`` without a block time: blocks only on demand (``evm_mine``).
+        If ``False`` and no block time is set, produce blocks only on demand (``evm_mine``).
     chain_id, gas_limit
-        Of a new chain; where they are given for an existing one they must match. ``None``: 5132114 and
-        36,000,000, or what the existing chain has.
+        Values for a new chain, by default 5132114 and 36,000,000. For an existing chain they must be ``None``
+        or match it.
     mempool
-        Limits; ``None``: those of a development chain.
+        Mempool limits. ``None`` selects the defaults for a development chain.
     """
 
     data_dir: Path | None = None
@@ -60,13 +61,7 @@ class DevConfig:
     mempool: MempoolLimits | None = None
 
     def __post_init__(self) -> None:
-        """Check every bound.
-
-        Raises
-        ------
-        InvalidConfiguration
-            A value is out of its bounds.
-        """
+        """Raise `InvalidConfiguration` if a value is out of bounds."""
         if not 0 <= self.accounts <= MAX_DEV_ACCOUNTS:
             raise InvalidConfiguration(
                 f"{self.accounts} accounts are asked for, 0 to {MAX_DEV_ACCOUNTS} are possible"
@@ -79,19 +74,19 @@ class DevConfig:
 
 
 class DevNode:
-    """A development chain and its life: engine, chain and accounts. The RPC is put on top by the caller.
+    """Runs a development chain and owns its engine and accounts. The caller adds the RPC server.
 
     Parameters
     ----------
     config
-        How to run it.
+        The node's folder, accounts and mining mode.
 
     Attributes
     ----------
     chain, spec, data_dir
-        The running chain, its specification and its folder; only between `start` and `stop`.
+        The running chain, its specification and its folder. Available between `start` and `stop`.
     accounts
-        The funded accounts, with their keys, which everybody knows.
+        The funded accounts and their publicly known keys.
 
     Examples
     --------
@@ -122,22 +117,22 @@ class DevNode:
 
     @property
     def data_dir(self) -> Path:
-        """Where the chain lives while the node runs."""
+        """The folder of the running chain."""
         if self._data_dir is None:
             raise RuntimeError("the node is not running")
         return self._data_dir
 
     async def start(self) -> None:
-        """Open or create the chain and start it; a failed start leaves nothing behind.
+        """Open or create the chain and start it. A failed start releases all resources.
 
         Raises
         ------
         NodeError
-            The folder cannot be used, or its chain is not the one asked for.
+            If the folder is unusable or holds a chain that does not match the configuration.
         SpecError
-            The specification in the folder is damaged, or the values of a new chain are out of bounds.
+            If the stored specification is damaged, or a value for a new chain is out of bounds.
         StoreError
-            The store cannot be opened: `StoreLocked` where another process uses it.
+            If the store cannot be opened; `StoreLocked` if another process uses it.
         """
         if self._chain is not None:
             raise RuntimeError("the node is running already")
@@ -172,7 +167,7 @@ class DevNode:
         )
 
     async def stop(self) -> None:
-        """Finish what is being written, close the store, and remove a temporary folder."""
+        """Finish pending writes, close the store and remove the folder if it is temporary."""
         chain, self._chain = self._chain, None
         if chain is not None:
             await chain.stop()
@@ -195,7 +190,7 @@ class DevNode:
         await self.stop()
 
     def _open(self, data_dir: Path, spec: ChainSpec) -> Engine:
-        # What is removed at the end anyway need not survive a power cut.
+        # A temporary store does not need to survive a power cut.
         return Engine(str(store_path(data_dir)), spec.engine_json(), sync=self._temporary is None)
 
     def _specification(self, data_dir: Path) -> ChainSpec:

@@ -1,4 +1,4 @@
-"""Checks of the machine that a node is to run on, each with what to do about it."""
+"""Checks whether this machine can run a node, and suggests a remedy for each problem."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ GIB: Final = 1024 * MIB
 
 PYTHON_MIN: Final = (3, 11)
 RELEASED: Final = 1_760_000_000
-"""Unix seconds before this software; a clock that shows less is wrong."""
+"""A Unix time before this software's release. A clock that shows an earlier time is wrong."""
 CLOCK_WATCH_SECONDS: Final = 0.25
 CLOCK_DRIFT_MAX_SECONDS: Final = 0.05
 DISK_WARN: Final = 5 * GIB
@@ -36,18 +36,18 @@ Status = Literal["ok", "warn", "fail"]
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """What one check found.
+    """The result of one check.
 
     Attributes
     ----------
     name
-        Of the check, e.g. ``"disk"``.
+        The name of the check, such as ``"disk"``.
     status
-        ``"ok"``; ``"warn"``: a node runs, but may be troubled; ``"fail"``: it will not run.
+        ``"ok"``, ``"warn"`` (a node runs but may have problems) or ``"fail"`` (a node will not run).
     detail
-        What was found, with values.
+        A description of the result, with the measured values.
     advice
-        What to do about it; empty if nothing.
+        The suggested remedy; empty if none is needed.
     """
 
     name: str
@@ -59,14 +59,14 @@ class CheckResult:
 def run_checks(
     *, data_dir: Path | None = None, host: str = "127.0.0.1", ports: Sequence[int] = (8545,)
 ) -> list[CheckResult]:
-    """Run every check; none of them changes anything.
+    """Run all checks. They leave the machine unchanged.
 
     Parameters
     ----------
     data_dir
-        Where a node would keep its chain; ``None``: the temporary folder.
+        The intended data directory. Defaults to the system's temporary folder.
     host, ports
-        Where it would listen.
+        The address and the TCP ports that the node would listen on.
     """
     folder = data_dir or Path(tempfile.gettempdir())
     checks: list[tuple[str, Callable[[], CheckResult]]] = [
@@ -88,7 +88,7 @@ def _guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
 
 
 def check_versions() -> CheckResult:
-    """Check Python, this package, its engines and the libraries that it stands on."""
+    """Check the versions of Python, this package, its engines and its dependencies."""
     python = platform.python_version()
     if sys.version_info < PYTHON_MIN:
         return CheckResult("versions", "fail", f"Python {python}", "install Python 3.11 or newer")
@@ -121,7 +121,7 @@ def check_clock(
     monotonic: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> CheckResult:
-    """Check that the wall clock shows a possible time and moves at the pace of the monotonic one."""
+    """Check that the wall clock is plausible and advances at the rate of the monotonic clock."""
     wall_before, monotonic_before = wall(), monotonic()
     if wall_before < RELEASED:
         shown = time.strftime("%Y-%m-%d", time.gmtime(max(0.0, wall_before)))
@@ -140,7 +140,7 @@ def check_clock(
 
 
 def check_port(host: str, port: int) -> CheckResult:
-    """Check that a node can listen here."""
+    """Check that a node can listen on a host and port."""
     name = f"port {port}"
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
@@ -160,7 +160,7 @@ def check_port(host: str, port: int) -> CheckResult:
 
 
 def check_disk(folder: Path) -> CheckResult:
-    """Check that the folder, or where it would be made, can be written and has room."""
+    """Check that the folder, or its nearest existing parent, is writable and has free space."""
     place = folder.absolute()
     while not place.exists() and place != place.parent:
         place = place.parent
@@ -185,7 +185,7 @@ def check_disk(folder: Path) -> CheckResult:
 
 
 def check_memory(meminfo: Path = Path("/proc/meminfo"), limit: Path = Path("/sys/fs/cgroup")) -> CheckResult:
-    """Check how much memory is available, to the machine and to this process's group."""
+    """Check the memory available to the machine and to this process's cgroup."""
     fields = dict(line.split(":", 1) for line in meminfo.read_text().splitlines() if ":" in line)
     available = int(fields["MemAvailable"].split()[0]) * 1024
     detail = f"{_size(available)} available"
@@ -193,7 +193,7 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), limit: Path = Path("/sys
         allowed = int((limit / "memory.max").read_text())
         left = allowed - int((limit / "memory.current").read_text())
     except (OSError, ValueError):
-        pass  # no limit, or none that can be seen
+        pass  # no readable cgroup limit
     else:
         if left < available:
             available = left
@@ -206,7 +206,7 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), limit: Path = Path("/sys
 
 
 def check_open_files() -> CheckResult:
-    """Check how many connections and files the process may have open."""
+    """Check the process's limit on open files and connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != resource.RLIM_INFINITY and soft < FILES_WARN:
         return CheckResult(

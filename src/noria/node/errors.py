@@ -1,15 +1,15 @@
-"""What stops a node, in one line each."""
+"""Errors that prevent a node from starting."""
 
 from __future__ import annotations
 
 
 class NodeError(Exception):
-    """A node cannot start; the message says which value was wrong and what to do."""
+    """A node cannot start. The one-line message names the wrong value and the remedy."""
 
 
 class InvalidConfiguration(NodeError):
-    """A value of a node's configuration is out of its bounds."""
+    """A configuration value is invalid."""
 
 
 class ChainMismatch(NodeError):
-    """The chain in the data directory is not the one that was asked for."""
+    """The data directory holds a different chain from the requested one."""

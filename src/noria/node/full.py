@@ -1,4 +1,4 @@
-"""The full node: engine, chain, work, network and miner, started in this order and stopped in the other."""
+"""The full node: starts its services in dependency order and stops them in reverse."""
 
 from __future__ import annotations
 
@@ -53,30 +53,30 @@ from noria.work.ids import ProgramId
 from noria.work.workers import WorkerPool
 
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
-"""How long a peer is kept away that the operator has blocked."""
+"""Ban duration for a peer that the operator has blocked."""
 
 PATIENCE_SLOTS: Final = 5
-"""How long a miner waits for its peers at the start, unless it is catching up."""
+"""Slots without a new head after which a starting miner stops waiting for its peers."""
 POLL_SECONDS: Final = 0.1
 
 _log = structlog.get_logger(__name__)
 
 
 class FullNode:
-    """A node of a network and its life. The RPC is put on top by the caller.
+    """Runs the services of a networked node. The caller adds the RPC server.
 
     Parameters
     ----------
     config
-        How to run it.
+        The node's validated settings.
     version
-        What it calls itself before its peers.
+        The agent string that the node announces to peers.
 
     Attributes
     ----------
-    execution, chain, hearsay, transport, gossip, sync, access, miner, market
-        Its parts; only between `start` and `stop`, `miner` only where the node mines, `market` only where it
-        takes jobs.
+    execution, chain, operations, transport, gossip, sync, access, miner, market
+        The services, available between `start` and `stop`. `miner` is `None` unless the node mines, and
+        `market` is `None` unless it accepts jobs.
 
     Examples
     --------
@@ -106,19 +106,21 @@ class FullNode:
         self._blocked: frozenset[str] = frozenset()
 
     async def start(self) -> None:
-        """Start all parts; a failed start leaves nothing running.
+        """Start all services. A failed start leaves none running.
 
         Raises
         ------
-        NodeError, SpecError, StoreError, BlockStoreError, JournalError, TransportError
-            Each says in one line what is wrong and what to do.
+        NodeError, SpecError, TransportError
+            If the configuration, the specification or a network address is unusable.
+        StoreError, BlockStoreError, SlashingProtectionError, MinerJournalError
+            If stored data is unusable. Each message gives the problem and the remedy on one line.
         """
         async with AsyncExitStack() as stack:
             await self._start(stack)
             self._stack = stack.pop_all()
 
     async def stop(self) -> None:
-        """Stop all parts, the miner first; what is being written is finished."""
+        """Stop all services, the miner first, and finish pending writes."""
         _log.info("node_stopping")
         await self._stack.aclose()
         _log.info("node_stopped")
@@ -132,7 +134,7 @@ class FullNode:
         """Stop the node."""
         await self.stop()
 
-    # ------------------------------------------------------------ parts
+    # ------------------------------------------------------------ services
 
     async def _start(self, stack: AsyncExitStack) -> None:
         config = self.config
@@ -158,11 +160,11 @@ class FullNode:
         runner = PoolRunner(pool, programs, cache=cache)
         self.chain = await open_chain(self.execution, self.folder.blocks, wall=time.time, runner=runner)
         stack.callback(self.chain.store.close)
-        # Peers ask for what is in the store: it is closed after them.
+        # Peers' requests read the store, so close the transport before the store.
         stack.push_async_callback(self.transport.close)
         self.operations = OperationPool(self.chain)
 
-        # What listens to the chain must be there before it starts.
+        # Listeners must be registered before the chain starts.
         work = WorkArchive(self.folder.work) if key is not None else None
         miner = self._miner(key, work) if key is not None else None
         self.access = NodeAccess(self.chain, self.transport)
@@ -206,7 +208,7 @@ class FullNode:
         )
 
     async def _join(self, engine: Engine, stack: AsyncExitStack) -> None:
-        """Connect to peers; what they ask is answered as its part starts."""
+        """Start the transport and connect to peers. Each service registers its own request handlers later."""
         config, parameters = self.config, self.spec.parameters
         genesis = engine.header(engine.genesis_hash)
         assert genesis is not None
@@ -240,7 +242,7 @@ class FullNode:
     async def _complete(
         self, programs: dict[ProgramId, Path], missing: Sequence[ProgramId], stack: AsyncExitStack
     ) -> None:
-        """Serve the pinned programs that are here, and fetch the others."""
+        """Serve the local pinned programs and fetch the missing ones."""
         server = BlobServer(ProgramFiles(programs))
         self.transport.serve(BLOBS.name, server.answer)
         stack.callback(server.close)
@@ -261,7 +263,7 @@ class FullNode:
         return read_keystore(config.miner_keystore, read_password_file(config.password_file))
 
     def _check_miner(self, key: BlsSecretKey | None) -> None:
-        """Refuse another key than that of a miner of genesis, before anything is opened."""
+        """Check a genesis miner's key against the specification, before opening any store."""
         if key is None or self.config.miner_address is None:
             return
         address = parse_address(self.config.miner_address)
@@ -270,7 +272,7 @@ class FullNode:
                 self._check_key(key, miner.bls_key)
 
     def _check_registered(self, key: BlsSecretKey | None) -> None:
-        """Refuse another key than the one that is registered on the chain as far as it is known here."""
+        """Check the miner's key against its registration at the local head, if it has one."""
         if key is None or self.config.miner_address is None:
             return
         view = self.chain.tree.view(self.chain.head.root)
@@ -289,7 +291,7 @@ class FullNode:
         config, chain = self.config, self.chain
         assert config.miner_address is not None
         address = Address(parse_address(config.miner_address))
-        # What was signed under another journal is not known: nothing of this slot and epoch is signed again.
+        # Without a signing record, earlier signatures are unknown, so skip the current slot and epoch.
         new_from = first_unsigned(chain)
         journal = SlashingProtection(
             self.folder.journal, chain.rules.genesis_root, address, new_from=new_from
@@ -307,7 +309,7 @@ class FullNode:
         )
 
     def _is_level(self) -> bool:
-        """Tell whether this node has what its peers have; without any only who needs none has."""
+        """Return whether the node has every peer's head. A node that expects peers needs at least one."""
         return bool(self.sync.peers or not (self.config.bootstrap or self.config.mdns)) and self.sync.has_all
 
     def _begin_mining(self, miner: ValidatorDuties, stack: AsyncExitStack) -> None:
@@ -315,7 +317,7 @@ class FullNode:
         task = self.chain.spawn(self._mine(miner))
 
         async def end(*_: Any) -> None:
-            # A block that is being made is finished under the chain's lock, or not made at all.
+            # Cancel under the chain's lock, so that a proposal is never interrupted halfway.
             async with self.chain.lock:
                 task.cancel()
             await asyncio.gather(task, return_exceptions=True)
@@ -323,15 +325,15 @@ class FullNode:
         stack.push_async_callback(end)
 
     async def _mine(self, miner: ValidatorDuties) -> None:
-        # Blocks on an old head would be of no use to anybody.
+        # Catch up first: blocks on a stale head would be orphaned.
         if self.config.bootstrap:
             await self._caught_up(PATIENCE_SLOTS * self.chain.rules.parameters.slot_seconds)
         await miner.run()
 
     async def _caught_up(self, patience_seconds: float) -> None:
-        """Wait until no peer is known to be ahead, or the head is new, as long as something comes.
+        """Wait until no peer is ahead or the head is recent. Give up if the head stops advancing.
 
-        Where all who are ahead have just failed, they are waited for once: they may be the only ones.
+        If all peers that are ahead are in backoff, wait for one backoff period: they may be the only source.
         """
         loop = asyncio.get_running_loop()
         height, until, may_rest = -1, 0.0, True
@@ -348,7 +350,7 @@ class FullNode:
     # ------------------------------------------------------------ blocked peers
 
     def apply_blocked(self) -> None:
-        """Read again whom the operator has blocked, and act on it."""
+        """Reload the operator's list of blocked peers and update the bans."""
         try:
             wanted = self.folder.blocked_peers()
             for peer in self._blocked - wanted:

@@ -1,7 +1,4 @@
-"""Between a chain and its peers: what comes is judged before it goes on; what this node says goes out.
-
-Protocol 8.
-"""
+"""Validates gossip messages before forwarding, and publishes this node's own messages (protocol 8)."""
 
 from __future__ import annotations
 
@@ -25,33 +22,33 @@ from noria.primitives.line_budget import LineBudget
 from noria.primitives.subscriptions import SubscriptionClosed
 
 HEARD_MAX: Final = 32_768
-"""Transactions of others that are remembered, so that they are not sent out again as one's own."""
+"""Maximum number of received transaction hashes kept, so that the node does not republish them as its own."""
 FORGED: Final = frozenset(
     {"encoding", "signature", "chain-id", "blob-unsupported", "type-unsupported", "oversized"}
 )
-"""What nobody should have passed on; all else may be right for the sender's head."""
+"""Rejections that are the sender's fault. Others may be due to a different head."""
 SENDING_MAX: Final = 1_024
-"""Messages of one's own that are on their way out."""
+"""Maximum number of outgoing messages in flight."""
 
 _log = structlog.get_logger(__name__)
 
 
 class Gossip:
-    """Connect a chain to the gossip topics of its network.
+    """Connects a chain to the gossip topics of its network.
 
     Parameters
     ----------
     transport
-        The network.
+        Delivers and publishes gossip messages.
     topics
-        The chain's.
-    chain, hearsay
-        Who judges what comes.
+        The topic names of this chain.
+    chain, operations
+        Validate incoming messages: the chain handles blocks and transactions, the pool all others.
 
     Attributes
     ----------
     counts
-        Messages since the start, by topic and what was found of them.
+        Number of messages since the start, by topic and outcome.
     """
 
     def __init__(
@@ -65,7 +62,7 @@ class Gossip:
         self.counts: Counter[tuple[str, str]] = Counter()
 
     def start(self) -> None:
-        """Take part in the chain's topics."""
+        """Subscribe to the chain's topics and start publishing."""
         topics, subscribe = self._topics, self._transport.subscribe
         self._operations.publisher = self
         subscribe(topics.blocks, self._judging(self._chain.process_gossip_block))
@@ -76,7 +73,7 @@ class Gossip:
         self._tasks.spawn(self._own_transactions())
 
     async def stop(self) -> None:
-        """Leave the topics."""
+        """Unsubscribe and stop publishing."""
         topics = self._topics
         for topic in (topics.blocks, topics.votes, topics.evidence, topics.alarms, topics.transactions):
             try:
@@ -85,7 +82,7 @@ class Gossip:
                 _log.info("topic_not_left", topic=topic, reason=str(error))
         await self._tasks.stop()
 
-    # ------------------------------------------------------------ what comes
+    # ------------------------------------------------------------ incoming messages
 
     def _judging(
         self, judge: Callable[[bytes, str], Awaitable[ValidationOutcome]]
@@ -114,7 +111,7 @@ class Gossip:
         return Verdict.ACCEPT
 
     def _tell(self, message: Message, kind: str, reason: str) -> None:
-        """Say what was wrong with a message; who is said to have signed it is in the reason."""
+        """Log a rejected message, with a rate limit. ``reason`` names the claimed signer."""
         left_out = self._lines.take(f"{message.topic} {kind}", asyncio.get_running_loop().time())
         if left_out is not None:
             _log.warning(
@@ -126,7 +123,7 @@ class Gossip:
                 left_out=left_out,
             )
 
-    # ------------------------------------------------------------ what this node says
+    # ------------------------------------------------------------ outgoing messages
 
     def publish_block(self, data: bytes) -> None:
         """Send a block with its input."""
@@ -137,7 +134,7 @@ class Gossip:
         self._say(self._topics.votes, data)
 
     def publish_evidence(self, data: bytes) -> None:
-        """Send one piece of evidence, in a list of one."""
+        """Send one piece of evidence, encoded as a one-item list."""
         self._say(self._topics.evidence, data)
 
     def publish_alarm(self, data: bytes) -> None:
@@ -149,7 +146,7 @@ class Gossip:
             async with self._chain.execution.events.subscribe_pending() as pending:
                 try:
                     async for event in pending:
-                        # What came by gossip is marked as heard once it has been judged.
+                        # Yield, so that the validator can first mark gossip transactions as received.
                         await asyncio.sleep(0)
                         for transaction in event.transactions:
                             if transaction.hash not in self._heard:
@@ -176,7 +173,7 @@ class Gossip:
 
 
 def verdict(finding: ValidationOutcome) -> Verdict:
-    """Say what a finding means for who sent the message, and whether it goes on."""
+    """Map a validation outcome to a gossip verdict: forward, ignore, or penalise the sender."""
     if isinstance(finding, Accepted):
         return Verdict.ACCEPT
     return Verdict.REJECT if isinstance(finding, Rejected) else Verdict.IGNORE

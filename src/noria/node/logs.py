@@ -1,4 +1,4 @@
-"""The node's log: one line per event, on standard error, for people or for machines."""
+"""The node's log: one line per event on standard error, as text or JSON."""
 
 from __future__ import annotations
 
@@ -21,25 +21,25 @@ _SECRETS: Final = (
     "authorization",
 )
 _LONGEST: Final = 500
-"""Characters of one value. What comes from outside cannot flood the log."""
+"""Maximum characters per value, so that untrusted input cannot flood the log."""
 
 
 def configure_logging(level: str = "info", *, json: bool = False, stream: TextIO | None = None) -> None:
-    """Send the log of this process to a stream.
+    """Send this process's log to a stream.
 
     Parameters
     ----------
     level
-        The least level that is shown: ``"debug"``, ``"info"``, ``"warning"`` or ``"error"``.
+        The lowest level to log: ``"debug"``, ``"info"``, ``"warning"`` or ``"error"``.
     json
-        One JSON object per line instead of text.
+        Write one JSON object per line instead of text.
     stream
-        By default standard error.
+        The destination. Defaults to standard error.
 
     Raises
     ------
     ValueError
-        There is no such level.
+        If the level is unknown.
     """
     if level not in LEVELS:
         raise ValueError(f"log level {level!r} is not one of {', '.join(LEVELS)}")
@@ -67,7 +67,7 @@ def configure_logging(level: str = "info", *, json: bool = False, stream: TextIO
 
 
 def presentable(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Hide secrets, show bytes in hexadecimal, and cut what is too long or could rewrite a terminal."""
+    """Hide secrets, format bytes as hexadecimal, truncate long values and replace control characters."""
     for key, value in event.items():
         if any(secret in key.lower() for secret in _SECRETS):
             event[key] = "(hidden)"

@@ -1,4 +1,4 @@
-"""The market in a node: what its miner needs to work for others, put together and taken apart in order."""
+"""Starts and stops the services through which a node's miner accepts jobs."""
 
 from __future__ import annotations
 
@@ -42,18 +42,18 @@ from noria.work.workers import WorkerPool
 
 SECRET_TAG: Final = b"noria/nonces/1"
 MARGIN_EPOCHS: Final = 4
-"""Beyond the window, for draws of snapshots that are older than now."""
+"""Epochs to keep a batch beyond the credit window, because draws use older snapshots."""
 
 _log = structlog.get_logger(__name__)
 
 
 def account_key(config: NodeConfig) -> PrivateKey | None:
-    """Open the key of the miner's account; None where the node takes no jobs.
+    """Decrypt the miner's account key. Return `None` if the node accepts no jobs.
 
     Raises
     ------
     InvalidConfiguration
-        Where it cannot be opened.
+        If the key is missing or cannot be decrypted.
     """
     if not config.takes_jobs:
         return None
@@ -81,20 +81,20 @@ async def start_market(
     programs: Mapping[ProgramId, Path],
     cache: Path,
 ) -> MinerService | None:
-    """Start the miner's side of the market; it is stopped with the stack.
+    """Start the miner's side of the market. Closing ``stack`` stops it.
 
-    Units of jobs run in a pool of their own: a unit that runs is never interrupted, and a certificate must
-    not wait behind one of many minutes. What is compiled is shared, so that a second process takes little.
+    Jobs have their own worker pool: a running unit is never preempted, and a certificate check must not wait
+    minutes behind one. Both pools share compiled code, so the extra processes cost little.
 
     Returns
     -------
     MinerService or None
-        None where the chain has no market.
+        `None` if the chain has no market.
 
     Raises
     ------
-    JournalError, BlobStoreError
-        Where its files cannot be used.
+    MinerJournalError, BlobStoreError
+        If the miner's files are unusable.
     """
     rules = chain.rules
     try:
@@ -144,9 +144,9 @@ async def start_market(
 
 
 def counting_batches(chain: ConsensusChain, miner: Address) -> set[Hash32] | None:
-    """Return a miner's credited batches that are still in the window; None where that is not known.
+    """Return the roots of a miner's credited batches within the window, or `None` if unknown.
 
-    Reads contracts, from the newest credit back.
+    Reads the contracts' ledger, newest credit first.
     """
     view = chain.tree.view(chain.head.root)
     if view is None:

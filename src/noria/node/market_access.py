@@ -1,4 +1,4 @@
-"""The node's own chain as `noria.market.access.ChainAccess`: its miner asks nobody else."""
+"""Implements `noria.market.access.ChainAccess` directly on the node's own chain."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ from noria.primitives.types import Address, Hash32, Wei
 GAS_CAP: Final = 50_000_000
 LOGS_MAX: Final = 10_000
 ADDRESSES_MAX: Final = 8
-"""Addresses of one miner that are told."""
+"""Maximum number of addresses reported per miner."""
 KNOWN: Final = "already-known"
 LEAST_TIP: Final = 1
-"""Wei per gas: enough while blocks have room."""
+"""The tip in wei per gas while blocks are not full."""
 FULL_NUMERATOR: Final = 3
 FULL_DENOMINATOR: Final = 4
-"""Part of its gas limit from which on a block counts as full: a large transaction may not have fitted."""
+"""A block counts as full from this fraction of its gas limit: a large transaction may not have fitted."""
 
 
 class _Log(msgspec.Struct):
@@ -66,12 +66,14 @@ _RECEIPT: Final = msgspec.json.Decoder(_Receipt)
 
 
 class NodeAccess:
-    """A node's chain and peers, for its own miner and for whoever asks where miners are.
+    """Gives the node's miner access to the chain, and looks up the addresses of miners.
 
     Parameters
     ----------
-    chain, transport
-        Of the node. What is sent into the mempool is passed on by the node's gossip, as everything there.
+    chain
+        The chain to read and submit to. Gossip publishes submitted transactions like any others.
+    transport
+        Supplies the addresses of this node and its peers.
     """
 
     def __init__(self, chain: ConsensusChain, transport: Transport) -> None:
@@ -80,12 +82,12 @@ class NodeAccess:
 
     @property
     def chain_id(self) -> int:
-        """Of the chain."""
+        """The EIP-155 chain id."""
         return self._chain.execution.engine.chain_id
 
     @property
     def genesis_root(self) -> Hash32:
-        """Of the chain."""
+        """The hash that identifies the chain."""
         return self._chain.rules.genesis_root
 
     # ------------------------------------------------------------ heads
@@ -96,7 +98,7 @@ class NodeAccess:
         return Head(head.number, Hash32(head.hash), head.timestamp, head.next_base_fee())
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
-        """Return the head as soon as its number is above ``after``, or what it is when the time is up."""
+        """Return the head once its number exceeds ``after``, or the current head on timeout."""
         try:
             async with (
                 asyncio.timeout(timeout_seconds),
@@ -118,7 +120,7 @@ class NodeAccess:
     # ------------------------------------------------------------ calls
 
     async def call(self, to: Address, data: bytes, *, sender: Address | None = None, value: int = 0) -> bytes:
-        """Call a contract in the head's state; raise `CallReverted` if it refuses."""
+        """Call a contract in the head's state. Raise `CallReverted` if the call fails."""
         execution = self._chain.execution
         request = _request(sender, to, data, value)
         result = await self._read(execution.engine.call, execution.head.hash, request, gas_cap=GAS_CAP)
@@ -143,7 +145,7 @@ class NodeAccess:
     # ------------------------------------------------------------ transactions
 
     async def send(self, raw: bytes) -> Hash32:
-        """Send a signed transaction; raise `TransactionRefused` if it is not taken. A known one is fine."""
+        """Submit a signed transaction. Raise `TransactionRefused` on rejection; a duplicate succeeds."""
         try:
             (outcome,) = await self._chain.execution.submit([raw])
         except NoriaError as error:
@@ -155,7 +157,7 @@ class NodeAccess:
         raise TransactionRefused(f"a transaction was not taken: {outcome.message}")
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
-        """Return what became of a transaction, if a block of the present chain has it."""
+        """Return a transaction's result, or `None` if it is not in the canonical chain."""
         engine = self._chain.execution.engine
         location = await self._read(engine.transaction_location, transaction)
         if location is None:
@@ -196,7 +198,7 @@ class NodeAccess:
     # ------------------------------------------------------------ accounts
 
     async def nonce(self, account: Address) -> int:
-        """Return the next nonce, counting what waits in the mempool."""
+        """Return the next nonce, counting pending transactions in the mempool."""
         execution = self._chain.execution
         found = (await self._read(execution.engine.account, execution.head.hash, account)).nonce
         return execution.mempool.pending_nonce(account, found)
@@ -208,10 +210,10 @@ class NodeAccess:
         return Wei(found.balance)
 
     async def tip(self) -> int:
-        """Return the priority fee with which a block takes a transaction soon, wei per gas.
+        """Return a priority fee that gets a transaction included soon, in wei per gas.
 
-        A miner's transactions can wait for a block or two. So it offers what others do only where a recent
-        block was full, and next to nothing otherwise.
+        A miner's transactions can wait a block or two. It offers the usual tip only if a recent block was
+        full, and the minimum otherwise.
         """
         execution = self._chain.execution
         head = execution.head
@@ -224,7 +226,7 @@ class NodeAccess:
     # ------------------------------------------------------------ peers
 
     async def contact(self, miner: Address) -> MinerContact | None:
-        """Return where a registered miner's node is reached; None if it is not registered."""
+        """Return a miner's peer id and known addresses, or `None` if it is not registered."""
         terms = await read_miner_terms(self, miner)
         if terms is None:
             return None
@@ -244,7 +246,7 @@ class NodeAccess:
         return list(dict.fromkeys(named))[:ADDRESSES_MAX]
 
     async def _read(self, function: Any, *arguments: Any, **named: Any) -> Any:
-        """Ask the engine in a thread."""
+        """Query the engine in a thread."""
         try:
             return await self._chain.execution.read(lambda: function(*arguments, **named))
         except InvalidRequest:
@@ -254,14 +256,14 @@ class NodeAccess:
 
 
 def _is_crowded(history: Sequence[tuple[Header, Sequence[int]]]) -> bool:
-    """Tell whether one of these blocks was full."""
+    """Return whether any of these blocks was full."""
     return any(
         header.gas_used * FULL_DENOMINATOR >= header.gas_limit * FULL_NUMERATOR for header, _ in history
     )
 
 
 def _reachable(info: PeerInfo) -> list[str]:
-    """Return where a connected peer can be dialled: what it says, and where it was reached."""
+    """Return a peer's advertised addresses, and the address at which this node dialled it."""
     return [*info.listens, *([info.address] if info.outbound and info.address else [])]
 
 

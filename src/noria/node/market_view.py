@@ -1,6 +1,7 @@
-"""What a node tells of the market: its miner's jobs and earnings, where miners are, the network's numbers.
+"""Market data for the RPC: the miner's jobs and earnings, miners' addresses and chain parameters.
 
-Fuel, weight, counts and Unix seconds are numbers; wei are decimal text; hashes and addresses are ``0x`` text.
+Fuel, weight, counts and Unix seconds are numbers. Wei are decimal strings. Hashes and addresses are ``0x``
+strings.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ if TYPE_CHECKING:
     from noria.node.full import FullNode
 
 ASSIGNMENTS_MAX: Final = 1_000
-"""Places of a ledger that are told at once."""
+"""Maximum number of assignments in one earnings response."""
 PATHTRACER: Final = "pathtracer"
 
 
 def parameters(node: FullNode) -> dict[str, Any]:
-    """Tell what a requester must know of the chain: its name before signatures, its numbers, its programs."""
+    """Return the chain's identity, parameters and pinned programs, which a requester needs."""
     return {
         "chainId": node.spec.chain_id,
         "genesisRoot": format_data(node.chain.rules.genesis_root),
@@ -38,20 +39,20 @@ def parameters(node: FullNode) -> dict[str, Any]:
 
 
 def program_names(spec: ChainSpec) -> dict[str, bytes]:
-    """Return the pinned programs of which this package knows a name."""
+    """Return the ids of the pinned programs that this package knows by name."""
     known = {name: bytes(pinned(name).program_id) for name in NAMES}
     known[PATHTRACER] = bytes(pathtracer().id)
     return {name: program for name, program in known.items() if program in spec.programs}
 
 
 async def contact(node: FullNode, address: bytes) -> dict[str, Any] | None:
-    """Tell where a miner's node can be reached; `None` if it is not registered."""
+    """Return a miner's peer id and known addresses, or `None` if it is not registered."""
     found = await node.access.contact(Address(address))
     return None if found is None else {"peer": found.peer, "addresses": list(found.addresses)}
 
 
 def market(node: FullNode) -> dict[str, Any] | None:
-    """Tell what this node's miner does for others; `None` where it takes no jobs."""
+    """Return the miner's workload and assignments, or `None` if the node accepts no jobs."""
     if node.market is None:
         return None
     status = node.market.status()
@@ -68,7 +69,7 @@ def market(node: FullNode) -> dict[str, Any] | None:
 
 
 async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
-    """Tell what this node's miner has earned, the latest places first; `None` where it takes no jobs."""
+    """Return the miner's earnings, latest assignment first, or `None` if the node accepts no jobs."""
     if node.market is None:
         return None
     found = await node.market.earnings(min(limit, ASSIGNMENTS_MAX))

@@ -19,13 +19,13 @@ PREFIX: Final = "noria_"
 
 
 class NodeCollector(Collector):
-    """Reads a node whenever it is asked; nothing is counted twice."""
+    """Reads metrics from the node's services on each scrape. It keeps no counters of its own."""
 
     def __init__(self, node: FullNode) -> None:
         self._node = node
 
     def collect(self) -> Iterable[Metric]:
-        """Return all metrics as they are now."""
+        """Yield the current value of every metric."""
         yield from self._chain()
         yield from self._peers()
         yield from self._miner()
@@ -87,7 +87,7 @@ class NodeCollector(Collector):
 
 
 def render(node: FullNode) -> tuple[str, bytes]:
-    """Return content type and text of all metrics of a node and its process."""
+    """Return the content type and the text of all node and process metrics."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node))
     ProcessCollector(registry=registry)

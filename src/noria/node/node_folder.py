@@ -1,8 +1,8 @@
-"""A node's folder: one process at a time, and what is in it.
+"""The layout and the lock of a full node's data directory.
 
-``chain.json`` (the specification), ``store/`` (the engine's), ``blocks.sqlite``, ``identity`` (the secret
-of the peer's name), ``journal``, ``work/`` and ``jobs/`` (a miner's), ``blocked-peers``, ``address.json``
-(where it listens).
+It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
+``identity`` (the seed of the peer id), ``blocked-peers`` and ``address.json`` (the listening addresses). A
+miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``.
 """
 
 from __future__ import annotations
@@ -31,13 +31,7 @@ class DataDirectoryInUse(NodeError):
 
 @dataclass(slots=True)
 class NodeFolder:
-    """Paths in a node's folder, and its lock.
-
-    Parameters
-    ----------
-    path
-        The folder.
-    """
+    """The paths in the data directory ``path``, and the lock that limits it to one process."""
 
     path: Path
     _lock: TextIO | None = field(default=None, repr=False)
@@ -49,48 +43,48 @@ class NodeFolder:
 
     @property
     def blocks(self) -> Path:
-        """The store of blocks."""
+        """The block store."""
         return self.path / "blocks.sqlite"
 
     @property
     def journal(self) -> Path:
-        """What the miner has signed."""
+        """The miner's signing record, for slashing protection."""
         return self.path / "journal"
 
     @property
     def work(self) -> Path:
-        """The miner's credited work."""
+        """The archive of the miner's credited work."""
         return self.path / "work"
 
     @property
     def jobs(self) -> Path:
-        """The journal of the miner's jobs, and what requesters have put here."""
+        """The miner's job journal and the requesters' uploads."""
         return self.path / "jobs"
 
     @property
     def programs(self) -> Path:
-        """Pinned modules that do not come with the package."""
+        """Pinned modules that are not bundled with the package."""
         return self.path / "programs"
 
     @property
     def blocked(self) -> Path:
-        """Names of peers that this node does not talk to, one a line; read at the start and on SIGHUP."""
+        """The ids of blocked peers, one per line. The node reads the file at the start and on SIGHUP."""
         return self.path / "blocked-peers"
 
     @property
     def address(self) -> Path:
-        """Where the running node can be reached."""
+        """The file with the running node's addresses."""
         return self.path / "address.json"
 
     def lock(self) -> None:
-        """Make the folder and take it for this process.
+        """Create the folder and lock it for this process.
 
         Raises
         ------
         DataDirectoryInUse
-            Where another process has it.
+            If another process holds the lock.
         UnusableDataDirectory
-            Where it cannot be made or written.
+            If the folder cannot be created or written.
         """
         try:
             self.path.mkdir(parents=True, exist_ok=True)
@@ -114,23 +108,23 @@ class NodeFolder:
         self._lock = file
 
     def release(self) -> None:
-        """Let others have the folder."""
+        """Remove the address file and release the lock."""
         self.address.unlink(missing_ok=True)
         if self._lock is not None:
             self._lock.close()
             self._lock = None
 
     def specification(self, given: Path | None) -> ChainSpec:
-        """Return the chain's specification: the given one in a new folder, which then remembers it.
+        """Return the stored chain specification. In a new folder, store ``given`` first.
 
         Raises
         ------
         ChainMismatch
-            Where the folder holds another chain.
+            If ``given`` differs from the stored specification.
         InvalidConfiguration
-            Where there is none.
+            If the folder is new and ``given`` is `None`.
         SpecError
-            Where one is damaged.
+            If either specification is damaged.
         """
         path = self.path / SPEC_FILE
         is_stored = path.exists()
@@ -148,12 +142,12 @@ class NodeFolder:
         return save_spec(self.path, wanted)
 
     def seed(self) -> bytes:
-        """Return the secret of this peer's name, made at the first start.
+        """Return the secret seed of the peer id, creating it on the first start.
 
         Raises
         ------
         UnusableDataDirectory
-            Where the file is not what was written.
+            If the identity file is damaged or inaccessible.
         """
         path = self.path / "identity"
         try:
@@ -169,7 +163,7 @@ class NodeFolder:
         return seed
 
     def write_seed(self, seed: bytes) -> None:
-        """Give the node the name that a seed makes."""
+        """Store the secret seed of the peer id."""
         self.path.mkdir(parents=True, exist_ok=True)
         partial = self.path / "identity.partial"
         partial.unlink(missing_ok=True)
@@ -180,7 +174,7 @@ class NodeFolder:
         partial.replace(self.path / "identity")
 
     def blocked_peers(self) -> frozenset[str]:
-        """Return whom not to talk to; empty where there is no such file."""
+        """Return the ids of the blocked peers; empty if the file is missing."""
         try:
             lines = self.blocked.read_text().splitlines()
         except FileNotFoundError:
@@ -188,7 +182,7 @@ class NodeFolder:
         return frozenset(line.strip() for line in lines[:BLOCKED_MAX] if line.strip())
 
     def write_address(self, **values: object) -> None:
-        """Tell other programs of this user where the node is; whole or not at all."""
+        """Write the node's process id and addresses atomically, for the user's other programs."""
         partial = self.path / "address.json.partial"
         partial.write_bytes(msgspec.json.encode({"pid": os.getpid(), **values}))
         partial.replace(self.address)

@@ -1,4 +1,4 @@
-"""Whether this machine's clock is the one that is wrong: compared with what peers say."""
+"""Detects a wrong local clock by comparing it with the clocks of peers."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ import structlog
 from noria.network.peers import PeerId
 
 CLOCK_SHARE: Final = 0.5
-"""Of a slot: how far this clock may differ from most peers' before the operator is told."""
+"""The median clock offset, as a fraction of a slot, above which the node logs a warning."""
 
 _log = structlog.get_logger(__name__)
 
 
 class PeerClocks:
-    """By how much this clock is ahead of each peer's.
+    """Tracks the offset of the local clock from each peer's clock.
 
     Parameters
     ----------
     slot_seconds
-        Of the chain.
+        The length of a slot, which scales the warning threshold.
 
     Attributes
     ----------
     ahead_seconds
-        By how much this clock is ahead of most peers'; `None` while nobody has been asked.
+        The median offset, positive if the local clock is ahead; `None` before the first measurement.
     """
 
     def __init__(self, slot_seconds: float) -> None:
@@ -36,16 +36,16 @@ class PeerClocks:
         self.ahead_seconds: float | None = None
 
     def note(self, peer: PeerId, ahead_milliseconds: float, present: Collection[PeerId]) -> None:
-        """Compare, and tell the operator once where most peers' clocks say something else.
+        """Record an offset, and log one warning when the median crosses the threshold.
 
         Parameters
         ----------
         peer
-            Whose clock was read.
+            The peer whose clock was measured.
         ahead_milliseconds
-            By so much this one is ahead of it.
+            The local time minus the peer's time.
         present
-            Other peers that are still there; the rest are forgotten.
+            The other connected peers. The offsets of disconnected peers are dropped.
         """
         self._clocks[peer] = ahead_milliseconds / 1000
         kept = {*present, peer}

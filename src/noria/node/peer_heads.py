@@ -1,4 +1,4 @@
-"""Where peers say they stand: whose head is not here, who is to be asked for it first, and who rests."""
+"""Tracks the heads that peers report, the order in which sync asks them, and their backoff."""
 
 from __future__ import annotations
 
@@ -12,52 +12,52 @@ from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
 
 REST_SECONDS: Final = 60.0
-"""How long a peer that disappointed, or led nowhere, is not asked for ranges."""
+"""How long range sync skips a peer after a failed or useless response."""
 APART_SECONDS: Final = 15.0
-"""How long a peer's head is waited for before the peer is asked for its chain, however short that is."""
+"""How long a peer's head may stay unknown before the node requests that peer's chain, however short."""
 IN_VAIN_MAX: Final = 2
-"""Rests of a peer that has brought nothing, from which on what it says counts for nothing while it rests."""
+"""Backoffs without progress after which the node disregards a peer's claimed head during its backoff."""
 GONE_MAX: Final = 256
-"""Peers that have gone and of which is remembered how they have failed: coming back makes nobody new."""
+"""Maximum number of disconnected peers whose failures are kept, so that reconnecting does not reset them."""
 
 
 @dataclass(slots=True)
 class _Peer:
-    """What is known of a peer."""
+    """The sync state of one peer."""
 
     status: PeerStatus
     awaited: PeerStatus
-    """What it said when its head had not come here yet, and since when."""
+    """The earlier status whose head the node has been waiting for since `awaited_since`."""
     awaited_since: float
     rests_until: float = 0.0
     in_vain: int = 0
-    """Its rests since it last brought this node on."""
+    """Number of backoffs since the peer last advanced this node's head."""
 
 
 class PeerHeads:
-    """What peers say about their heads. Belongs to the event loop.
+    """The heads that peers report. Belongs to the event loop.
 
     Parameters
     ----------
     chain
-        What is here.
+        The local chain to compare the heads with.
     """
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
         self._peers: dict[PeerId, _Peer] = {}
         self._gone: dict[PeerId, tuple[float, int]] = {}
-        """Until when they rest, and how often they have failed."""
+        """The end of the backoff and the failure count of each disconnected peer."""
 
     @property
     def statuses(self) -> dict[PeerId, PeerStatus]:
-        """Where peers say they stand, the first to be asked first."""
+        """The last status of each peer, in request order."""
         return {peer: known.status for peer, known in self._peers.items()}
 
-    # ------------------------------------------------------------ what is heard
+    # ------------------------------------------------------------ updates
 
     def note(self, peer: PeerId, status: PeerStatus) -> bool:
-        """Take note of what a peer says; return whether it may have something that this node lacks."""
+        """Record a peer's status and return whether it may have blocks that this node lacks."""
         known = self._peers.get(peer)
         if known is None:
             known = _Peer(status, status, self._now(), *self._gone.pop(peer, (0.0, 0)))
@@ -68,7 +68,7 @@ class PeerHeads:
         return status.head_height > self._chain.head.node.height or self.is_apart(peer)
 
     def forget(self, peer: PeerId) -> None:
-        """Forget a peer that has gone, but not how it has failed."""
+        """Remove a disconnected peer, but keep its failure record."""
         known = self._peers.pop(peer, None)
         if known is not None and known.in_vain:
             self._gone[peer] = known.rests_until, known.in_vain
@@ -76,12 +76,12 @@ class PeerHeads:
                 del self._gone[next(iter(self._gone))]
 
     def keep(self, present: Collection[PeerId]) -> None:
-        """Forget whoever is not present."""
+        """Remove all peers that are not in ``present``."""
         for peer in [peer for peer in self._peers if peer not in present]:
             self.forget(peer)
 
     def rest(self, peer: PeerId) -> None:
-        """Ask others for ranges meanwhile, and all others first after that: else some would take turns."""
+        """Skip a peer for `BACKOFF_SECONDS`, then ask it last, so that bad peers cannot starve good ones."""
         known = self._peers.pop(peer, None)
         if known is not None:
             now = self._now()
@@ -90,32 +90,32 @@ class PeerHeads:
             self._peers[peer] = known
 
     def ask_last(self, peer: PeerId) -> None:
-        """Ask a peer after all others."""
+        """Move a peer to the end of the request order."""
         if peer in self._peers:
             self._peers[peer] = self._peers.pop(peer)
 
     def follow(self, peer: PeerId) -> None:
-        """Take note that a peer is asked for all of its chain now: next time after all others."""
+        """Record that sync now fetches a peer's whole branch, and ask the peer last next time."""
         known = self._peers.pop(peer, None)
         if known is not None:
             known.awaited, known.awaited_since = known.status, self._now()
             self._peers[peer] = known
 
     def has_helped(self, peer: PeerId) -> None:
-        """Take note that a peer has brought this node on."""
+        """Reset a peer's failure count after its blocks advanced the head."""
         if peer in self._peers:
             self._peers[peer].in_vain = 0
 
-    # ------------------------------------------------------------ what is to be asked for
+    # ------------------------------------------------------------ queries
 
     @property
     def final_height(self) -> int:
-        """Of this node's final block."""
+        """The height of the local final block."""
         known = self._chain.tree.get(self._chain.tree.final.root)
         return known.node.height if known else 0
 
     def heights(self) -> dict[PeerId, int]:
-        """Return how high peers are that may be asked for what is not here, the first to be asked first."""
+        """Return the heights of peers that have an unknown head and are not in backoff, in request order."""
         now = self._now()
         return {
             peer: known.status.head_height
@@ -124,11 +124,11 @@ class PeerHeads:
         }
 
     def best_height(self) -> int:
-        """Return the highest of these."""
+        """Return the greatest of `heights`, or 0."""
         return max(self.heights().values(), default=0)
 
     def claimed(self) -> list[int]:
-        """Return the heights of heads that are not here, also of who rests: it may be alone ahead."""
+        """Return the heights of unknown heads. Include peers in backoff: they may be the only ones ahead."""
         now = self._now()
         return [
             peer.status.head_height
@@ -137,15 +137,16 @@ class PeerHeads:
         ]
 
     def is_apart(self, peer: PeerId) -> bool:
-        """Tell whether a peer's chain does not come block by block: it may be a long one, and the better one.
+        """Return whether a peer's head has stayed unknown for `DIVERGED_SECONDS`.
 
-        The better chain need not be the longer one.
+        Its branch may be too long to fetch block by block, and may win fork choice even if it is shorter than
+        the local chain.
         """
         known = self._peers[peer]
         return self._is_news(known.awaited) and self._now() - known.awaited_since >= APART_SECONDS
 
     def _is_news(self, status: PeerStatus) -> bool:
-        """Tell whether a peer's head is not here and may still be of use."""
+        """Return whether a peer's head is unknown and above the final block."""
         return status.head_height > self.final_height and status.head_root not in self._chain.tree
 
     @staticmethod

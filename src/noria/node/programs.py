@@ -1,7 +1,6 @@
-"""Where a chain's pinned modules lie on this machine, each checked by its hash; the same for peers.
+"""Finds, serves and fetches a chain's pinned programs, and verifies each by its hash.
 
-A node serves those it has, and fetches those it lacks before it looks at the chain: without them it could not
-check certificates.
+A node needs them to check work certificates, so it fetches missing programs before it opens the chain.
 """
 
 from __future__ import annotations
@@ -27,15 +26,15 @@ from noria.work.runtimes.errors import RuntimeProblem
 from noria.work.runtimes.local import installed
 
 PACKAGED: Final = Path(__file__).resolve().parent / "pinned"
-"""Modules that come with the package."""
+"""The folder of the modules bundled with the package."""
 MODULE_BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 256
 PATIENCE_SECONDS: Final = 120.0
-"""How long a node that lacks a module waits for the next piece of it."""
+"""How long a download waits for the next piece before it fails."""
 PAUSE_SECONDS: Final = 1.0
-"""Before peers are asked again."""
+"""Delay between download attempts."""
 TOLD_SECONDS: Final = 5.0
-"""Between two lines of the log about a transfer."""
+"""Minimum interval between progress lines in the log."""
 
 _log = structlog.get_logger(__name__)
 
@@ -45,19 +44,19 @@ class ProgramsMissing(NodeError):
 
 
 def pinned_programs(spec: ChainSpec, folders: Iterable[Path]) -> dict[ProgramId, Path]:
-    """Find the modules that a specification pins.
+    """Return the module file of every pinned program.
 
     Parameters
     ----------
     spec
-        Of the chain.
+        The specification that pins the programs.
     folders
-        Where to look, beside what comes with the package and the installed runtimes.
+        Folders to search in addition to the bundled modules and the installed runtimes.
 
     Raises
     ------
     ProgramsMissing
-        Where one is nowhere: its certificates could not be checked.
+        If a module is missing, which would make its certificates impossible to check.
     """
     found, missing = find_programs(spec, folders)
     if missing:
@@ -71,17 +70,12 @@ def pinned_programs(spec: ChainSpec, folders: Iterable[Path]) -> dict[ProgramId,
 def find_programs(
     spec: ChainSpec, folders: Iterable[Path]
 ) -> tuple[dict[ProgramId, Path], tuple[ProgramId, ...]]:
-    """Find the modules that a specification pins, as far as they are here.
-
-    Parameters
-    ----------
-    spec, folders
-        As for `pinned_programs`.
+    """Search like `pinned_programs`, but allow missing modules.
 
     Returns
     -------
     (found, missing)
-        Where those that are here lie, and which are not.
+        The files of the local programs, and the ids of the others.
     """
     wanted = {ProgramId(program) for program in spec.programs}
     found: dict[ProgramId, Path] = {}
@@ -107,23 +101,23 @@ def _modules(folders: Iterable[Path]) -> Iterator[Path]:
                 yield path
 
 
-# ---------------------------------------------------------------- for peers, and from them
+# ---------------------------------------------------------------- serving and fetching
 
 
 class ProgramFiles:
-    """The modules that a node serves: `noria.network.blobs.BlobSource`.
+    """A `noria.network.blobs.BlobSource` that serves pinned modules.
 
     Parameters
     ----------
     programs
-        Where they lie; looked at anew for every request.
+        The module file of each program. Entries added later are served too.
     """
 
     def __init__(self, programs: Mapping[ProgramId, Path]) -> None:
         self._programs = programs
 
     def open(self, name: BlobName) -> BinaryIO | None:
-        """Open a module; `None` where it is not here."""
+        """Open a module, or return `None` if it is unknown or unreadable."""
         path = self._programs.get(ProgramId(Hash32(name.id))) if name.kind is BlobKind.PROGRAM else None
         try:
             return None if path is None else path.open("rb")
@@ -139,25 +133,25 @@ async def fetch_programs(
     *,
     patience_seconds: float = PATIENCE_SECONDS,
 ) -> dict[ProgramId, Path]:
-    """Fetch modules from whoever is connected and has them; each is checked while it comes.
+    """Fetch modules from connected peers, verifying each piece on arrival.
 
-    What has come of one stays when this fails, and is not fetched again.
+    A failed download keeps its pieces, and the next attempt resumes it.
 
     Parameters
     ----------
     transport
-        Whose configuration has `noria.network.blobs.PROTOCOL`.
+        A transport configured with `noria.network.blobs.PROTOCOL`.
     missing
-        Which.
+        The ids of the programs to fetch.
     folder
-        Where they are put, as ``<program>.wasm``.
-    patience_seconds
+        The destination for the files, named ``<program>.wasm``.
+    idle_seconds
         How long to wait for the next piece.
 
     Raises
     ------
     ProgramsMissing
-        Where nobody has sent one for as long, or it cannot be kept.
+        If no piece arrives in time or the file cannot be written.
     """
     found: dict[ProgramId, Path] = {}
     for program in missing:
@@ -175,7 +169,7 @@ async def fetch_programs(
 
 
 class _Fetching:
-    """One module on its way."""
+    """The download of one module."""
 
     def __init__(
         self, transport: TransportProtocol, program: ProgramId, path: Path, patience_seconds: float
@@ -185,7 +179,7 @@ class _Fetching:
         self._since = self._told = asyncio.get_running_loop().time()
 
     async def run(self) -> None:
-        """Ask all that are connected, again and again as long as something comes now and then."""
+        """Retry with all connected peers until the download completes or the idle timeout expires."""
         name = BlobName(BlobKind.PROGRAM, self._program)
         loop = asyncio.get_running_loop()
         reason = "no peer is connected"

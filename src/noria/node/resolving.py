@@ -1,4 +1,4 @@
-"""Bootstrap addresses with names of machines, as addresses that can be dialled."""
+"""Resolves the host names in bootstrap addresses."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ import structlog
 from noria.node.errors import InvalidConfiguration
 
 SECONDS: Final = 10.0
-"""For looking up one name."""
+"""Time limit for resolving one name."""
 ADDRESSES_MAX: Final = 4
-"""Addresses that are taken of one name."""
+"""Maximum number of IP addresses used per name."""
 _FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 
 _log = structlog.get_logger(__name__)
 
 
 async def resolved(addresses: Sequence[str]) -> tuple[str, ...]:
-    """Look up the names in addresses like ``/dns4/example.org/tcp/30400``; others stay as they are.
+    """Resolve addresses such as ``/dns4/example.org/tcp/30400``, and leave IP addresses unchanged.
 
-    A name that is not found is passed over, with a line in the log, as long as any address is left.
+    Log and skip the names that do not resolve.
 
     Raises
     ------
     InvalidConfiguration
-        Where there were addresses and none is left.
+        If ``addresses`` is not empty and no usable address remains.
     """
     found: list[str] = []
     reason = ""

@@ -1,7 +1,8 @@
-"""Catching up with the network: blocks by range from several peers, missing ones by their roots (protocol 8).
+"""Keeps the chain in sync with its peers (protocol 8).
 
-No peer is trusted: every block is checked like any other, who sends a wrong one loses score and is asked no
-more, and what it withholds is asked of somebody else.
+`Sync` exchanges status messages and drives `noria.node.range_sync` and `noria.node.block_lookup`. It trusts
+no peer. Every block passes full validation, a peer that sends an invalid block is penalised and skipped, and
+withheld blocks are requested from another peer.
 """
 
 from __future__ import annotations
@@ -45,36 +46,36 @@ from noria.primitives.subscriptions import SubscriptionClosed
 from noria.primitives.types import Hash32
 
 CHUNK: Final = 32
-"""Blocks that are asked of one peer at once."""
+"""Number of blocks per range request."""
 CHUNKS_AHEAD: Final = 4
-"""Chunks that are under way."""
+"""Maximum number of range requests in flight."""
 LINE_BLOCKS: Final = 4
 LINE_BYTES: Final = 1 << 20
-"""Blocks that are taken as one, at most; other blocks wait meanwhile.
+"""Limits of one imported segment. Other imports wait while a segment holds the chain's lock.
 
-Their signatures are checked while those before them are taken, not beyond the next epoch: where epochs are
-short, more would not be checked in time.
+Batch verification runs during the previous import and cannot look beyond the next epoch. With short epochs,
+it would not keep up with longer segments.
 """
 STATUS_SECONDS: Final = 10.0
-"""How often every peer is asked where it stands."""
+"""Interval between status requests to each peer."""
 ATTEMPTS: Final = 4
-"""Peers that are asked for one missing block."""
+"""Maximum number of peers asked for one missing block."""
 MISSING_MAX: Final = 256
 LIE: Final = -100.0
-"""Score of a peer that sends a block which nobody could accept, or is on another chain."""
+"""Score change for a peer that sends an invalid block or message, or is on another chain."""
 DISAPPOINTMENT: Final = -10.0
-"""Score of a peer that does not send what it says it has."""
+"""Score change for a peer that does not deliver the blocks that it advertised."""
 TIP_SLOTS: Final = 5
-"""How old a head may be that is taken for the newest."""
+"""Maximum age of a head that counts as recent."""
 PAUSE_SECONDS: Final = 1.0
-"""After a round that led nowhere."""
+"""Delay after a failed round."""
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class _Branch:
-    """A peer's chain, or that of several, and up to which block it is here."""
+    """The last imported block of a branch, and the peer that serves it (`None` for several peers)."""
 
     peer: PeerId | None
     root: Hash32
@@ -82,33 +83,33 @@ class _Branch:
 
 
 class _Broken(Exception):
-    """A chunk that led nowhere."""
+    """A chunk could not be fetched or imported."""
 
 
 class _Unlinked(_Broken):
-    """Blocks that follow nothing that is here."""
+    """A chunk does not connect to any known block."""
 
 
 class Sync:
-    """Keeps a chain at the head of its network, and serves others what they lack.
+    """Keeps a chain at the head of its network, and serves blocks to peers.
 
     Parameters
     ----------
     transport
-        The network.
+        Sends and serves the requests.
     topics
-        The chain's names on it.
+        The protocol names of this chain.
     chain
-        What is kept up.
+        The chain that imports the fetched blocks.
 
     Attributes
     ----------
     clocks
-        How this clock differs from peers'.
-    has_heard
-        Whether a peer has said where it stands since the start.
+        The offsets of the local clock from the peers' clocks.
+    has_peer_status
+        Whether any peer has reported its status since the start.
     first_height
-        Height of the head when this node last began to catch up.
+        The head's height when the node last started to catch up.
     """
 
     def __init__(self, transport: TransportProtocol, topics: Topics, chain: ConsensusChain) -> None:
@@ -124,7 +125,7 @@ class Sync:
         self.first_height = chain.head.node.height
 
     def start(self) -> None:
-        """Answer peers, learn where they stand, and catch up."""
+        """Start serving requests, polling the peers' status and catching up."""
         topics, serve = self._topics, self._transport.serve
         serve(topics.status, self._serve_status)
         serve(topics.range, self._blocks.by_range)
@@ -135,44 +136,44 @@ class Sync:
         self._tasks.spawn(self._catch_up())
 
     async def stop(self) -> None:
-        """Stop asking."""
+        """Cancel all requests and flush deferred writes."""
         await self._tasks.stop()
         await self._settle()
 
     @property
     def peers(self) -> dict[PeerId, PeerStatus]:
-        """Where peers say they stand."""
+        """The last status of each peer."""
         return self._heads.statuses
 
     @property
     def goal(self) -> int:
-        """The highest height that a peer has claimed for a block that is not here, at least the head's."""
+        """The greatest height that a peer claims for an unknown block, and at least the head's height."""
         return max([self._chain.head.node.height, *self._heads.claimed()])
 
     @property
     def is_behind(self) -> bool:
-        """Whether some peer says that it is further, with what is not here, and was not asked in vain."""
+        """Whether a peer claims a higher, unknown head. Repeatedly failing peers do not count in backoff."""
         return self.goal > self._chain.head.node.height
 
     @property
     def has_all(self) -> bool:
-        """Whether the head of each peer is here, of those that were not asked in vain for it."""
+        """Whether the node has every peer's head. Repeatedly failing peers do not count in backoff."""
         return not self._heads.claimed()
 
     @property
     def is_far_behind(self) -> bool:
-        """Whether it is behind with a head so old that there is more than it, whatever peers say."""
+        """Whether the node is behind and its head is also stale by the local clock."""
         return self.is_behind and self._chain.slot - self._chain.head.node.slot > TIP_SLOTS
 
     @property
     def is_resting(self) -> bool:
-        """Whether only peers that have just failed say that they are further: they are asked again soon."""
+        """Whether the node is behind, but all peers that are ahead are in backoff."""
         return self.is_behind and self._heads.best_height() <= self._chain.head.node.height
 
-    # ------------------------------------------------------------ what others ask
+    # ------------------------------------------------------------ serving status
 
     def own_status(self) -> PeerStatus:
-        """Return what this node tells about itself."""
+        """Return this node's status message."""
         chain = self._chain
         final, head = chain.tree.final, chain.head
         return PeerStatus(
@@ -192,7 +193,7 @@ class Sync:
         self._note(request.peer, status)
         return encode_status(self.own_status())
 
-    # ------------------------------------------------------------ where others stand
+    # ------------------------------------------------------------ polling peers
 
     async def _watch_peers(self) -> None:
         while True:
@@ -216,7 +217,7 @@ class Sync:
             self._ask_all()
 
     def _ask_all(self) -> None:
-        """Ask whoever is there where it stands, and forget who is not: word of its going may be lost."""
+        """Request every peer's status. Also drop disconnected peers, in case their event was lost."""
         present = [info.peer for info in self._transport.peers()]
         self._heads.keep(present)
         for peer in present:
@@ -230,7 +231,7 @@ class Sync:
             )
             status = decode_status(answer)
         except TransportError as error:
-            # What it has said before still helps; who is gone is forgotten with the connection.
+            # Keep the peer's previous status. A disconnect removes it.
             _log.debug("status_not_known", peer=peer, reason=str(error))
             return
         except InvalidMessage as error:
@@ -239,7 +240,7 @@ class Sync:
         if status.genesis_root != self._chain.rules.genesis_root:
             self._blame(peer, LIE, f"it is on chain 0x{status.genesis_root.hex()}")
             return
-        # The answer was written about halfway.
+        # Assume that the peer read its clock halfway through the round trip.
         ahead = (begun + self._chain.clock.milliseconds()) / 2 - status.milliseconds
         self.clocks.note(peer, ahead, self.peers)
         self._note(peer, status)
@@ -277,12 +278,13 @@ class Sync:
                     if self._chain.head.root == before:
                         await asyncio.sleep(PAUSE_SECONDS)
                 except Exception as error:
-                    # A full disk, for example: it may pass.
+                    # The failure may be temporary, such as a full disk.
                     _log.exception("sync_round_failed", first_height=first, reason=repr(error))
                     branch = None
                     await self._settle()
                     await asyncio.sleep(PAUSE_SECONDS)
-                # Until the head is on it a branch is gone on with: blocks of this node's move the head too.
+                # Follow the branch until the head is on it. A changed head is not enough, because local
+                # proposals also change it.
                 head = self._chain.head.root
                 if branch and head != before and descends(self._chain.tree.nodes, branch.root, head):
                     if branch.peer is not None:
@@ -291,16 +293,16 @@ class Sync:
             await self._settle()
 
     def _next(self, branch: _Branch | None) -> _Branch | None:
-        """Return what is to be gone on with; `None` if nobody is known to have more."""
+        """Return the branch to fetch next, or `None` if no available peer has more blocks."""
         heights, head = self._heads.heights(), self._chain.head
         if branch is not None and branch.peer in heights:
             return branch
         if branch is not None and branch.peer is not None and not self._is_head_of(branch.peer, branch.root):
-            # It says something else now than what it was followed for.
+            # The peer no longer reports the head that this branch was fetched for.
             self._heads.rest(branch.peer)
-        # In this order, in which who has failed comes last: else some could keep others from being asked.
+        # Peers that failed come last in this order, so that they cannot starve the others.
         for peer, height in heights.items():
-            # One block more is on its way by gossip, most of the time.
+            # A single missing block usually arrives by gossip.
             if height > head.node.height + 1:
                 return _Branch(None, head.root, head.node.height)
             if self._heads.is_apart(peer):
@@ -308,7 +310,7 @@ class Sync:
         return None
 
     def _is_head_of(self, peer: PeerId, root: Hash32) -> bool:
-        """Tell whether a block is a peer's head."""
+        """Return whether a block is a peer's reported head."""
         status = self.peers.get(peer)
         return status is not None and status.head_root == root
 
@@ -317,7 +319,7 @@ class Sync:
         return _Branch(peer, self._chain.tree.final.root, self._heads.final_height)
 
     async def _relax(self) -> None:
-        """Let blocks not wait for the disk: there are many, and others have them."""
+        """Stop flushing each block to disk. Many blocks follow, and peers can supply them again."""
         if not self._relaxed:
             await self._chain.execution.relax()
             self._relaxed = True
@@ -331,19 +333,19 @@ class Sync:
                 _log.error("store_not_settled", reason=str(error))
 
     async def _round(self, first: int, alone: PeerId | None) -> _Branch:
-        """Ask for the blocks from a height on, and take them in order.
+        """Request several chunks in parallel and import them in order.
 
         Parameters
         ----------
         first
-            The height.
-        alone
-            Who is asked for them on its own, because others may be on other branches; `None` to ask several.
+            The height of the first block to request.
+        only_peer
+            The single peer to ask, because others may be on different branches; `None` to ask several.
 
         Returns
         -------
         _Branch
-            Where to go on if the head has not moved.
+            The point from which to continue if the head has not moved to this branch.
         """
         heights = self._heads.heights()
         if alone is not None:
@@ -374,14 +376,14 @@ class Sync:
                     await self._take(peer, blocks, ahead)
                 except _Unlinked:
                     if alone is None and number == 0:
-                        # This node may be on another branch: the peer is asked for all of its own.
+                        # This node may be on a fork: fetch the peer's branch from the final block.
                         return self._from_final(peer)
                     self._heads.rest(peer)
                     raise
                 found = _Branch(peer, blocks[-1].root, start + len(blocks) - 1)
                 self._require_height(peer, found)
                 if found.height < last:
-                    # What others were asked for does not follow. Who brought less is asked after them.
+                    # A short response leaves a gap before the next chunk. Ask this peer last next time.
                     self._heads.ask_last(peer)
                     break
         finally:
@@ -391,7 +393,7 @@ class Sync:
         return found
 
     def _require_height(self, peer: PeerId, found: _Branch) -> None:
-        """Let nobody bring other blocks than those that follow: old ones would be taken in for ever."""
+        """Reject a chunk that ends at the wrong height. A peer could otherwise resend old blocks for ever."""
         known, stored = self._chain.tree.get(found.root), self._chain.store.block
         at = known.node if known is not None else stored(found.root)
         if at is None or at.height != found.height:
@@ -400,14 +402,14 @@ class Sync:
             raise _Broken(reason)
 
     async def _ask_range(self, peer: PeerId, first: int, last: int, promised: int) -> tuple[bytes, ...]:
-        """Ask a peer for blocks; it has promised those up to a height, and may have got more."""
+        """Request a range of blocks. The peer has advertised height ``promised``, and may now have more."""
         count = last - first + 1
         try:
             request = encode_range(RangeRequest(first, count))
             answer = await request_with_retry(self._transport, peer, self._topics.range, request)
             blocks = decode_blocks(answer, self._chain.rules.parameters)
         except RequestFailed as error:
-            # It may be gone, or have too much to do: that is no fault of its own.
+            # The peer may be disconnected or busy, which does not deserve a penalty.
             self._heads.rest(peer)
             raise _Broken(str(error)) from error
         except TransportError as error:
@@ -435,7 +437,7 @@ class Sync:
         return found
 
     async def _take(self, peer: PeerId, arrivals: list[ReceivedBlock], ahead: BatchVerifier) -> None:
-        """Take a chunk in lines, and by itself whatever cannot go on in one."""
+        """Import a chunk in segments, falling back to a single block if a segment fails."""
         chain, at = self._chain, 0
         while at < len(arrivals):
             if arrivals[at].root in chain.tree:
@@ -454,7 +456,7 @@ class Sync:
 
     async def _take_one(self, peer: PeerId, arrival: ReceivedBlock) -> None:
         chain, header = self._chain, arrival.block.header
-        # What does not link to anything would wait, and this would wait for it.
+        # A block with an unknown parent would wait in the import queue and stall this round.
         if header.parent_root not in chain.tree:
             if chain.store.block(arrival.root) is not None:
                 return
@@ -469,19 +471,19 @@ class Sync:
         elif isinstance(finding, Postponed) and finding.kind == InputMissing.__name__:
             self._blame(peer, DISAPPOINTMENT, finding.message)
         else:
-            # The fault may be this node's own, for example its clock's.
+            # No penalty: the fault may be local, such as a wrong clock.
             self._heads.rest(peer)
         raise _Broken(repr(finding))
 
     # ------------------------------------------------------------ single blocks
 
     def _wanted(self, root: Hash32, source: str) -> None:
-        """Fetch a block that others wait for."""
+        """Fetch a block that queued blocks depend on, asking ``source`` first."""
         if root in self._missing or len(self._missing) >= MISSING_MAX:
             return
         far, status = self._chain.head.node.height + CHUNK, self.peers.get(PeerId(source))
         if self._heads.best_height() > far and (status is None or status.head_height > far):
-            # One by one, from the newest backwards, would take as many requests as there are blocks.
+            # Use range sync: walking back through the parents would take one request per block.
             self._behind.set()
             return
         self._missing.add(root)
@@ -529,7 +531,7 @@ class Sync:
 
 
 def _line(arrivals: list[ReceivedBlock], at: int) -> list[ReceivedBlock]:
-    """Return blocks from a place on of which each is the next one's parent: not too many, nor too long."""
+    """Return the consecutive blocks that start at index ``at``, within the segment limits."""
     line, size = [arrivals[at]], arrivals[at].size
     for arrival in arrivals[at + 1 : at + LINE_BLOCKS]:
         size += arrival.size

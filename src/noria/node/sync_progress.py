@@ -1,4 +1,4 @@
-"""How far a node is in catching up with its peers."""
+"""Reports a node's progress in catching up with its peers."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class SyncProgress:
-    """Heights while a node catches up.
+    """Block heights during catch-up.
 
     Attributes
     ----------
     first, current
-        Of the node's head: when it began to catch up, and now.
+        The head's height at the start of the catch-up, and now.
     highest
-        The highest that a peer claims.
+        The greatest height that a peer claims.
     """
 
     first: int
@@ -29,10 +29,10 @@ class SyncProgress:
 
 
 def sync_progress(node: FullNode) -> SyncProgress | None:
-    """Return how far a node is in catching up; `None` if it has what its peers have.
+    """Return a node's sync progress, or `None` if it is in sync.
 
-    One block may be missing: the newest is on its way by gossip most of the time. A node that has an old head
-    and has not heard from any peer since its start is catching up as well.
+    A node that lacks one block is in sync, because the newest block usually arrives by gossip. A node that
+    expects peers, has a stale head and has not received any status yet is still syncing.
     """
     sync, head = node.sync, node.chain.head.node
     needs_peers = bool(node.config.bootstrap or node.config.mdns)

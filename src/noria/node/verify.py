@@ -1,7 +1,7 @@
-"""Verifying a chain from its genesis: every block judged and executed again, certificates run again.
+"""Verifies a stored chain from genesis: validates and executes every block and re-executes certificates.
 
-Nothing of the store is believed but the bytes of its blocks: they are replayed into an engine of their own in
-a temporary folder. What the store holds as final must come out as final.
+Verification trusts none of the stored state. It replays the blocks' bytes into a fresh engine in a temporary
+folder, and requires the replay to reach the stored finality.
 """
 
 from __future__ import annotations
@@ -35,35 +35,35 @@ from noria.work.folders import compiled_folder
 from noria.work.workers import Outcome, WorkerPool
 
 BLOCK_SECONDS: Final = 60.0
-"""For replaying one block."""
+"""Time limit for replaying one block."""
 PAGE: Final = 256
 
 
 class VerificationFailed(NodeError):
-    """Something in the store is not what the rules allow; the message names the block and the rule."""
+    """The stored chain breaks a rule. The message names the block and the rule."""
 
 
 class EnginesDisagree(NodeError):
-    """The two engines of this machine do not agree about a unit: it cannot tell whether a block lies."""
+    """This machine's two engines disagree about a unit, so it cannot verify the certificate."""
 
 
 class NothingToVerify(NodeError):
-    """The folder holds no blocks, or not the one that was asked for."""
+    """The folder has no blocks, or lacks the requested block."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """What was found of one block.
+    """The result of verifying one block.
 
     Attributes
     ----------
     stored, block
-        The block.
+        The block's index entry and its decoded contents.
     state_root
-        What execution has come to, which is what the block says.
+        The state root after execution, equal to the root in the block.
     outcome
-        What running the certificate's unit again has given; `None` where the draw fell on a grant or the
-        certificate was not asked for.
+        The result of re-executing the certificate's unit; `None` if the draw selected a grant or this
+        certificate was not requested.
     """
 
     stored: StoredBlock
@@ -75,33 +75,33 @@ class Verified:
 async def verify_chain(
     data_dir: Path, *, height: int | None = None, programs: Iterable[Path] = ()
 ) -> AsyncIterator[Verified]:
-    """Replay a node's chain from genesis; the node may be running meanwhile.
+    """Replay a node's chain from genesis. The node may be running.
 
     Parameters
     ----------
     data_dir
-        The node's folder.
+        The node's data directory.
     height
-        Where to stop; the certificate of this block alone is run again. Without it, all blocks and all
-        certificates.
+        The last block to replay, and the only one whose certificate is re-executed. `None` verifies all
+        blocks and certificates.
     programs
-        Folders of pinned modules.
+        Additional folders with pinned modules.
 
     Yields
     ------
     Verified
-        Each block, in order.
+        One result per block, in chain order.
 
     Raises
     ------
     VerificationFailed
-        At the first thing that is wrong.
+        At the first violation.
     EnginesDisagree
-        Where a certificate differs from what one engine gives, and the second engine gives something else.
+        If one engine contradicts a certificate and the second engine does not confirm its result.
     NothingToVerify
-        Where there is nothing to verify.
+        If the folder has no chain, or the chain ends below ``height``.
     NodeError, SpecError, BlockStoreError
-        Where folder or specification cannot be used.
+        If the folder or the specification is unusable.
     """
     folder = NodeFolder(data_dir)
     if not folder.blocks.exists():
@@ -125,7 +125,7 @@ async def verify_chain(
 
 
 class _Replica:
-    """A chain of its own in an empty folder; it is never started, so that it checks nothing by itself."""
+    """A temporary chain for the replay. It is never started, so it runs no background checks."""
 
     def __init__(self, folder: Path, spec: ChainSpec, runner: PoolRunner) -> None:
         self._folder, self._spec, self._runner = folder, spec, runner
@@ -153,7 +153,7 @@ class _Replica:
 async def _replay(
     store: BlockStore, replica: ConsensusChain, runner: PoolRunner, height: int | None
 ) -> AsyncIterator[Verified]:
-    # A running node goes on: what it holds as final now, the blocks that are read after it must show.
+    # A running node keeps advancing. Read finality first, so that the blocks read later must support it.
     recorded = next(iter(store.final_checkpoints()), None)
     above = list(store.not_final())
     last, before = 0, replica.rules.genesis_root
@@ -163,7 +163,7 @@ async def _replay(
         last = stored.height
         body = store.body(stored.root)
         if body is None and store.block(stored.root) is None:
-            break  # Of a branch that the node has given up meanwhile.
+            break  # The running node has pruned this branch.
         if body is None:
             raise VerificationFailed(f"{_name(stored)}: its bytes are missing")
         if stored.parent != before:
@@ -178,7 +178,7 @@ async def _replay(
         raise NothingToVerify(f"there is no block {height}: the last one is {last}")
     if height is None and recorded is not None:
         if recorded.epoch > replica.tree.final.epoch:
-            # The votes may be in a branch that is not the longest.
+            # The finalising votes may be on a shorter branch.
             for stored in above:
                 is_next = stored.parent in replica.tree and stored.root not in replica.tree
                 if is_next and (body := store.body(stored.root)) is not None:
@@ -234,9 +234,9 @@ def _check_finality(recorded: Checkpoint, replica: ConsensusChain) -> None:
 
 
 def line(store: BlockStore, not_final: Iterable[StoredBlock]) -> Iterable[StoredBlock]:
-    """Return the final blocks, and the longest line above them.
+    """Yield the final blocks, then the longest branch above them.
 
-    What was not final a moment ago may be among the final ones by now.
+    Blocks in ``not_final`` may have become final since the caller read them.
     """
     above = {block.root: block for block in not_final}
     first = 1

@@ -1,7 +1,7 @@
-"""What a node tells of itself, of consensus and of blocks: plain data for the RPC, metrics and health.
+"""A node's status, consensus state and blocks as plain data for the RPC, metrics and health check.
 
-Slots, epochs, heights, fuel and seconds are numbers; hashes and addresses are ``0x`` text; wei are
-decimal text.
+Slots, epochs, heights, fuel and seconds are numbers. Hashes and addresses are ``0x`` strings. Wei are decimal
+strings.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from noria.primitives.subscriptions import Subscription
 from noria.primitives.types import Address, Hash32
 
 BEHIND_MAX: Final = 4
-"""Blocks by which a node may be behind its peers and be well."""
+"""Maximum number of blocks by which a healthy node trails its peers."""
 FINALITY_LAG_MAX: Final = 4
-"""Epochs from the last final checkpoint to now, above which a node is not well."""
+"""Maximum age of a healthy node's final checkpoint, in epochs."""
 
 
 class NodeView:
-    """A running node, to be read. Methods that read the disk say so; they may be called in any thread."""
+    """A read-only view of a running node. Methods marked "Reads the disk" may run in any thread."""
 
     def __init__(self, node: FullNode) -> None:
         self._node = node
 
-    # ------------------------------------------------------------ where it stands
+    # ------------------------------------------------------------ status
 
     def status(self) -> dict[str, Any]:
-        """Tell where the node stands."""
+        """Return the node's identity, head, checkpoints, sync state and miner activity."""
         node, at = self._node, self._node.chain.status
         return {
             "chain": node.spec.name,
@@ -65,19 +65,19 @@ class NodeView:
         }
 
     def sync_progress(self) -> SyncProgress | None:
-        """Tell how far the node is in catching up with its peers; `None` if it is not behind them."""
+        """Return the node's sync progress, or `None` if it is in sync."""
         return sync_progress(self._node)
 
     def slot(self) -> int:
-        """Return the slot that it is now by the clock."""
+        """Return the current slot by the clock."""
         return self._node.chain.slot
 
     def epoch(self) -> int:
-        """Return the epoch that it is now by the clock."""
+        """Return the current epoch by the clock."""
         return self._node.chain.status.epoch
 
     def finality(self) -> dict[str, Any]:
-        """Tell what is justified and final, and how many epochs that is behind the clock."""
+        """Return the justified and final checkpoints, and the age of the final one in epochs."""
         at = self._node.chain.status
         return {
             "epoch": at.epoch,
@@ -87,7 +87,7 @@ class NodeView:
         }
 
     def peers(self) -> list[dict[str, Any]]:
-        """Tell who is connected, and where they have said that they stand."""
+        """Return the connected peers and the heads that they report."""
         found = []
         for peer in self._node.transport.peers():
             at = self._node.sync.peers.get(peer.peer)
@@ -108,11 +108,11 @@ class NodeView:
         return found
 
     def peer_count(self) -> int:
-        """Return how many peers are connected."""
+        """Return the number of connected peers."""
         return len(self._node.transport.peers())
 
     def own_miner(self) -> dict[str, Any] | None:
-        """Tell what this node's miner has done since the start; `None` if it mines for nobody."""
+        """Return the local miner's activity since the start, or `None` if the node does not mine."""
         miner = self._node.miner
         if miner is None:
             return None
@@ -128,7 +128,7 @@ class NodeView:
     # ------------------------------------------------------------ weights and miners
 
     def weights(self, epoch: int | None = None) -> dict[str, Any] | None:
-        """Tell who may win and vote in an epoch, and with what weight; `None` if that is not known."""
+        """Return the miners and weights in an epoch's snapshot, or `None` if it is not available."""
         view = self._head()
         epoch = self.epoch() if epoch is None else epoch
         snapshot = None if view is None else view.snapshot(epoch)
@@ -150,7 +150,7 @@ class NodeView:
         }
 
     def miner(self, address: bytes) -> dict[str, Any] | None:
-        """Tell what registry and ledger say of a miner at the head; `None` if it is not registered."""
+        """Return a miner's registration and credit at the head, or `None` if it is not registered."""
         view = self._head()
         record = None if view is None else view.state.miner(Address(address))
         if view is None or record is None:
@@ -176,19 +176,19 @@ class NodeView:
     # ------------------------------------------------------------ the market
 
     def parameters(self) -> dict[str, Any]:
-        """Tell what a requester must know of the chain."""
+        """Return the chain's identity, parameters and pinned programs."""
         return market_view.parameters(self._node)
 
     async def contact(self, address: bytes) -> dict[str, Any] | None:
-        """Tell where a miner's node can be reached; `None` if it is not registered."""
+        """Return a miner's peer id and known addresses, or `None` if it is not registered."""
         return await market_view.contact(self._node, address)
 
     def market(self) -> dict[str, Any] | None:
-        """Tell what this node's miner does for others; `None` where it takes no jobs."""
+        """Return the local miner's workload and assignments, or `None` if the node accepts no jobs."""
         return market_view.market(self._node)
 
     async def earnings(self, limit: int) -> dict[str, Any] | None:
-        """Tell what this node's miner has earned; `None` where it takes no jobs."""
+        """Return the local miner's earnings, or `None` if the node accepts no jobs."""
         return await market_view.earnings(self._node, limit)
 
     def _head(self) -> BlockView | None:
@@ -203,7 +203,7 @@ class NodeView:
         return store.block(Hash32(name)) or store.by_payload(Hash32(name))
 
     def block(self, name: bytes) -> dict[str, Any] | None:
-        """Tell what a block's envelope says. Reads the disk."""
+        """Return a block's consensus envelope. Reads the disk."""
         stored = self.find(name)
         block = None if stored is None else self._decoded(stored)
         if stored is None or block is None:
@@ -228,7 +228,7 @@ class NodeView:
         }
 
     def certificate(self, name: bytes) -> dict[str, Any] | None:
-        """Tell what a block shows of its proposer's work, and what came of it here. Reads the disk."""
+        """Return a block's work certificate and the state of its local check. Reads the disk."""
         stored = self.find(name)
         block = None if stored is None else self._decoded(stored)
         if stored is None or block is None:
@@ -281,12 +281,12 @@ class NodeView:
     # ------------------------------------------------------------ for servers
 
     def subscribe_finality(self) -> Subscription[NewFinality]:
-        """Subscribe to what becomes justified and final."""
+        """Subscribe to changes of the justified and final checkpoints."""
         return self._node.chain.events.subscribe_finality()
 
     @staticmethod
     def finality_event(event: NewFinality) -> dict[str, Any]:
-        """Return what a subscriber to finality is told."""
+        """Format a finality event for RPC subscribers."""
         return {"justified": _checkpoint(event.justified), "finalised": _checkpoint(event.finalised)}
 
     def safe(self) -> bytes:
@@ -298,7 +298,7 @@ class NodeView:
         return self._node.chain.payload_at("finalized").hash
 
     def health(self) -> tuple[bool, dict[str, Any]]:
-        """Tell whether the node follows its chain, and if not why."""
+        """Return whether the node is healthy, and a report that lists its problems."""
         node, at = self._node, self._node.chain.status
         parameters = node.chain.rules.parameters
         problems = []

@@ -1,1 +1,1 @@
-"""Networks of real processes on one machine, for development: made, started, watched over, ended."""
+"""Creates, starts and stops development networks of node processes on one machine."""

@@ -1,4 +1,4 @@
-"""The folder of a development network: what is in it, and how its nodes are found again."""
+"""The folder layout of a development network, and its list of nodes."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ NODES_MAX: Final = 64
 
 
 class NetworkError(NodeError):
-    """A network of processes cannot be made, started or found; the message says what to do."""
+    """A development network cannot be created, started or found. The message gives the remedy."""
 
 
 class NodeEntry(msgspec.Struct, frozen=True):
-    """One node of a network.
+    """One node of a development network.
 
     Attributes
     ----------
     name
-        Like ``node-1``; also its folder's.
+        The name of the node and of its folder, such as ``node-1``.
     peer_id
-        Its name among peers.
+        The node's libp2p peer id.
     address
-        Its miner's account.
+        The account address of the node's miner.
     p2p_port, rpc_port
-        Where it listens, on this machine alone.
+        The node's TCP ports on 127.0.0.1.
     """
 
     name: str
@@ -43,12 +43,12 @@ class NodeEntry(msgspec.Struct, frozen=True):
 
     @property
     def rpc_url(self) -> str:
-        """Where its RPC is."""
+        """The URL of the node's RPC server."""
         return f"http://127.0.0.1:{self.rpc_port}"
 
     @property
     def multiaddress(self) -> str:
-        """Where peers reach it."""
+        """The address that peers dial."""
         return f"/ip4/127.0.0.1/tcp/{self.p2p_port}/p2p/{self.peer_id}"
 
 
@@ -81,17 +81,11 @@ class Network:
         return self.folder / f"{node.name}.log"
 
     def pid_file(self, node: NodeEntry) -> Path:
-        """Return the file that names a node's process."""
+        """Return the file that identifies a node's process."""
         return self.folder / f"{node.name}.pid"
 
     def node(self, name: str) -> NodeEntry:
-        """Return the node of a name; ``2`` means ``node-2``.
-
-        Raises
-        ------
-        NetworkError
-            Where there is none.
-        """
+        """Return a node by name, or raise `NetworkError`. ``2`` is short for ``node-2``."""
         for node in self.nodes:
             if name in (node.name, node.name.removeprefix("node-")):
                 return node
@@ -99,19 +93,19 @@ class Network:
         raise NetworkError(f"{self.folder} has no node {name!r}: there are {known}")
 
     def save(self) -> None:
-        """Write the list of nodes; what it names must be there already."""
+        """Write the list of nodes atomically. Their files must already exist."""
         partial = self.folder / f"{FILE}.partial"
         partial.write_bytes(msgspec.json.format(msgspec.json.encode(_File(list(self.nodes)))))
         partial.replace(self.folder / FILE)
 
 
 def load_network(folder: Path) -> Network:
-    """Find a network.
+    """Load the network in a folder.
 
     Raises
     ------
     NetworkError
-        Where there is none, or its file is damaged.
+        If the folder has no network or its node list is damaged.
     """
     path = folder / FILE
     try:
@@ -126,5 +120,5 @@ def load_network(folder: Path) -> Network:
 
 
 def has_network(folder: Path) -> bool:
-    """Tell whether there is a network in a folder."""
+    """Return whether a folder contains a network."""
     return (folder / FILE).exists()

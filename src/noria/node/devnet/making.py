@@ -1,4 +1,4 @@
-"""Making a development network: keys, work that is really run, the specification, a folder for each node."""
+"""Creates a development network: keys, genesis work, the chain specification and a folder per node."""
 
 from __future__ import annotations
 
@@ -33,44 +33,44 @@ from noria.work.runtimes import installed
 from noria.work.workers import WorkerPool
 
 GRANT_PER_COVERED: Final = (5, 2)
-"""Weight that each miner has without work, for each fuel of work that its bond covers."""
+"""The ratio of a miner's grant to the weight that its bond covers, as (numerator, denominator)."""
 FUEL_PER_SECOND: Final = 10**10
-"""What a core of today burns of Python's fuel, about."""
+"""The approximate fuel that Python code burns per second on one modern core."""
 CAPACITY_SHARE: Final = 2
-"""A miner promises one part in so many of what a core could do."""
+"""A miner offers 1/CAPACITY_SHARE of one core as its capacity."""
 UNITS: Final = 64
-"""Units that are run for each miner."""
+"""Default number of genesis units per miner."""
 START_SECONDS: Final = 1.0
-"""From the end of the work to genesis, `START_SECONDS_EACH` more for each node. A late one catches up."""
+"""Delay from the end of the work to genesis, plus `START_SECONDS_EACH` per node. A late node catches up."""
 START_SECONDS_EACH: Final = 0.5
 MINER_FUNDS: Final = Wei(1_000 * NOR)
 VAULT: Final = Wei(1_000_000 * NOR)
 DEV_FUNDS: Final = Wei(10_000 * NOR)
 ACCOUNTS: Final = "accounts"
 KEYSTORE_SCRYPT, KEYSTORE_ROUNDS = 1 << 12, 16_384
-"""The password lies beside the key files: more rounds would protect nothing."""
+"""The password is stored next to the key files, so a costlier key derivation would add no protection."""
 _PORTS: Final = range(20_000, 32_000)
-"""Below what systems give to outgoing connections, so that a node finds its port again after a restart."""
+"""Below the ephemeral port range, so that outgoing connections cannot occupy a restarting node's port."""
 _PORT_TRIES: Final = 1_000
 
 Progress = Callable[[str, float], None]
-"""(what is being done, how much of it is done from 0 to 1)."""
+"""Called with the name of the current step and its progress from 0 to 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What network to make.
+    """The settings for a new development network.
 
     Attributes
     ----------
     nodes
-        How many, each with a miner.
+        Number of nodes, 1 to `NODES_MAX`. Each runs a miner.
     units
-        Units of genesis work for each miner.
+        Units of genesis work per miner, 1 to `TILES`.
     parameters
-        Of the chain.
+        The protocol parameters of the new chain.
     workers
-        Processes that run the units.
+        Number of processes that run the genesis work.
     """
 
     nodes: int = 4
@@ -79,7 +79,7 @@ class Plan:
     workers: int = max(1, (os.cpu_count() or 1))
 
     def __post_init__(self) -> None:
-        """Refuse what cannot be made."""
+        """Raise `NetworkError` if a value is out of bounds."""
         if not 1 <= self.nodes <= NODES_MAX:
             raise NetworkError(f"{self.nodes} nodes are asked for: 1 to {NODES_MAX} are possible")
         if not 1 <= self.units <= TILES:
@@ -88,7 +88,7 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class _Member:
-    """A node's keys."""
+    """A node's keys and ports."""
 
     name: str
     account: PrivateKey
@@ -109,16 +109,16 @@ class _Member:
 
 
 def make_network(folder: Path, plan: Plan, progress: Progress = lambda what, share: None) -> Network:
-    """Make a network in a folder; its genesis is a few seconds after this returns.
+    """Create a network in a folder. Its genesis time is a few seconds after this function returns.
 
     Raises
     ------
     NetworkError
-        Where the folder holds other things, or cannot be written.
+        If the folder is not empty or cannot be written.
     RuntimeProblem
-        Where the Python runtime, which the network pins, is not on this machine.
+        If the Python runtime, which the network pins, is not installed.
     MachineFailure
-        Where units cannot be run.
+        If the genesis work cannot run.
     """
     folder = folder.absolute()
     if folder.exists() and any(folder.iterdir()):
@@ -130,14 +130,14 @@ def make_network(folder: Path, plan: Plan, progress: Progress = lambda what, sha
     except OSError as error:
         raise NetworkError(f"{folder} cannot be written: {error.strerror}") from error
     except BaseException:
-        # A network is there whole or not at all.
+        # Do not leave a partial network behind.
         for path in folder.iterdir():
             shutil.rmtree(path) if path.is_dir() else path.unlink()
         raise
 
 
 def _make(folder: Path, plan: Plan, progress: Progress) -> Network:
-    installed()  # what is missing is said before anything is made
+    installed()  # fail before creating any file if the runtime is missing
     ports = iter(_free_ports(2 * plan.nodes))
     members = [
         _Member(
@@ -175,7 +175,7 @@ def _write_keys(folder: Path, members: Sequence[_Member]) -> None:
 
 
 def _run_work(members: Sequence[_Member], plan: Plan, progress: Progress) -> list[GenesisBatch]:
-    """Run every miner's own units; no two miners have the same ones, nor any other network."""
+    """Run each miner's genesis work. The units differ between miners and between networks."""
     base = secrets.randbits(31)
     batches = []
     with WorkerPool(plan.workers, cache=compiled_folder()) as pool:
@@ -187,7 +187,7 @@ def _run_work(members: Sequence[_Member], plan: Plan, progress: Progress) -> lis
                     module(),
                     miner_inputs((base + number) % 2**32, plan.units),
                     miner=member.account.address,
-                    # Which chain it is for is not known before all work is done.
+                    # The origin depends on the genesis time, which is set after all work has run.
                     origin=ZERO_HASH,
                     parameters=plan.parameters,
                 )
@@ -204,8 +204,8 @@ def _specification(
     batches = [_for_chain(batch, origin) for batch in batches]
     funded = {Address(account.address): GenesisAccount(balance=DEV_FUNDS) for account in dev_accounts()}
     funded |= {member.account.address: GenesisAccount(balance=MINER_FUNDS) for member in members}
-    # A bond covers the least that a miner has worked, and a grant is more, so that no miner of four can come
-    # to a third of the weight: if one stops, the others still finalise.
+    # The bond covers the smallest miner's work, and the grant is larger. No miner of four can then reach a
+    # third of the weight, so the others still finalise if one stops.
     covered = min(batch.batch.commitment.weight for batch in batches)
     grant = covered * GRANT_PER_COVERED[0] // GRANT_PER_COVERED[1]
     parameters = replace(plan.parameters, bond_per_weight_wei=max(1, plan.parameters.bond_min_wei // covered))
@@ -247,7 +247,7 @@ def _genesis_miner(member: _Member, origin: Hash32, parameters: ChainParameters,
 
 
 def _capacity(parameters: ChainParameters) -> int:
-    """Return the fuel per epoch that a miner with one worker and the least bond stands ready for."""
+    """Return the fuel per epoch that a miner with one worker and the minimum bond offers."""
     epoch_seconds = parameters.slot_seconds * parameters.epoch_slots
     covered = parameters.bond_min_wei // parameters.bond_per_capacity_wei
     return min(covered, epoch_seconds * FUEL_PER_SECOND // CAPACITY_SHARE)
@@ -270,7 +270,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
         f'miner_address = "{entry.address}"',
         f'miner_account_keystore = "{ACCOUNTS}"',
         f'password_file = "{PASSWORD}"',
-        # Nodes of one machine share its cores.
+        # All nodes share this machine's cores.
         "job_workers = 1",
         "log_json = true",
     ]
@@ -278,7 +278,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
 
 
 def _free_ports(count: int) -> list[int]:
-    """Return ports of this machine that nobody listens on now."""
+    """Return ports on 127.0.0.1 that are currently free."""
     found: list[int] = []
     dice = random.SystemRandom()
     for _ in range(_PORT_TRIES):

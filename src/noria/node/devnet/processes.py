@@ -1,6 +1,6 @@
-"""Node processes of a network on this machine: started so that they outlive the command, and ended for sure.
+"""Starts and stops the node processes of a development network. They outlive the starting command.
 
-A process is known by its id and by when the kernel started it, so that no other one is ever taken for it.
+A process id together with its start time identifies a process, so a reused id is never mistaken for a node.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from typing import Final, Self
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 
 START_SECONDS: Final = 120.0
-"""For reading in what a node needs, on the slowest machine."""
+"""Time limit for importing the node's modules, sufficient for slow machines."""
 STOP_SECONDS: Final = 20.0
-"""For an orderly end, before a process is killed."""
+"""Time limit for a graceful shutdown, after which the process is killed."""
 POLL_SECONDS: Final = 0.05
 _STARTED_FIELD: Final = 19
-"""Of /proc/PID/stat after the command's closing parenthesis: start time in clock ticks."""
+"""Index of the start time (clock ticks) in /proc/PID/stat, counted after the command's closing parenthesis.
+"""
 
 
 def running(network: Network, node: NodeEntry) -> int | None:
-    """Return the id of a node's process, `None` if it does not run."""
+    """Return a node's process id, or `None` if the node is not running."""
     try:
         pid_text, _, started = network.pid_file(node).read_text().partition(" ")
         pid = int(pid_text)
@@ -38,7 +39,7 @@ def running(network: Network, node: NodeEntry) -> int | None:
 
 
 class Nursery:
-    """Starts nodes. It reads in what they need from when it is made, so make it early.
+    """Forks nodes from one process. Create it early: it imports their modules in the background.
 
     Examples
     --------
@@ -62,26 +63,20 @@ class Nursery:
         self._has_orders = False
 
     def __enter__(self) -> Self:
-        """Return itself."""
+        """Return this launcher."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End it; the nodes go on."""
+        """Stop the launcher's process. The nodes keep running."""
         if self._has_orders:
-            # Every process that it makes is noted before it ends.
+            # Let the launcher write the pid file of every node that it has forked.
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(STOP_SECONDS)
         self._process.kill()
         self._process.communicate()
 
     def start(self, network: Network, nodes: Sequence[NodeEntry]) -> None:
-        """Start those nodes that do not run. This can be done once.
-
-        Raises
-        ------
-        NetworkError
-            Where they cannot be started.
-        """
+        """Start the nodes that are not running, or raise `NetworkError`. Call this at most once."""
         orders = [
             {
                 "arguments": ["node", "--config", str(network.config(node))],
@@ -103,33 +98,27 @@ class Nursery:
 
 
 def start_nodes(network: Network, nodes: Sequence[NodeEntry]) -> None:
-    """Start those nodes that do not run.
-
-    Raises
-    ------
-    NetworkError
-        Where they cannot be started.
-    """
+    """Start the nodes that are not running, or raise `NetworkError`."""
     with Nursery() as nursery:
         nursery.start(network, nodes)
 
 
 def write_pid_file(path: Path, pid: int) -> None:
-    """Note which process a node is."""
+    """Record the id and the start time of a node's process."""
     path.write_text(f"{pid} {_started(pid) or ''}")
 
 
 def stop_nodes(
     network: Network, nodes: Sequence[NodeEntry], *, limit_seconds: float = STOP_SECONDS
 ) -> list[str]:
-    """End nodes in order, all at once; return the names of those that had to be killed.
+    """Stop nodes gracefully and in parallel, and wait until all have exited.
 
-    When this returns, none of them runs.
+    Return the names of the nodes that had to be killed after ``limit_seconds``.
     """
     pids = {node: pid for node in nodes if (pid := running(network, node)) is not None}
     for pid in pids.values():
         _send(pid, signal.SIGTERM)
-        # A stopped process hears nothing until it goes on.
+        # A suspended process handles SIGTERM only after it resumes.
         _send(pid, signal.SIGCONT)
     late = _wait(network, list(pids), limit_seconds)
     for node in late:
@@ -143,13 +132,7 @@ def stop_nodes(
 
 
 def kill_node(network: Network, node: NodeEntry) -> None:
-    """End a node's process without warning, as a power cut would.
-
-    Raises
-    ------
-    NetworkError
-        Where it does not run.
-    """
+    """Kill a node with SIGKILL to simulate a crash. Raise `NetworkError` if it is not running."""
     signal_node(network, node, signal.SIGKILL)
     if _wait(network, [node], STOP_SECONDS):
         raise NetworkError(f"{node.name} is still there {STOP_SECONDS:g} s after it was killed")
@@ -157,13 +140,7 @@ def kill_node(network: Network, node: NodeEntry) -> None:
 
 
 def signal_node(network: Network, node: NodeEntry, number: signal.Signals) -> None:
-    """Send a signal to a node's process.
-
-    Raises
-    ------
-    NetworkError
-        Where it does not run.
-    """
+    """Send a signal to a node's process. Raise `NetworkError` if it is not running."""
     pid = running(network, node)
     if pid is None:
         raise NetworkError(f"{node.name} does not run: start it with noria network up --dir {network.folder}")
@@ -171,9 +148,9 @@ def signal_node(network: Network, node: NodeEntry, number: signal.Signals) -> No
 
 
 def partition(network: Network, groups: Sequence[Sequence[NodeEntry]]) -> None:
-    """Let nodes of different groups not talk to each other; without groups all talk to all again.
+    """Block all connections between groups of nodes. An empty ``groups`` heals the partition.
 
-    Each node is told whom to block in a file, which it reads again on SIGHUP.
+    This writes each node's ``blocked-peers`` file and sends SIGHUP to make the node reload it.
     """
     for node in network.nodes:
         own = next((group for group in groups if node in group), None)
@@ -189,7 +166,7 @@ def partition(network: Network, groups: Sequence[Sequence[NodeEntry]]) -> None:
 
 
 def _wait(network: Network, nodes: Sequence[NodeEntry], limit_seconds: float) -> list[NodeEntry]:
-    """Wait for processes to end; return those that have not."""
+    """Wait for nodes to exit, and return those that are still running at the time limit."""
     end = time.monotonic() + limit_seconds
     left = list(nodes)
     while True:

@@ -1,7 +1,7 @@
-"""Units with which a development network starts: tiles of a picture, path-traced in WebAssembly.
+"""The genesis work of a development network: tiles of an image, path-traced in WebAssembly.
 
-``pinned/pathtracer.wasm`` is the module of ``examples/render``; ``pinned/scene.bin`` is what all inputs of a
-picture of 16 by 9 have in common: camera, light and shapes, as ``examples/render/scene.py`` writes them.
+``pinned/pathtracer.wasm`` is the module from ``examples/render``. ``pinned/scene.bin`` is the part that all
+inputs of a 16:9 image share: camera, lighting and shapes, as written by ``examples/render/scene.py``.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ SAMPLES: Final = 16
 BOUNCES: Final = 8
 SHAPE_BYTES: Final = 96
 VIEW_BYTES: Final = 31 * 8
-"""Camera, sun, sky and water before the shapes."""
+"""Size of the camera, sun, sky and water data that precedes the shapes."""
 TILES: Final = (WIDTH // TILE_WIDTH) * (HEIGHT // TILE_HEIGHT)
 
 
@@ -43,9 +43,9 @@ def tile_input(seed: int, place: int) -> bytes:
     Parameters
     ----------
     seed
-        Of the picture's random numbers, below 2^32: another seed makes another unit.
-    place
-        Which tile, from 0 to `TILES` - 1.
+        The renderer's random seed, below 2^32. Each seed gives a different unit.
+    tile
+        The tile's index, from 0 to `TILES` - 1.
     """
     scene = _scene()
     x = place % (WIDTH // TILE_WIDTH) * TILE_WIDTH
@@ -56,13 +56,13 @@ def tile_input(seed: int, place: int) -> bytes:
 
 
 def miner_inputs(seed: int, count: int) -> list[bytes]:
-    """Return inputs of ``count`` units of one miner, spread over the picture.
+    """Return the inputs of one miner's units, spread over the image.
 
     Parameters
     ----------
     seed
-        The miner's own, so that no two miners have run the same unit.
+        A seed unique to the miner, so that no two miners run the same unit.
     count
-        At most `TILES`.
+        Number of units, at most `TILES`.
     """
     return [tile_input(seed, index * TILES // count) for index in range(count)]
