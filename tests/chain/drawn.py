@@ -88,14 +88,14 @@ def claims_another_output(index: int, outcome: Outcome) -> Outcome:
 
 
 def genesis_batch(
-    machine: Machine, number: int, origin: Hash32, tell: Callable[[int, Outcome], Outcome] | None = None
+    machine: Machine, number: int, origin: Hash32, claim: Callable[[int, Outcome], Outcome] | None = None
 ) -> GenesisBatch:
     """Run a miner's genesis units. `claim` can falsify their results."""
     limit, receipts, inputs = 10**7, [], units_of(number)
     for index, data in enumerate(inputs):
         outcome = machine.at_once(data, limit)
-        if tell is not None:
-            outcome = tell(index, outcome)
+        if claim is not None:
+            outcome = claim(index, outcome)
         receipts.append(
             Receipt(
                 genesis_root=origin,
@@ -226,7 +226,7 @@ class Node:
         self.mute = False
         self.wrap: Callable[[Engine], Any] = lambda engine: engine
         self.ready: Callable[[], object] = lambda: None
-        self.is_level: Callable[[], bool] = lambda: True
+        self.is_synced: Callable[[], bool] = lambda: True
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def wall(self) -> float:
@@ -270,7 +270,7 @@ class Node:
                 network.signer(self.number),
                 self.journal,
                 work=self.work,
-                is_level=lambda: self.is_level(),
+                is_synced=lambda: self.is_synced(),
             )
             self.chain.spawn(self.miner.run())
         self.running = True
@@ -314,15 +314,15 @@ class Node:
         if not self.running:
             return
         chain, operations = self.chain, self.operations
-        judge = {
+        validate = {
             "block": chain.process_gossip_block,
             "vote": operations.process_gossip_vote,
             "evidence": operations.process_gossip_evidence,
             "alarm": operations.process_gossip_alarm,
         }[kind]
-        finding = await judge(data, str(source.number))
-        self.findings.append(finding)
-        if isinstance(finding, Accepted) and self.running:
+        outcome = await validate(data, str(source.number))
+        self.findings.append(outcome)
+        if isinstance(outcome, Accepted) and self.running:
             self._pass_on(kind, data)
 
     def fetch(self, root: Hash32, source: str) -> None:

@@ -30,7 +30,7 @@ class SteppingEngine:
         return self._around(found) if name in ENGINE_STEPS else found
 
 
-class Pen:
+class RecordingKey:
     """A miner's key that records the messages that it signs."""
 
     def __init__(self, number: int, note: Callable[[bytes], None]) -> None:

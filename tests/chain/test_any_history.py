@@ -57,7 +57,7 @@ from tests.chain.drawn import (
 )
 from tests.chain.mortal import NEVER, Mortal
 from tests.chain.network_machine import NetworkMachine, WatchedNode
-from tests.chain.test_drawn_offences import another_block, travelling
+from tests.chain.test_drawn_offences import another_block, with_input
 from tests.chain.transfers import transfer
 from tests.consensus.world import FAKE
 from tests.virtual_time import run_virtually
@@ -304,7 +304,7 @@ class Histories(NetworkMachine):
             body = nodes[0].chain.block_by_root(known.root)
             assert body is not None
             block = decode_block(body.block)
-            data = travelling(nodes[0], another_block(nodes[0], block), block)
+            data = with_input(nodes[0], another_block(nodes[0], block), block)
             self.do(self.hear(nodes, "block", [data]))
 
     @rule(who=st.sets(st.integers(0, MINERS - 1), min_size=1))
@@ -381,8 +381,8 @@ class Histories(NetworkMachine):
         stranger = Node(self.network, 0, False, "stranger")
         await stranger.start()
         for root in self.branches_first(set(line)):
-            finding = await stranger.chain.import_block(self.made[root].data, "history")
-            assert isinstance(finding, Accepted), (finding, self.made[root].state.slot)
+            outcome = await stranger.chain.import_block(self.made[root].data, "history")
+            assert isinstance(outcome, Accepted), (outcome, self.made[root].state.slot)
             known = stranger.chain.tree.get(root)
             assert known is not None
             self.compare(stranger, known)
@@ -425,9 +425,9 @@ class Histories(NetworkMachine):
         while line:
             count = self.dice.randint(1, 5)
             several, line = line[:count], line[count:]
-            arrivals = [reader.chain.decode_block(self.made[root].data, "peer") for root in several]
-            assert all(isinstance(arrival, ReceivedBlock) for arrival in arrivals)
-            assert await reader.chain.import_segment(arrivals) == len(several)  # type: ignore[arg-type]
+            received_blocks = [reader.chain.decode_block(self.made[root].data, "peer") for root in several]
+            assert all(isinstance(received, ReceivedBlock) for received in received_blocks)
+            assert await reader.chain.import_segment(received_blocks) == len(several)  # type: ignore[arg-type]
             for known in map(reader.chain.tree.get, several):
                 # Finality may already have pruned some blocks from the tree.
                 if known is not None:

@@ -18,7 +18,7 @@ from noria.consensus.slots import epoch_of
 from noria.consensus.votes import Vote, decode_signed_vote
 from noria.primitives.types import HASH_BYTES, Hash32
 from tests.chain.drawn import PARAMETERS, agree, fast_network, final_roots
-from tests.chain.mortal import NEVER, Mortal, Pen
+from tests.chain.mortal import NEVER, Mortal, RecordingKey
 from tests.chain.network_machine import NetworkMachine
 
 MINERS = 4
@@ -55,7 +55,7 @@ class Kills(NetworkMachine):
     @initialize()
     def begin(self) -> None:
         self.network = fast_network(self.folder, MINERS)
-        self.network.signer = lambda number: Pen(number, lambda message: self.sign(number, message))
+        self.network.signer = lambda number: RecordingKey(number, lambda message: self.sign(number, message))
         self.nodes = [Mortal(self.network, number, self.tell) for number in range(MINERS)]
         self.network.nodes.extend(self.nodes)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from noria.chain.batch_verification import KNOWN_MAX, BatchVerifier, KnownSignatures
+from noria.chain.batch_verification import KNOWN_MAX, BatchVerifier, SignatureCache
 from noria.chain.block_store import BlockStoreError
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.import_queue import ReceivedBlock
@@ -60,8 +60,8 @@ def signed(number: int) -> Signed:
 
 def test_what_was_found_right_is_believed_once() -> None:
     counting = Counting()
-    known = KnownSignatures(counting)
-    assert known.check_ahead([signed(1), signed(2)])
+    known = SignatureCache(counting)
+    assert known.verify_and_cache([signed(1), signed(2)])
     assert known.verify(*signed(1))
     assert counting.alone == 0
     assert known.verify(*signed(1))
@@ -75,18 +75,18 @@ def test_what_was_found_right_is_believed_once() -> None:
 
 def test_with_one_wrong_among_them_nothing_is_believed() -> None:
     counting = Counting()
-    known = KnownSignatures(counting)
+    known = SignatureCache(counting)
     key, message, _ = signed(2)
-    assert not known.check_ahead([signed(1), (key, message, BlsSignature(bytes(96)))])
-    assert not known.check_ahead([])
+    assert not known.verify_and_cache([signed(1), (key, message, BlsSignature(bytes(96)))])
+    assert not known.verify_and_cache([])
     assert known.verify(*signed(1))
     assert counting.alone == 1
 
 
 def test_only_so_many_are_remembered() -> None:
-    known = KnownSignatures(counting := Counting())
+    known = SignatureCache(counting := Counting())
     for start in range(0, KNOWN_MAX + 100, 100):
-        assert known.check_ahead([signed(number) for number in range(start, start + 100)])
+        assert known.verify_and_cache([signed(number) for number in range(start, start + 100)])
     assert known.verify(*signed(0))
     assert counting.alone == 1
     assert known.verify(*signed(KNOWN_MAX))
@@ -107,30 +107,30 @@ async def prepared(folder: Path) -> tuple[Node, list[bytes], Counting, BatchVeri
     return late, blocks, counting, late.chain.batch_verifier(), late.chain
 
 
-def arrivals(chain: ConsensusChain, blocks: list[bytes]) -> list[ReceivedBlock]:
+def received_blocks(chain: ConsensusChain, blocks: list[bytes]) -> list[ReceivedBlock]:
     found = [chain.decode_block(data, "peer") for data in blocks]
-    return [arrival for arrival in found if isinstance(arrival, ReceivedBlock)]
+    return [received for received in found if isinstance(received, ReceivedBlock)]
 
 
-async def taken(chain: ConsensusChain, ahead: BatchVerifier, line: list[ReceivedBlock]) -> list[object]:
+async def taken(chain: ConsensusChain, verifier: BatchVerifier, line: list[ReceivedBlock]) -> list[object]:
     findings: list[object] = []
-    for arrival in line:
+    for received in line:
         await asyncio.sleep(0)
-        findings.append(await chain.import_received(arrival))
-        ahead.moved(arrival.root)
+        findings.append(await chain.import_received(received))
+        verifier.on_imported(received.root)
         await asyncio.sleep(0)
     return findings
 
 
 def test_a_line_of_blocks_needs_hardly_a_signature_alone(tmp_path: Path) -> None:
     async def story() -> None:
-        late, blocks, counting, ahead, chain = await prepared(tmp_path)
-        checking = chain.spawn(ahead.run())
-        line = arrivals(chain, blocks)
-        ahead.add(line[:20])
+        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        checking = chain.spawn(verifier.run())
+        line = received_blocks(chain, blocks)
+        verifier.add(line[:20])
         await asyncio.sleep(0.01)
-        ahead.add(line[20:])
-        findings = await taken(chain, ahead, line)
+        verifier.add(line[20:])
+        findings = await taken(chain, verifier, line)
         assert findings == [Accepted()] * BLOCKS
         assert counting.together >= 2 * BLOCKS - 4
         assert counting.alone <= 4
@@ -143,19 +143,19 @@ def test_a_line_of_blocks_needs_hardly_a_signature_alone(tmp_path: Path) -> None
 
 def test_one_wrong_signature_of_many_is_found_and_the_others_count(tmp_path: Path) -> None:
     async def story() -> None:
-        late, blocks, _, ahead, chain = await prepared(tmp_path)
-        checking = chain.spawn(ahead.run())
-        line = arrivals(chain, blocks)
+        late, blocks, _, verifier, chain = await prepared(tmp_path)
+        checking = chain.spawn(verifier.run())
+        line = received_blocks(chain, blocks)
         wrong = decode_block(line[10].data)
         forged = encode_block(dataclasses.replace(wrong, signature=BlsSignature(b"\x01" * 96)))
-        (bad,) = arrivals(chain, [encode_sent_block(SentBlock(forged, line[10].input))])
-        ahead.add([*line[:10], bad, *line[11:]])
+        (bad,) = received_blocks(chain, [encode_sent_block(SentBlock(forged, line[10].input))])
+        verifier.add([*line[:10], bad, *line[11:]])
         await asyncio.sleep(0.01)
-        assert await taken(chain, ahead, line[:10]) == [Accepted()] * 10
-        finding = await chain.import_received(bad)
-        assert isinstance(finding, Rejected)
-        assert (finding.kind, finding.remember) == ("WrongSignature", False)
-        assert await taken(chain, ahead, line[10:]) == [Accepted()] * (BLOCKS - 10)
+        assert await taken(chain, verifier, line[:10]) == [Accepted()] * 10
+        outcome = await chain.import_received(bad)
+        assert isinstance(outcome, Rejected)
+        assert (outcome.kind, outcome.remember) == ("WrongSignature", False)
+        assert await taken(chain, verifier, line[10:]) == [Accepted()] * (BLOCKS - 10)
         checking.cancel()
         await late.stop()
         await late.network.stop()
@@ -165,13 +165,13 @@ def test_one_wrong_signature_of_many_is_found_and_the_others_count(tmp_path: Pat
 
 def test_what_is_no_line_is_left_to_the_blocks_own_checks(tmp_path: Path) -> None:
     async def story() -> None:
-        late, blocks, counting, ahead, chain = await prepared(tmp_path)
-        checking = chain.spawn(ahead.run())
-        line = arrivals(chain, blocks)
-        ahead.add([line[5], line[3], line[40]])
+        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        checking = chain.spawn(verifier.run())
+        line = received_blocks(chain, blocks)
+        verifier.add([line[5], line[3], line[40]])
         await asyncio.sleep(0.01)
         assert counting.together == 0
-        assert await taken(chain, ahead, line[:8]) == [Accepted()] * 8
+        assert await taken(chain, verifier, line[:8]) == [Accepted()] * 8
         checking.cancel()
         await late.stop()
         await late.network.stop()
@@ -190,12 +190,12 @@ def test_where_it_ends_in_the_middle_nobody_waits_for_it(tmp_path: Path, how: st
             await goes_on.wait()
             raise OSError("no more threads")
 
-        ahead = BatchVerifier(chain.rules, chain.tree, chain._known_signatures, threads)
-        checking = asyncio.create_task(ahead.run())
-        line = arrivals(chain, blocks)
-        ahead.add(line)
+        verifier = BatchVerifier(chain.rules, chain.tree, chain._known_signatures, threads)
+        checking = asyncio.create_task(verifier.run())
+        line = received_blocks(chain, blocks)
+        verifier.add(line)
         await begun.wait()
-        waiting = asyncio.create_task(ahead.passed(line[0].root))
+        waiting = asyncio.create_task(verifier.wait_for(line[0].root))
         await asyncio.sleep(0)
         assert not waiting.done()
         if how == "fails":
@@ -204,7 +204,7 @@ def test_where_it_ends_in_the_middle_nobody_waits_for_it(tmp_path: Path, how: st
             checking.cancel()
         async with asyncio.timeout(1):
             await waiting
-            await ahead.passed(line[-1].root)
+            await verifier.wait_for(line[-1].root)
         await asyncio.gather(checking, return_exceptions=True)
         await late.stop()
         await late.network.stop()
@@ -214,23 +214,23 @@ def test_where_it_ends_in_the_middle_nobody_waits_for_it(tmp_path: Path, how: st
 
 def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
     async def story() -> None:
-        late, blocks, counting, ahead, chain = await prepared(tmp_path)
-        checking = chain.spawn(ahead.run())
-        line = arrivals(chain, blocks)
-        ahead.add(line)
-        await ahead.passed(line[15].root)
+        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        checking = chain.spawn(verifier.run())
+        line = received_blocks(chain, blocks)
+        verifier.add(line)
+        await verifier.wait_for(line[15].root)
         assert await chain.import_segment(line[:16]) == 16
         # Snapshots more than one epoch ahead are not known yet.
         far = [
-            arrival
-            for arrival in line[:16]
-            if epoch_of(chain.rules.parameters, arrival.block.header.slot) > 1
+            received
+            for received in line[:16]
+            if epoch_of(chain.rules.parameters, received.block.header.slot) > 1
         ]
         assert counting.alone <= 4 + 2 * len(far)
         assert chain.head.root == line[15].root
         # Block 17 is forged. Earlier blocks are imported, and its own validation names the error.
         forged = dataclasses.replace(line[17].block, signature=BlsSignature(b"\x01" * 96))
-        (bad,) = arrivals(chain, [encode_sent_block(SentBlock(encode_block(forged), line[17].input))])
+        (bad,) = received_blocks(chain, [encode_sent_block(SentBlock(encode_block(forged), line[17].input))])
         assert await chain.import_segment([line[16], bad, line[18]]) == 1
         assert await chain.import_segment([bad]) == 0
         assert isinstance(await chain.import_received(bad), Rejected)
@@ -249,7 +249,7 @@ def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
 def test_a_line_that_cannot_be_stored_is_not_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         late, blocks, _, _, chain = await prepared(tmp_path)
-        line = arrivals(chain, blocks)
+        line = received_blocks(chain, blocks)
         put = chain.store.put
 
         def full(*arguments: Any, **options: Any) -> None:

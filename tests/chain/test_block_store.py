@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from noria.chain import block_store, recovery
-from noria.chain import consensus_chain as chain_service
+from noria.chain import block_store, consensus_chain, recovery
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.votes import Checkpoint
@@ -105,7 +104,7 @@ def test_a_node_that_starts_has_few_blocks_in_memory_at_once(
             held.append(blocks_in_memory() - before)
             return found
 
-        for module in (recovery, chain_service):
+        for module in (recovery, consensus_chain):
             monkeypatch.setattr(module, "decode_block", decoded)
         await node.start()
         assert set(node.chain.tree.nodes) == known

@@ -13,7 +13,7 @@ from noria.chain.recovery import open_engine
 from noria.node.data_dir import store_path
 from tests.chain.drawn import agree, fast_network, final_roots, heads, running
 from tests.chain.test_durability import Mined, acknowledged, check_chain, mining, read_line
-from tests.node.networked import Networked, Speaker
+from tests.node.networked import Networked, NetworkedNode
 from tests.virtual_time import run_virtually
 
 MARK = "noria.unsettled"
@@ -98,8 +98,8 @@ def test_only_a_node_that_is_far_behind_does_not_wait_for_the_disk(tmp_path: Pat
         network = Networked(tmp_path)
         said: dict[str, list[str]] = {}
 
-        async def join(number: int, name: str = "", *, mines: bool = True) -> Speaker:
-            node = Speaker(network, number, mines, name)
+        async def join(number: int, name: str = "", *, mines: bool = True) -> NetworkedNode:
+            node = NetworkedNode(network, number, mines, name)
             notes = said.setdefault(name or str(number), [])
             node.wrap = lambda engine: Watched(engine, notes)
             network.nodes.append(node)

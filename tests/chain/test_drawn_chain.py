@@ -198,7 +198,7 @@ def test_blocks_that_come_in_any_order_and_twice_lead_to_the_same_head(tmp_path:
         again = await late.chain.import_block(blocks[0], "other")
         findings = await asyncio.gather(*waiting)
         assert late.chain.head.root == network.nodes[0].chain.head.root
-        assert all(isinstance(finding, Accepted | AlreadyKnown) for finding in [*findings, again])
+        assert all(isinstance(outcome, Accepted | AlreadyKnown) for outcome in [*findings, again])
         assert late.chain.status.waiting == 0
         assert isinstance(await late.chain.import_block(blocks[-1], "third"), AlreadyKnown)
         await network.stop()

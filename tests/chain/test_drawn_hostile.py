@@ -11,19 +11,18 @@ from typing import Any, cast
 import pytest
 
 from noria._core import trie_root
-from noria.chain import consensus_chain as chain_service
-from noria.chain import under_way
-from noria.chain.consensus_chain import COPIES_TAKEN
+from noria.chain import block_intake, import_queue
+from noria.chain.consensus_chain import PROPOSALS_IMPORTED_MAX
 from noria.chain.import_queue import (
     BLOCKS_MAX,
     COPIES_MAX,
     PER_SOURCE_MAX,
     ImportQueue,
+    InFlightBlocks,
     Missing,
     ReceivedBlock,
 )
 from noria.chain.payload_body import check_body
-from noria.chain.under_way import InFlightBlocks
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
 from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent_block
@@ -97,10 +96,10 @@ def test_a_body_that_is_not_the_headers_does_not_lock_out_the_true_one(tmp_path:
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
         forged = with_body(decode_block(true.block), [b"\x02\xc0", b"\x02\xc1\x80"])
-        finding = await node.chain.import_block(encode_sent_block(SentBlock(forged, true.input)), "liar")
-        assert isinstance(finding, Rejected)
-        assert finding.kind == "PayloadBodyMismatch"
-        assert not finding.remember
+        outcome = await node.chain.import_block(encode_sent_block(SentBlock(forged, true.input)), "liar")
+        assert isinstance(outcome, Rejected)
+        assert outcome.kind == "PayloadBodyMismatch"
+        assert not outcome.remember
         assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
@@ -114,11 +113,11 @@ def test_a_body_with_something_at_its_end_goes_no_further(tmp_path: Path, more: 
         true = decode_sent_block(data, PARAMETERS)
         block = decode_block(true.block)
         forged = with_body(block, [*body_of(block.payload), *more])
-        finding = await node.chain.process_gossip_block(
+        outcome = await node.chain.process_gossip_block(
             encode_sent_block(SentBlock(forged, true.input)), "liar"
         )
-        assert isinstance(finding, Rejected)
-        assert (finding.kind, finding.remember) == ("PayloadBodyMismatch", False)
+        assert isinstance(outcome, Rejected)
+        assert (outcome.kind, outcome.remember) == ("PayloadBodyMismatch", False)
         assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
@@ -149,11 +148,11 @@ def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> Non
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
         forged = changed(decode_block(true.block), signature=BlsSignature(b"\x01" * 96))
-        finding = await node.chain.process_gossip_block(
+        outcome = await node.chain.process_gossip_block(
             encode_sent_block(SentBlock(encode_block(forged), true.input)), "liar"
         )
-        assert isinstance(finding, Rejected)
-        assert finding.kind == "WrongSignature"
+        assert isinstance(outcome, Rejected)
+        assert outcome.kind == "WrongSignature"
         assert isinstance(await node.chain.import_block(data, "honest"), Accepted)
         await node.network.stop()
 
@@ -168,18 +167,18 @@ def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
         for data in late:
             true = decode_sent_block(data, PARAMETERS)
             if true.input is None:
-                finding = await node.chain.process_gossip_block(
+                outcome = await node.chain.process_gossip_block(
                     encode_sent_block(SentBlock(true.block, b"more")), "liar"
                 )
-                assert isinstance(finding, Rejected)
-                assert finding.kind == "WrongInputSent"
+                assert isinstance(outcome, Rejected)
+                assert outcome.kind == "WrongInputSent"
             else:
                 tried += 1
-                finding = await node.chain.process_gossip_block(
+                outcome = await node.chain.process_gossip_block(
                     encode_sent_block(SentBlock(true.block, b"other")), "liar"
                 )
-                assert isinstance(finding, Rejected)
-                assert finding.kind == "WrongInputSent"
+                assert isinstance(outcome, Rejected)
+                assert outcome.kind == "WrongInputSent"
                 asked: list[Hash32] = []
                 node.chain.request_missing_block = lambda root, source, asked=asked: asked.append(root)  # type: ignore[misc]
                 bare = asyncio.ensure_future(
@@ -206,10 +205,10 @@ def test_a_proposer_that_lies_about_its_state_is_remembered(tmp_path: Path) -> N
         false = with_header(node, decode_block(true.block), STATE_ROOT, b"\x42" * 32)
         message = encode_sent_block(SentBlock(encode_block(false), true.input))
         # The block passes the checks before forwarding and fails in execution.
-        finding = await node.chain.import_block(message, "liar")
-        assert isinstance(finding, Rejected)
-        assert finding.kind == "PayloadRejected"
-        assert "state-root" in finding.message
+        outcome = await node.chain.import_block(message, "liar")
+        assert isinstance(outcome, Rejected)
+        assert outcome.kind == "PayloadRejected"
+        assert "state-root" in outcome.message
         again = await node.chain.process_gossip_block(message, "other")
         assert isinstance(again, Rejected)
         assert again.kind == "InvalidAncestor"
@@ -225,7 +224,7 @@ def test_a_proposer_that_lies_about_its_state_is_remembered(tmp_path: Path) -> N
 def test_a_root_that_is_forgotten_by_what_follows_it_is_still_a_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(chain_service, "INVALID_MAX", 1)
+    monkeypatch.setattr(block_intake, "INVALID_MAX", 1)
 
     async def story() -> None:
         node, [data, *_] = await observer_of(tmp_path, 20)
@@ -236,11 +235,11 @@ def test_a_root_that_is_forgotten_by_what_follows_it_is_still_a_reason(
         assert isinstance(await node.chain.import_block(sent_false, "liar"), Rejected)
         parent = false.root(node.chain.rules.genesis_root)
         child = changed(block, header=dataclasses.replace(block.header, parent_root=parent))
-        finding = await node.chain.process_gossip_block(
+        outcome = await node.chain.process_gossip_block(
             encode_sent_block(SentBlock(encode_block(child), true.input)), "liar"
         )
-        assert isinstance(finding, Rejected)
-        assert "PayloadRejected" in finding.message
+        assert isinstance(outcome, Rejected)
+        assert "PayloadRejected" in outcome.message
         await node.network.stop()
 
     run_virtually(story())
@@ -252,24 +251,24 @@ def test_of_one_slot_and_proposer_so_many_blocks_are_taken_whoever_asks_for_them
         true = decode_sent_block(data, PARAMETERS)
         block = decode_block(true.block)
 
-        async def judge(it: Block) -> object:
+        async def validate(it: Block) -> object:
             return await node.chain.process_gossip_block(
                 encode_sent_block(SentBlock(encode_block(it), true.input)), "liar"
             )
 
         found = []
-        for number in range(COPIES_TAKEN + 5):
+        for number in range(PROPOSALS_IMPORTED_MAX + 5):
             variant = with_header(node, block, EXTRA_DATA, b"%d" % number)
             parent = variant.root(node.chain.rules.genesis_root)
             child = changed(block, header=dataclasses.replace(block.header, parent_root=parent))
             # Any peer can forge a child. While it is queued, its parent counts as requested.
-            waiting = asyncio.ensure_future(judge(child))
+            waiting = asyncio.ensure_future(validate(child))
             await asyncio.sleep(0.001)
-            found.append(await judge(variant))
+            found.append(await validate(variant))
             await asyncio.sleep(0.001)
             waiting.cancel()
-        assert [isinstance(each, Accepted) for each in found] == [True] * COPIES_TAKEN + [False] * 5
-        assert all(isinstance(each, Ignored) for each in found[COPIES_TAKEN:])
+        assert [isinstance(each, Accepted) for each in found] == [True] * PROPOSALS_IMPORTED_MAX + [False] * 5
+        assert all(isinstance(each, Ignored) for each in found[PROPOSALS_IMPORTED_MAX:])
         await node.network.stop()
 
     run_virtually(story())
@@ -289,26 +288,26 @@ def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_
             return await check(*arguments)
 
         monkeypatch.setattr(node.chain.importer, "check", slow)
-        share = under_way.BLOCKS_MAX // under_way.SHARE
+        share = import_queue.IN_FLIGHT_BLOCKS_MAX // import_queue.IN_FLIGHT_SHARE
 
-        def judge(number: int, source: str) -> asyncio.Future[ValidationOutcome]:
+        def validate(number: int, source: str) -> asyncio.Future[ValidationOutcome]:
             copy = signed(block, BlsSignature(number.to_bytes(96, "big")))
             sent_copy = encode_sent_block(SentBlock(encode_block(copy), true.input))
             return asyncio.ensure_future(node.chain.process_gossip_block(sent_copy, source))
 
-        greedy = [judge(number, "greedy") for number in range(share + 10)]
-        modest = judge(share + 10, "modest")
+        greedy = [validate(number, "greedy") for number in range(share + 10)]
+        modest = validate(share + 10, "modest")
         await asyncio.sleep(0.1)
         assert [future.done() for future in greedy] == [False] * share + [True] * 10
         assert {future.result() for future in greedy[share:]} == {
             Ignored("too many blocks are being checked")
         }
         assert not modest.done()
-        assert len(node.chain._watched) == share + 1
+        assert len(node.chain._intake._pending) == share + 1
         go_on.set()
         found = await asyncio.gather(*greedy[:share], modest)
-        assert {cast(Rejected, finding).kind for finding in found} == {"WrongSignature"}
-        assert len(node.chain._watched) == 0
+        assert {cast(Rejected, outcome).kind for outcome in found} == {"WrongSignature"}
+        assert len(node.chain._intake._pending) == 0
         # An ignored block is accepted if it arrives again.
         assert isinstance(await node.chain.process_gossip_block(data, "greedy"), Accepted)
         await node.network.stop()
@@ -352,7 +351,9 @@ def test_any_change_of_a_block_is_judged_by_name_and_the_true_one_still_accepted
 # ---------------------------------------------------------------- the queue
 
 
-def arrival(block: Block, source: str, salt: bytes = b"", parent: Hash32 | None = None) -> ReceivedBlock:
+def received_block(
+    block: Block, source: str, salt: bytes = b"", parent: Hash32 | None = None
+) -> ReceivedBlock:
     header = block.header
     if parent is not None:
         header = dataclasses.replace(header, parent_root=parent)
@@ -376,7 +377,7 @@ def block(tmp_path: Path) -> Block:
 
 def test_the_queue_is_bounded_per_root_per_source_and_in_all(block: Block) -> None:
     queue = ImportQueue()
-    copies = [arrival(block, f"peer {i}", b"same") for i in range(COPIES_MAX + 1)]
+    copies = [received_block(block, f"peer {i}", b"same") for i in range(COPIES_MAX + 1)]
     copies = [
         ReceivedBlock(copy.block, copy.root, copy.data + bytes([i]), None, copy.source)
         for i, copy in enumerate(copies)
@@ -385,12 +386,12 @@ def test_the_queue_is_bounded_per_root_per_source_and_in_all(block: Block) -> No
         assert queue.add(copy, Missing.PARENT, 0.0) == []
     assert queue.add(copies[-1], Missing.PARENT, 0.0) == [copies[-1]]
     for i in range(PER_SOURCE_MAX):
-        assert queue.add(arrival(block, "greedy", b"g%d " % i), Missing.PARENT, 0.0) == []
-    too_many = arrival(block, "greedy", b"one more")
+        assert queue.add(received_block(block, "greedy", b"g%d " % i), Missing.PARENT, 0.0) == []
+    too_many = received_block(block, "greedy", b"one more")
     assert queue.add(too_many, Missing.PARENT, 0.0) == [too_many]
     gone = []
     for i in range(BLOCKS_MAX):
-        gone += queue.add(arrival(block, f"peer {i}", b"p%d " % i), Missing.PARENT, 1.0)
+        gone += queue.add(received_block(block, f"peer {i}", b"p%d " % i), Missing.PARENT, 1.0)
     assert len(queue) == BLOCKS_MAX
     assert len(gone) == COPIES_MAX + PER_SOURCE_MAX
     assert queue.size_bytes == sum(one.size for one in queue.clear())
@@ -400,8 +401,8 @@ def test_the_queue_is_bounded_per_root_per_source_and_in_all(block: Block) -> No
 def test_the_queue_gives_children_back_and_forgets_what_waited_too_long(block: Block) -> None:
     queue = ImportQueue()
     parent = Hash32(b"p" * 32)
-    child = arrival(block, "a", b"child", parent)
-    grandchild = arrival(block, "a", b"grandchild", child.root)
+    child = received_block(block, "a", b"child", parent)
+    grandchild = received_block(block, "a", b"grandchild", child.root)
     queue.add(child, Missing.PARENT, 0.0)
     queue.add(grandchild, Missing.PARENT, 30.0)
     assert queue.ancestor(grandchild.root) == parent
@@ -421,8 +422,8 @@ def test_the_queue_gives_children_back_and_forgets_what_waited_too_long(block: B
 def test_what_is_under_way_is_bounded_per_sender_and_in_all(
     block: Block, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(under_way, "BLOCKS_MAX", 8)
-    monkeypatch.setattr(under_way, "BYTES_MAX", 100)
+    monkeypatch.setattr(import_queue, "IN_FLIGHT_BLOCKS_MAX", 8)
+    monkeypatch.setattr(import_queue, "IN_FLIGHT_BYTES_MAX", 100)
     counted = InFlightBlocks()
 
     def large(size: int, source: str) -> ReceivedBlock:
@@ -444,6 +445,6 @@ def test_what_is_under_way_is_bounded_per_sender_and_in_all(
     assert not counted.has_room(large(1, "b"))
     counted.end(large(20, "a"))
     assert counted.has_room(large(1, "b"))
-    for arrival in (large(1, "a"), *(large(1, f"peer {number}") for number in range(6))):
-        counted.end(arrival)
+    for received_block in (large(1, "a"), *(large(1, f"peer {number}") for number in range(6))):
+        counted.end(received_block)
     assert (len(counted), counted.size_bytes, counted._sources) == (0, 0, {})

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from noria._core import BlockAttributes
 from noria.chain.certificates import CheckState
-from noria.chain.system_call import finality_with, slot_start, snapshot_of
+from noria.chain.system_call import finality_with, slot_start
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
+from noria.consensus import slashing
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, encode_block, make_block, signed
 from noria.consensus.fork_choice import ancestors
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slots import epoch_of, slot_start_seconds
-from noria.consensus.validity import Accepted, Rejected
+from noria.consensus.validity import Accepted, Rejected, snapshot_of
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
 from noria.primitives.types import BlsSignature, Hash32
 from noria.work.ids import ProgramId
@@ -81,7 +83,7 @@ def another_block(node: Node, block: Block) -> Block:
     return signed(other, FakeKey(number).sign(other.root(rules.genesis_root)))
 
 
-def travelling(node: Node, block: Block, like: Block) -> bytes:
+def with_input(node: Node, block: Block, like: Block) -> bytes:
     """Encode a block with the input of another block that has the same certificate."""
     body = node.chain.block_by_root(like.root(node.chain.rules.genesis_root))
     assert body is not None
@@ -95,10 +97,10 @@ def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
         node = network.nodes[0]
         block = chain_of(node)[-1]
         guilty = block.header.proposer
-        finding = await node.chain.process_gossip_block(
-            travelling(node, another_block(node, block), block), "peer"
+        outcome = await node.chain.process_gossip_block(
+            with_input(node, another_block(node, block), block), "peer"
         )
-        assert isinstance(finding, Accepted)
+        assert isinstance(outcome, Accepted)
         assert len(node.operations.evidence) == 1
         await network.run_to(40)
         assert agree(network)
@@ -120,6 +122,35 @@ def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.parametrize("as_segment", [False, True])
+def test_import_verifies_each_piece_of_evidence_once(tmp_path: Path, as_segment: bool) -> None:
+    async def story() -> None:
+        network = await running(fast_network(tmp_path))
+        await network.run_to(20)
+        node = network.nodes[0]
+        last = chain_of(node)[-1]
+        await node.chain.process_gossip_block(with_input(node, another_block(node, last), last), "peer")
+        await network.run_until(lambda: any(block.evidence for block in chain_of(node)))
+        blocks = chain_of(node)
+        messages = [with_input(node, block, block) for block in blocks]
+        await network.stop()
+
+        observer = await network.add(mines=False)
+        with mock.patch.object(slashing, "check_evidence", wraps=slashing.check_evidence) as check:
+            for data in messages:
+                received = observer.chain.decode_block(data, "peer")
+                assert not isinstance(received, Rejected)
+                if as_segment:
+                    assert await observer.chain.import_segment([received]) == 1
+                else:
+                    assert await observer.chain.import_received(received) == Accepted()
+        assert check.call_count == sum(len(block.evidence) for block in blocks) == 1
+        assert state_of(observer).miners[last.header.proposer].bond_wei == 0
+        await observer.stop()
+
+    run_virtually(story())
+
+
 def test_two_votes_for_one_epoch_cost_the_bond(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -130,8 +161,8 @@ def test_two_votes_for_one_epoch_cost_the_bond(tmp_path: Path) -> None:
         source = node.chain.head.state.finality.tallies[-1].source
         vote = Vote(source, Checkpoint(2, Hash32(b"\x11" * 32)))
         forged = SignedVote(vote, guilty, FakeKey(3).sign(vote_message(rules.genesis_root, vote)))
-        finding = await node.operations.process_gossip_vote(encode_signed_vote(forged), "peer")
-        assert isinstance(finding, Ignored)
+        outcome = await node.operations.process_gossip_vote(encode_signed_vote(forged), "peer")
+        assert isinstance(outcome, Ignored)
         assert len(node.operations.evidence) == 1
         await network.run_to(50)
         assert state_of(network.nodes[2]).miners[guilty].bond_wei == 0
@@ -267,9 +298,9 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
         await network.run_until(lambda: checker.state(root) is CheckState.RIGHT, 10)
         # The alarm was false, so the node ignores its signer for the inactivity window.
         second = Alarm(other, address(2), FakeKey(2).sign(alarm_message(rules.genesis_root, other)))
-        finding = await careless.operations.process_gossip_alarm(encode_alarm(second))
-        assert isinstance(finding, Ignored)
-        assert "false alarm" in finding.reason
+        outcome = await careless.operations.process_gossip_alarm(encode_alarm(second))
+        assert isinstance(outcome, Ignored)
+        assert "false alarm" in outcome.reason
         forged = Alarm(other, address(1), second.signature)
         assert isinstance(await careless.operations.process_gossip_alarm(encode_alarm(forged)), Rejected)
         await network.stop()

@@ -15,7 +15,7 @@ from noria.chain.block_store import BlockStore, BlockStoreError, BlockStoreForei
 from noria.chain.block_tree import BlockTree, KnownBlock
 from noria.chain.certificates import CheckState
 from noria.chain.consensus_chain import ConsensusChain
-from noria.chain.validator_duties import NOT_LEVEL, first_unsigned
+from noria.chain.validator_duties import NOT_SYNCED, first_unsigned
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slashing import slashable
@@ -273,16 +273,16 @@ def test_who_has_lost_everything_votes_when_it_has_what_others_have(tmp_path: Pa
         shutil.rmtree(node.folder)
         # Without peers the node knows no justified checkpoint, and a vote from genesis would surround.
         network.partition([node.number], [other.number for other in others])
-        node.is_level = lambda: False
+        node.is_synced = lambda: False
         await node.start()
         assert node.miner is not None
         miner = node.miner
-        await network.run_until(lambda: miner.status.last_reason == NOT_LEVEL, 40)
+        await network.run_until(lambda: miner.status.last_reason == NOT_SYNCED, 40)
         await network.run_to(110)
         assert votes_of(node) == before
         network.partition()
         await node.catch_up(others[0])
-        node.is_level = lambda: True
+        node.is_synced = lambda: True
         await network.run_to(150)
         after = votes_of(node)[len(before) :]
         assert len(after) >= 2

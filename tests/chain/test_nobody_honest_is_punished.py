@@ -20,7 +20,7 @@ from hypothesis.stateful import initialize, invariant, precondition, rule
 from noria._core import BlockAttributes
 from noria.chain.block_tree import BlockView, KnownBlock
 from noria.chain.slasher import accused
-from noria.chain.system_call import finality_with, slot_start, snapshot_of
+from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchiveError
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.blocks import Block, encode_block
@@ -39,7 +39,7 @@ from noria.consensus.slashing import (
     slashable,
 )
 from noria.consensus.slots import slot_start_seconds
-from noria.consensus.validity import NotYet
+from noria.consensus.validity import NotYet, snapshot_of
 from noria.consensus.votes import (
     Checkpoint,
     SignedVote,

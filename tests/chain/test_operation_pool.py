@@ -16,7 +16,7 @@ from noria.chain import certificates, vote_pool
 from noria.chain import operation_pool as operations
 from noria.chain import slasher as offences
 from noria.chain.certificates import CheckState
-from noria.chain.slasher import EACH_MAX, EvidencePool
+from noria.chain.slasher import PER_MINER_MAX, EvidencePool
 from noria.chain.validation_outcome import Ignored, ValidationOutcome
 from noria.chain.vote_pool import VOTES_MAX, VotePool
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
@@ -156,12 +156,12 @@ def test_whoever_offends_again_and_again_leaves_room_for_what_others_have_done()
     pool.add(DEVNET, twice(0, target=3))
     for which in range(1, 1_000):
         evidence = twice(1, target=3, which=which)
-        assert pool.wants(DEVNET, evidence) is (which <= EACH_MAX)
+        assert pool.wants(DEVNET, evidence) is (which <= PER_MINER_MAX)
         pool.add(DEVNET, evidence)
     pool.add(DEVNET, twice(2, target=3))
     assert pool.has(twice(0, target=3))
     assert pool.has(twice(2, target=3))
-    assert len(pool) == EACH_MAX + 2
+    assert len(pool) == PER_MINER_MAX + 2
     # Evidence that also accuses another miner is not redundant.
     both = twice(1, 3, target=3)
     assert pool.wants(DEVNET, both)
@@ -172,7 +172,7 @@ def test_whoever_offends_again_and_again_leaves_room_for_what_others_have_done()
 
 def test_of_one_miners_offences_those_are_kept_that_can_be_punished_first() -> None:
     pool = EvidencePool()
-    late = [twice(1, target=5, which=which) for which in range(1, EACH_MAX + 1)]
+    late = [twice(1, target=5, which=which) for which in range(1, PER_MINER_MAX + 1)]
     for evidence in late:
         pool.add(DEVNET, evidence)
     assert not pool.wants(DEVNET, twice(1, target=6))
@@ -180,7 +180,7 @@ def test_of_one_miners_offences_those_are_kept_that_can_be_punished_first() -> N
     early = twice(1, target=4)
     assert pool.wants(DEVNET, early)
     pool.add(DEVNET, early)
-    assert [pool.has(it) for it in (early, *late)] == [True] * EACH_MAX + [False]
+    assert [pool.has(it) for it in (early, *late)] == [True] * PER_MINER_MAX + [False]
     assert pool.select(DEVNET, FAKE, ROOT, STATE, 4)[1] == (MINERS[1],)
 
 
@@ -235,9 +235,9 @@ def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
 
         assert isinstance(await node.operations.process_gossip_evidence(offence(2, 1)), Accepted)
         flood = [await node.operations.process_gossip_evidence(offence(3, which)) for which in range(1, 400)]
-        assert [isinstance(finding, Accepted) for finding in flood].count(True) == EACH_MAX
-        assert all(isinstance(finding, Ignored) for finding in flood[EACH_MAX:])
-        assert len(checked) == 1 + EACH_MAX
+        assert [isinstance(outcome, Accepted) for outcome in flood].count(True) == PER_MINER_MAX
+        assert all(isinstance(outcome, Ignored) for outcome in flood[PER_MINER_MAX:])
+        assert len(checked) == 1 + PER_MINER_MAX
         # The limit also applies to evidence that the node detects itself.
         node.said.clear()
         for which in range(1, 50):
@@ -266,9 +266,9 @@ def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) ->
             return encode_evidence([VoteEvidence(*signed)])
 
         for target in (3, 2**60):
-            finding = await node.operations.process_gossip_evidence(evidence(target))
-            assert isinstance(finding, Ignored)
-            assert "cannot be punished" in finding.reason
+            outcome = await node.operations.process_gossip_evidence(evidence(target))
+            assert isinstance(outcome, Ignored)
+            assert "cannot be punished" in outcome.reason
         assert not len(node.operations.evidence)
         # Evidence from the next epoch is kept until that epoch starts.
         assert isinstance(await node.operations.process_gossip_evidence(evidence(2)), Accepted)
@@ -370,7 +370,7 @@ def test_alarms_of_one_signer_that_come_together_cost_one_check(
         monkeypatch.setattr(node.chain.importer, "thread", slow)
         roots = shown(node)[:3]
         found = await asyncio.gather(*(alarm(node, 2, root) for root in roots))
-        assert [isinstance(finding, Accepted) for finding in found] == [True, False, False]
+        assert [isinstance(outcome, Accepted) for outcome in found] == [True, False, False]
         states = [checker.state(root) for root in roots]
         assert states == [CheckState.WAITING, CheckState.NOT_DRAWN, CheckState.NOT_DRAWN]
         await network.stop()
@@ -388,9 +388,9 @@ def test_an_alarm_about_a_block_of_an_epoch_that_this_chain_has_not_come_to_wait
         with monkeypatch.context() as patch:
             # Simulate a block on a rival branch while the local branch has been empty for over an epoch.
             patch.setattr(node.chain.tree, "snapshot", lambda root, epoch: None)
-            finding = await alarm(node, 2, first)
-        assert isinstance(finding, Postponed)
-        assert finding.kind == "SnapshotMissing"
+            outcome = await alarm(node, 2, first)
+        assert isinstance(outcome, Postponed)
+        assert outcome.kind == "SnapshotMissing"
         assert isinstance(await alarm(node, 2, first), Accepted)
         await network.stop()
 

@@ -53,7 +53,7 @@ from noria.network.peer_exchange import PeerExchange
 from noria.network.peer_lists import PeerRecord, SocketAddress, encode_peers
 from noria.network.peers import PeerEventKind, PeerId, PeerInfo
 from noria.network.transport import Request, peer_id
-from noria.node.bans import BanWatch
+from noria.node.bans import BanLogger
 from noria.node.gossip import Gossip
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs
 from noria.node.sync import Sync
@@ -66,7 +66,7 @@ from tests.market.miner.world import DOMAIN, MINER, RULES, WEIGHT, FakeChain
 from tests.market.miner.world import ROOT as MARKET_ROOT
 from tests.network.memory import MemoryNetwork, MemoryTransport
 from tests.node.forge import BLOCKS, LACKING, STOLEN, Forge, spoiled
-from tests.node.networked import TOPICS, Networked, Speaker
+from tests.node.networked import TOPICS, Networked, NetworkedNode
 from tests.work.modules import ECHO, SPIN
 
 HONEST_MINERS: Final = (0, 1, STOLEN)
@@ -102,16 +102,16 @@ class Watch:
         """The event loop's handler for uncaught exceptions."""
         self.failures.append(f"not caught: {context}")
 
-    def judged(self, topic: str, finding: ValidationOutcome) -> None:
+    def validated(self, topic: str, outcome: ValidationOutcome) -> None:
         """Require a named outcome for a message."""
-        self.findings[getattr(finding, "kind", type(finding).__name__)] += 1
+        self.findings[getattr(outcome, "kind", type(outcome).__name__)] += 1
         named: object
-        if isinstance(finding, Rejected | Postponed):
-            named = NAME.fullmatch(finding.kind) and finding.kind not in TOO_VAGUE and finding.message
+        if isinstance(outcome, Rejected | Postponed):
+            named = NAME.fullmatch(outcome.kind) and outcome.kind not in TOO_VAGUE and outcome.message
         else:
-            named = not isinstance(finding, Ignored) or finding.reason not in ("", "it failed")
+            named = not isinstance(outcome, Ignored) or outcome.reason not in ("", "it failed")
         if not named:
-            self.failures.append(f"no name: {finding} of a message of {topic}")
+            self.failures.append(f"no name: {outcome} of a message of {topic}")
 
     def answered(self, protocol: str, error: BaseException | None) -> None:
         """Require a response, or a refusal with a reason."""
@@ -130,13 +130,13 @@ class WatchedGossip(Gossip):
         super().__init__(*arguments)
         self._watch = watch
 
-    def _judging(self, judge: Callable[[bytes, str], Awaitable[ValidationOutcome]]) -> Any:
+    def _validator(self, validate: Callable[[bytes, str], Awaitable[ValidationOutcome]]) -> Any:
         async def watched(data: bytes, source: str) -> ValidationOutcome:
-            finding = await judge(data, source)
-            self._watch.judged(judge.__name__, finding)
-            return finding
+            outcome = await validate(data, source)
+            self._watch.validated(validate.__name__, outcome)
+            return outcome
 
-        return super()._judging(watched)
+        return super()._validator(watched)
 
 
 # ---------------------------------------------------------------- transports
@@ -150,7 +150,7 @@ def attach(memory: MemoryNetwork, transport: MemoryTransport) -> None:
             other.tell(PeerEventKind.IDENTIFIED, transport.peer_id)
 
 
-class Ear(MemoryTransport):
+class RecordingTransport(MemoryTransport):
     """The honest node's transport, which records its messages for replay."""
 
     def __init__(self, memory: MemoryNetwork, peer: PeerId) -> None:
@@ -213,15 +213,15 @@ class Surroundings(Networked):
         return self.genesis_seconds + self.loop.time()
 
 
-class Honest(Speaker):
+class Honest(NetworkedNode):
     """An honest node that runs all miners but one."""
 
-    ear: Ear
+    ear: RecordingTransport
 
     async def start(self) -> None:
         await Node.start(self)
         assert isinstance(self.network, Networked)
-        self.transport = self.ear = Ear(self.network.memory, self.peer)
+        self.transport = self.ear = RecordingTransport(self.network.memory, self.peer)
         attach(self.network.memory, self.ear)
         self.gossip = Gossip(self.transport, TOPICS, self.chain, self.operations)
         self.sync = Sync(self.transport, TOPICS, self.chain)
@@ -249,12 +249,12 @@ class Honest(Speaker):
             self.blobs.close()
         await super().stop()
 
-    async def tell_truly(self, protocol: str, data: bytes) -> bytes:
+    async def answer_honestly(self, protocol: str, data: bytes) -> bytes:
         """Answer a request honestly on behalf of a stranger."""
         return await self.transport._handlers[protocol](Request(protocol, self.peer, data))
 
 
-class Bench:
+class FakePool:
     """A fake worker pool that echoes each input after a short delay."""
 
     def __init__(self, seconds: float = 0.2) -> None:
@@ -273,7 +273,7 @@ class Bench:
         return None
 
 
-class House(Speaker):
+class NodeUnderTest(NetworkedNode):
     """The node under test, with all peer-facing services wired as in `noria.node.full`."""
 
     wire: Wire
@@ -292,7 +292,7 @@ class House(Speaker):
         memory = self.network.memory
         self.transport = self.wire = Wire(memory, self.peer)
         attach(memory, self.wire)
-        self.bans = BanWatch(self.wire)
+        self.bans = BanLogger(self.wire)
         self.bans.start()
         self.exchange = PeerExchange(self.wire, TOPICS.peers, wanted=64)
         self.exchange.start()
@@ -320,7 +320,7 @@ class House(Speaker):
         signing = Signing(MARKET_ROOT, MINER, b"secret", WEIGHT)
         work = WorkArchive(folder / "work", durable=False)
         access: Any = self.market
-        pool: Any = Bench()
+        pool: Any = FakePool()
         self.service = MinerService(
             access,
             self.market,
@@ -351,12 +351,12 @@ class House(Speaker):
             await self.bans.stop()
         await super().stop()
 
-    async def fetch_lacking(self, patience_seconds: float) -> None:
+    async def fetch_lacking(self, idle_seconds: float) -> None:
         """Fetch a module from the connected peers, as a starting node does."""
         folder = self.folder / "fetched"
         name = program_id(LACKING)
         try:
-            found = await fetch_programs(self.wire, [name], folder, patience_seconds=patience_seconds)
+            found = await fetch_programs(self.wire, [name], folder, idle_seconds=idle_seconds)
         except ProgramsMissing:
             return
         except Exception as error:
@@ -379,7 +379,7 @@ PROTOCOLS: Final = (TOPICS.status, TOPICS.range, TOPICS.roots, TOPICS.peers, BLO
 class Stranger:
     """A peer that obeys only the transport's rules. Its `mood` selects how it responds."""
 
-    def __init__(self, name: str, honest: Honest, house: House, forge: Forge, seed: int) -> None:
+    def __init__(self, name: str, honest: Honest, house: NodeUnderTest, forge: Forge, seed: int) -> None:
         assert isinstance(house.network, Networked)
         memory = self._memory = house.network.memory
         self._honest, self._house, self._forge, self._watch = honest, house, forge, house.watch
@@ -465,7 +465,7 @@ class Stranger:
             return self._invented()
         if mood == "other" and protocol in (TOPICS.range, TOPICS.roots):
             return encode_blocks(self._forge.recent(1))
-        return await self._honest.tell_truly(protocol, data)
+        return await self._honest.answer_honestly(protocol, data)
 
     def _twisted(self, protocol: str, truth: bytes, mood: str) -> bytes:
         chance, forge = self.chance, self._forge

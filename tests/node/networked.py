@@ -31,20 +31,20 @@ class Networked(Network):
         parameters: ChainParameters = PARAMETERS,
     ) -> None:
         super().__init__(folder, miners, scheme=FAKE, signer=FakeKey, parameters=parameters)
-        self.speakers: list[Speaker] = []
+        self.speakers: list[NetworkedNode] = []
         self.memory = MemoryNetwork(
             topic_specs(TOPICS, PARAMETERS), protocol_specs(TOPICS, PARAMETERS), seed=seed, loss=loss
         )
 
-    async def join(self, number: int, *, mines: bool = True, name: str = "") -> Speaker:
+    async def join(self, number: int, *, mines: bool = True, name: str = "") -> NetworkedNode:
         """Start a node."""
-        node = Speaker(self, number, mines, name)
+        node = NetworkedNode(self, number, mines, name)
         self.nodes.append(node)
         self.speakers.append(node)
         await node.start()
         return node
 
-    def separate(self, *groups: list[Speaker]) -> None:
+    def separate(self, *groups: list[NetworkedNode]) -> None:
         """Cut every link between the groups. Without groups, heal the partition."""
         self.memory.cut = {
             frozenset((one.peer, other.peer))
@@ -60,7 +60,7 @@ class Networked(Network):
                         transport.tell(PeerEventKind.IDENTIFIED, peer)
 
 
-class Speaker(Node):
+class NetworkedNode(Node):
     """A node with a transport."""
 
     transport: MemoryTransport
@@ -88,6 +88,6 @@ class Speaker(Node):
         await super().stop()
 
 
-def blamed(node: Speaker, peer: PeerId) -> list[tuple[float, str]]:
+def blamed(node: NetworkedNode, peer: PeerId) -> list[tuple[float, str]]:
     """The penalties that a node has given a peer."""
     return node.transport.scores.get(peer, [])

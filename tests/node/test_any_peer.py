@@ -21,7 +21,7 @@ import re
 import shutil
 import tempfile
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -33,43 +33,27 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from noria.chain import (
-    batch_verification,
-    block_tree,
-    certificates,
-    consensus_chain,
-    import_queue,
-    operation_pool,
-    recovery,
     slasher,
-    under_way,
     vote_pool,
-    work_archive,
 )
-from noria.consensus import alarms
-from noria.execution import call_cache, transaction_admission
-from noria.market.miner import assignment, assignment_table, interval_set, journal, settlement, upload_store
-from noria.market.miner import service as miner_service
-from noria.network import blobs, peer_exchange
-from noria.network.config import TransportLimits
 from noria.network.peers import PeerEventKind
 from noria.network.transport import Verdict
-from noria.node import gossip, peer_heads, sync
-from noria.primitives import line_budget
-from noria.primitives.background import BackgroundTasks, cancel_all
-from tests.chain.drawn import PARAMETERS, agree
+from noria.node import sync
+from noria.primitives.background import cancel_all
+from tests.chain.drawn import agree
 from tests.node.any_peer import (
     GOSSIP,
     JOBS,
-    MINERS,
     MOODS,
     PROTOCOLS,
     WORK,
     Honest,
-    House,
+    NodeUnderTest,
     Stranger,
     Surroundings,
     Watch,
 )
+from tests.node.bounds import BOUNDS, FEW_TRANSACTIONS, SMALL, beyond_bounds, containers
 from tests.node.forge import BLOCKS, Forge, spoiled
 from tests.node.networked import TOPICS, blamed
 from tests.node.quiet import memory_bytes
@@ -87,295 +71,6 @@ GROWTH_BYTES_MAX: Final = 48 << 20
 BEHIND_SLOTS: Final = 6
 FOLLOWS_SLOTS: Final = 12 * (STRANGERS + 1)
 """Time limit for reaching the honest chain with one honest peer. Each stranger can stall sync for 10 s."""
-
-# ---------------------------------------------------------------- bounds
-
-Bound = Callable[[Any, House], int]
-ROOMS: Final = (
-    "noria.chain.", "noria.consensus.alarms", "noria.execution.consensus_state", "noria.execution.eviction",
-    "noria.execution.call_cache", "noria.execution.mempool", "noria.execution.sender_queue",
-    "noria.execution.chain", "noria.execution.transaction_admission", "noria.execution.inclusion_waiters",
-    "noria.execution.writer", "noria.execution.events",
-    "noria.market.miner.", "noria.network.", "noria.node.", "noria.primitives.background",
-    "noria.primitives.line_budget", "noria.primitives.subscriptions",
-)  # fmt: skip
-LIMITS: Final = TransportLimits()
-
-
-def of(module: Any, name: str, *, times: int = 1, more: int = 0) -> Bound:
-    """A bound that reads a module constant at check time, so that it follows monkeypatching."""
-    return lambda owner, house: times * int(getattr(module, name)) + more
-
-
-def at_most(number: int) -> Bound:
-    return lambda owner, house: number
-
-
-def connections_and(more: int, times: int = 1) -> Bound:
-    """A bound of ``times`` entries per connection, plus ``more``."""
-    return at_most(LIMITS.connections * times + more)
-
-
-WAITING: Final[Bound] = of(import_queue, "BLOCKS_MAX")
-BOUNDS: Final[Mapping[str, Bound]] = {
-    # Incoming and known blocks.
-    "ConsensusChain._watched": lambda owner, house: (
-        import_queue.BLOCKS_MAX + under_way.BLOCKS_MAX + sync.MISSING_MAX
-    ),
-    "ConsensusChain._tasks": lambda owner, house: (
-        2 * import_queue.BLOCKS_MAX + under_way.BLOCKS_MAX + sync.MISSING_MAX + 8
-    ),
-    "ConsensusChain._invalid": of(consensus_chain, "INVALID_MAX"),
-    "ConsensusChain._seen": of(consensus_chain, "INVALID_MAX"),
-    "ConsensusChain._seen[]": of(consensus_chain, "COPIES_TAKEN"),
-    "ConsensusChain.refuted": lambda owner, house: len(house.chain.tree),
-    "ConsensusChain.suspect": lambda owner, house: len(house.chain.tree),
-    "ConsensusChain.listeners": at_most(8),
-    "ConsensusChain.restored": at_most(0),
-    "InFlightBlocks._sources": of(under_way, "BLOCKS_MAX"),
-    "ImportQueue._waiting": WAITING,
-    "ImportQueue._by_root": WAITING,
-    "ImportQueue._by_root[]": of(import_queue, "COPIES_MAX"),
-    "ImportQueue._children": WAITING,
-    "ImportQueue._children[]": WAITING,
-    "ImportQueue._sources": WAITING,
-    "BlockTree._blocks": lambda owner, house: blocks_since_final(house),
-    "BlockTree.nodes": lambda owner, house: blocks_since_final(house),
-    "BlockTree._views": of(block_tree, "VIEWS_MAX"),
-    "BlockTree._snapshots": of(block_tree, "SNAPSHOTS_MAX"),
-    "BlockTree._grants": at_most(MINERS),
-    "KnownSignatures._known": of(batch_verification, "KNOWN_MAX"),
-    "CertificateChecker._states": of(certificates, "STATES_MAX"),
-    "CertificateChecker._known": of(certificates, "WAITING_MAX"),
-    "CertificateChecker._heap": of(certificates, "WAITING_MAX"),
-    "CertificateChecker._budgets": at_most(2),
-    # Caches of contract reads.
-    "ConsensusState._closed": of(recovery, "CLOSED_MAX", more=PARAMETERS.leak_epochs),
-    "ConsensusState._lines": at_most(PARAMETERS.miners_max),
-    "ConsensusState._lines[]": at_most(1 << 20),
-    "ConsensusState.miners": at_most(PARAMETERS.miners_max),
-    "ContractView._records": at_most(PARAMETERS.miners_max),
-    "KeptAnswers._roots": of(call_cache, "BLOCKS_MAX"),
-    "KeptAnswers._answers": of(call_cache, "KEPT_MAX"),
-    # Votes, evidence, alarms.
-    "VotePool._votes": of(vote_pool, "VOTES_MAX"),
-    "VotePool._votes[]": at_most(MINERS),
-    "VotePool._counting": of(vote_pool, "VOTES_MAX"),
-    "EvidencePool._pool": of(slasher, "POOL_MAX"),
-    "EvidencePool._about": at_most(MINERS),
-    "Slasher._proposals": of(slasher, "PROPOSALS_MAX"),
-    "Slasher._votes": of(slasher, "VOTERS_MAX"),
-    "Slasher._votes[]": of(slasher, "VOTES_PER_VOTER"),
-    "OperationPool._alarms": of(operation_pool, "ALARMS_MAX"),
-    "AlarmRecord.outstanding": of(alarms, "ALARMISTS_MAX"),
-    "AlarmRecord.ignored": of(alarms, "ALARMISTS_MAX"),
-    # Transactions.
-    "ExecutionChain._tasks": at_most(3),
-    "ExecutionChain._writes": at_most(4),
-    "TransactionAdmission._jobs": of(transaction_admission, "WAITING_MAX"),
-    "TransactionAdmission._accounts": of(
-        transaction_admission, "_CACHE_MAX", more=transaction_admission.BATCH
-    ),
-    "InclusionWaiters._futures": at_most(0),
-    "Mempool._by_hash": lambda owner, house: owner.limits.count,
-    "Mempool._senders": lambda owner, house: owner.limits.count,
-    "Mempool._departed": lambda owner, house: owner.limits.departures,
-    "SenderQueue.entries": lambda owner, house: house.execution.mempool.limits.account_slots,
-    "EvictionOrder._heap": lambda owner, house: 4 * house.execution.mempool.limits.count + 1_024 + 1,
-    # Gossip and sync.
-    "Gossip._heard": of(gossip, "HEARD_MAX"),
-    "Gossip._tasks": of(gossip, "SENDING_MAX", more=1),
-    "Gossip.counts": at_most(len(GOSSIP) * 40),
-    "PeerHeads._gone": of(peer_heads, "GONE_MAX"),
-    "PeerHeads._peers": lambda owner, house: connected_lately(house),
-    "PeerClocks._clocks": connections_and(1),
-    "Sync._missing": of(sync, "MISSING_MAX"),
-    "Sync._tasks": lambda owner, house: (
-        3 + sync.CHUNKS_AHEAD + 1 + sync.MISSING_MAX + import_queue.BLOCKS_MAX + LIMITS.own_requests_open
-    ),
-    "LineBudget._kinds": of(line_budget, "KINDS_MAX"),
-    # Peers and blobs.
-    "PeerExchange._tellers": of(peer_exchange, "TOLD_MAX"),
-    "PeerExchange._tried": of(peer_exchange, "TOLD_MAX"),
-    "PeerExchange._dials": of(peer_exchange, "DIALS_PER_MINUTE"),
-    "PeerExchange._tasks": connections_and(2),
-    "PeerExchange._dialling_tasks": of(peer_exchange, "DIALS_WAITING"),
-    "BanWatch._tasks": at_most(1),
-    "BlobServer._open": of(blobs, "FILES_OPEN"),
-    "BlobServer._opening": connections_and(0, times=LIMITS.peer_requests_open),
-    "Topic._subscribers": at_most(8),
-    "Subscription._queue": lambda owner, house: owner._capacity,
-    # The miner's side of the market.
-    "MinerService._tasks": at_most(2),
-    "MinerService._assigned": of(miner_service, "ASSIGNED_MAX"),
-    "AssignmentTable._live": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "AssignmentTable._at": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "AssignmentTable._releasing": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "AssignmentTable._tasks": of(assignment_table, "ASSIGNMENTS_MAX", times=2),
-    "UnitScheduler._sessions": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UnitScheduler._tasks": lambda owner, house: owner.workers * 2,
-    "Assignment.units": of(assignment, "WINDOW"),
-    "Assignment._queue": of(assignment, "WINDOW"),
-    "Assignment._held": of(assignment, "UNRELEASED_MAX"),
-    "Assignment.results": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "Assignment.failures": lambda owner, house: assignment.FAILURES_MAX + assignment.WINDOW,
-    "Assignment.offers": of(settlement, "OFFERS_MAX"),
-    "Assignment.unwanted": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "Abandoned._seconds": of(assignment, "UNRELEASED_MAX"),
-    "IntervalSet._firsts": of(interval_set, "RANGES_MAX"),
-    "IntervalSet._lasts": of(interval_set, "RANGES_MAX"),
-    "AssignmentTable._pinned": at_most(1),
-    "Settler._batches": at_most(interval_set.RANGES_MAX),
-    "Settler._approvals": at_most(interval_set.RANGES_MAX),
-    "Settler._unkept": at_most(interval_set.RANGES_MAX),
-    "Settler._done": at_most(interval_set.RANGES_MAX),
-    "Settler._not_before": at_most(interval_set.RANGES_MAX),
-    "MinerJournal._waiting": of(journal, "WAITING_MAX", more=1_000),
-    "MinerJournal._waiters": of(journal, "WAITING_MAX", more=1_000),
-    "Outputs._assignments": at_most(JOBS),
-    "_Held.outputs": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "UploadStore._here": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UploadStore._here[]": of(upload_store, "BLOBS_MAX"),
-    "UploadStore._here_bytes": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UploadStore._cache": of(upload_store, "CACHE_BLOBS_MAX"),
-    "UploadStore._locks": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UploadStore._sources": of(upload_store, "PROGRAMS_MAX", more=1),
-    "UploadStore._pinned": at_most(1),
-    "UploadStore._refused": of(upload_store, "REFUSED_MAX"),
-    "ProgramFiles._programs": at_most(2),
-    "WorkArchive._held": of(work_archive, "_BATCHES_HELD"),
-}
-
-
-def connected_lately(house: House) -> int:
-    """Number of connected peers, plus recent disconnects that sync may not have noticed yet."""
-    noticed = house.network.wall() - house.network.genesis_seconds - sync.STATUS_SECONDS - 0.1
-    return len(house.wire.peers()) + sum(left > noticed for left in house.wire.left)
-
-
-def blocks_since_final(house: House) -> int:
-    """Maximum number of non-final blocks, given the limit per slot and miner."""
-    slots = house.chain.slot - house.chain._final_slot + 2
-    return slots * MINERS * consensus_chain.COPIES_TAKEN
-
-
-def sizes(house: House) -> Iterator[tuple[str, int, int]]:
-    """Yield (description, size, limit) for each limit in bytes."""
-    chain, execution = house.chain, house.execution
-    yield "blocks that wait", chain._queue.size_bytes, import_queue.BYTES_MAX
-    yield "blocks that are checked", chain._under_way.size_bytes, under_way.BYTES_MAX
-    yield (
-        "transactions to be checked",
-        execution._admission._waiting_bytes,
-        transaction_admission.WAITING_BYTES_MAX,
-    )
-    yield "transactions", execution.mempool.size_bytes, execution.mempool.limits.size_bytes
-    yield "inputs of certificates", house.chain.checker._known_bytes, certificates.INPUT_BYTES_MAX
-    yield "blobs in memory", house.deliveries._cached_bytes, upload_store.CACHE_BYTES_MAX
-    for live in house.service._assignments:
-        yield "inputs", live.session._inline_bytes, assignment.INLINE_QUEUED_MAX
-
-
-def containers(*roots: object) -> Iterator[tuple[str, object, int]]:
-    """Walk the objects of `MODULES` and yield (name, owner, length) for each container.
-
-    Waiters on a lock or an event are counted as tasks.
-    """
-    seen: set[int] = set()
-    todo = list(roots)
-    while todo:
-        owner = todo.pop()
-        kind = room_of(owner)
-        if kind is None or id(owner) in seen:
-            continue
-        seen.add(id(owner))
-        for field, value in fields(owner):
-            name = f"{kind.__name__}.{field}"
-            if isinstance(value, BackgroundTasks):
-                yield name, owner, len(value)
-            elif isinstance(value, dict | list | set | deque):
-                yield name, owner, len(value)
-                inner = list(value.values() if isinstance(value, dict) else value)
-                held = [each for each in inner if isinstance(each, dict | list | set | deque)]
-                yield from ((f"{name}[]", owner, len(each)) for each in held)
-                todo += [each for each in inner if room_of(each) is not None]
-            else:
-                todo.append(value)
-
-
-def room_of(owner: object) -> type | None:
-    """The object's class or nearest base class from `MODULES`, if any."""
-    return next((kind for kind in type(owner).__mro__ if kind.__module__.startswith(ROOMS)), None)
-
-
-def fields(owner: object) -> Iterator[tuple[str, object]]:
-    """Yield an object's attributes and their names."""
-    names = set(getattr(owner, "__dict__", ()))
-    for kind in type(owner).__mro__:
-        slots = kind.__dict__.get("__slots__", ())
-        names.update((slots,) if isinstance(slots, str) else slots)
-    for name in sorted(names - {"__dict__", "__weakref__"}):
-        if hasattr(owner, name):
-            yield name, getattr(owner, name)
-
-
-def beyond_bounds(house: House) -> list[str]:
-    """Describe each container that exceeds its bound or has no declared bound."""
-    rooms = (
-        house.chain, house.execution, house.operations, house.gossip, house.sync, house.exchange, house.bans,
-        house.blobs, house.service,
-    )  # fmt: skip
-    found = []
-    for name, owner, length in containers(*rooms):
-        bound = BOUNDS.get(name)
-        if bound is None:
-            found.append(f"{name} has no declared bound")
-        elif length > bound(owner, house):
-            found.append(f"{name} has {length}, at most {bound(owner, house)} are declared")
-    found += [f"{size} bytes of {what}, at most {most}" for what, size, most in sizes(house) if size > most]
-    return sorted(set(found))
-
-
-SMALL: Final[Mapping[tuple[Any, str], int]] = {
-    (consensus_chain, "INVALID_MAX"): 2,
-    (import_queue, "BLOCKS_MAX"): 4,
-    (import_queue, "PER_SOURCE_MAX"): 3,
-    (import_queue, "BYTES_MAX"): 7_000,
-    (under_way, "BLOCKS_MAX"): 40,
-    (block_tree, "VIEWS_MAX"): 8,
-    (block_tree, "SNAPSHOTS_MAX"): 4,
-    (batch_verification, "KNOWN_MAX"): 8,
-    (certificates, "STATES_MAX"): 24,
-    (certificates, "WAITING_MAX"): 2,
-    (vote_pool, "VOTES_MAX"): 3,
-    (slasher, "PROPOSALS_MAX"): 6,
-    (slasher, "VOTERS_MAX"): 2,
-    (slasher, "VOTES_PER_VOTER"): 2,
-    (slasher, "POOL_MAX"): 2,
-    (operation_pool, "ALARMS_MAX"): 2,
-    (alarms, "ALARMISTS_MAX"): 1,
-    (transaction_admission, "WAITING_MAX"): 16,
-    (transaction_admission, "_CACHE_MAX"): 2,
-    (gossip, "HEARD_MAX"): 3,
-    (gossip, "SENDING_MAX"): 16,
-    (sync, "MISSING_MAX"): 3,
-    (peer_exchange, "TOLD_MAX"): 8,
-    (peer_exchange, "DIALS_WAITING"): 4,
-    (blobs, "FILES_OPEN"): 1,
-    (line_budget, "KINDS_MAX"): 4,
-    (call_cache, "BLOCKS_MAX"): 16,
-    (call_cache, "KEPT_MAX"): 64,
-    (assignment_table, "ASSIGNMENTS_MAX"): 2,
-    (assignment, "WINDOW"): 6,
-    (assignment, "UNRELEASED_MAX"): 4,
-    (assignment, "UNTAKEN_MAX"): 4,
-    (assignment, "FAILURES_MAX"): 4,
-}
-"""Bounds that are reached in a few steps."""
-FEW_TRANSACTIONS: Final = {
-    "count": 8, "size_bytes": 1_200, "gapped": 3, "account_slots": 4, "account_gapped": 2, "departures": 4,
-}  # fmt: skip
-
 
 # ---------------------------------------------------------------- the machine
 
@@ -441,7 +136,7 @@ class AnyPeer(RuleBasedStateMachine):
                 self.patch.setattr(module, name, number)
         self.network = Surroundings(self.folder, self.loop)
         self.honest = Honest(self.network, 0, True)
-        self.house = House(self.network, self.watch)
+        self.house = NodeUnderTest(self.network, self.watch)
         self.network.nodes += [self.honest, self.house]
 
         async def start() -> None:

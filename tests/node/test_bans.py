@@ -7,14 +7,14 @@ import time
 from pathlib import Path
 
 from structlog.testing import capture_logs
+from tests.node.test_watching import follower, specified
 
 from noria.network.peers import FOREIGN, PeerEventKind, PeerId
-from noria.node.bans import BanWatch
+from noria.node.bans import BanLogger
 from noria.node.full import FullNode
 from noria.primitives.line_budget import AT_ONCE
 from tests.network.memory import MemoryNetwork
 from tests.network.settings import config, eventually, transport
-from tests.node.test_watching import follower, specified
 from tests.virtual_time import run_virtually
 
 EVENT = "peer_on_another_chain"
@@ -46,7 +46,7 @@ def test_every_ban_is_told_also_those_from_before_and_many_do_not_flood_the_log(
     async def story() -> None:
         node = MemoryNetwork([], []).connect("node")
         node.ban(PeerId("early"), 60.0, "")
-        watch = BanWatch(node)
+        watch = BanLogger(node)
         with capture_logs() as logged:
             watch.start()
             await asyncio.sleep(1)

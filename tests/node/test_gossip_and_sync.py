@@ -29,7 +29,7 @@ from noria.network.transport import Request, Verdict
 from noria.primitives.types import Hash32
 from tests.chain.drawn import PARAMETERS, address, agree, chain_of, final_roots, heads, sent
 from tests.network.memory import MemoryTransport
-from tests.node.networked import TOPICS, Networked, Speaker, blamed
+from tests.node.networked import TOPICS, Networked, NetworkedNode, blamed
 from tests.virtual_time import run_virtually
 
 
@@ -190,7 +190,7 @@ class Liar:
         return encode_blocks(self.blocks[:1])
 
 
-def blocks_of(node: Speaker) -> list[bytes]:
+def blocks_of(node: NetworkedNode) -> list[bytes]:
     """A node's chain in its wire encoding."""
     return [sent(node, block.root(node.chain.rules.genesis_root)) for block in chain_of(node)]
 

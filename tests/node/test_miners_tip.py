@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from noria.node.market_access import LEAST_TIP, NodeAccess
+from noria.node.market_access import TIP_MIN, NodeAccess
 
 LIMIT, USUAL = 36_000_000, 10**9
 
@@ -26,8 +26,8 @@ def chain(used: list[int]) -> Any:
 @pytest.mark.parametrize(
     ("used", "tip"),
     [
-        ([0], LEAST_TIP),
-        ([0, 21_000, LIMIT // 2], LEAST_TIP),
+        ([0], TIP_MIN),
+        ([0, 21_000, LIMIT // 2], TIP_MIN),
         ([0, LIMIT * 3 // 4, 0], USUAL),
         ([LIMIT, LIMIT], USUAL),
     ],

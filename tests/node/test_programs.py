@@ -70,7 +70,7 @@ async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
         server = BlobServer(ProgramFiles(shelf(tmp_path)))
         full.serve(PROTOCOL.name, flaky(server))  # type: ignore[arg-type]
         with pytest.raises(ProgramsMissing, match=r"on this machine, and peers have not sent it \(.+\)"):
-            await fetch_programs(reader, [program_id(MODULE)], tmp_path, patience_seconds=1.0)
+            await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=1.0)
         assert (tmp_path / f"{program_id(MODULE).hex()}.wasm.partial").exists()
         asked.clear()
         broken = False
@@ -105,11 +105,11 @@ async def test_nobody_who_has_it_is_an_error_that_says_what_to_do(tmp_path: Path
     async with connected(SETTINGS, SETTINGS) as (reader, empty):
         server = serve(empty, {})
         with pytest.raises(ProgramsMissing, match=r"not here.*put its module into a folder"):
-            await fetch_programs(reader, [program_id(MODULE)], tmp_path, patience_seconds=0.5)
+            await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=0.5)
         server.close()
     async with connected(SETTINGS) as (alone,):
         with pytest.raises(ProgramsMissing, match="no peer is connected"):
-            await fetch_programs(alone, [program_id(MODULE)], tmp_path, patience_seconds=0.2)
+            await fetch_programs(alone, [program_id(MODULE)], tmp_path, idle_seconds=0.2)
 
 
 async def test_a_folder_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:

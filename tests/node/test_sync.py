@@ -20,10 +20,12 @@ from noria.network.messages import PeerStatus, decode_range, encode_blocks, enco
 from noria.network.peers import PeerEventKind, PeerId
 from noria.network.topics import protocol_specs, topic_specs
 from noria.network.transport import Request
+from noria.node import range_sync
 from noria.node import sync as sync_module
 from noria.node.full import FullNode
-from noria.node.peer_heads import APART_SECONDS, REST_SECONDS
-from noria.node.sync import CHUNK, CHUNKS_AHEAD, STATUS_SECONDS, Sync
+from noria.node.peer_heads import BACKOFF_SECONDS, DIVERGED_SECONDS
+from noria.node.range_sync import CHUNK, CHUNKS_AHEAD
+from noria.node.sync import STATUS_SECONDS, Sync
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from tests.chain.drawn import PARAMETERS
@@ -59,17 +61,17 @@ def forked(trunk: Sequence[bytes], fork: int, last: int, word: str) -> list[byte
     return [*trunk[:fork], *line(fork + 1, last, root_of(trunk[fork - 1]), word)]
 
 
-class Ahead:
+class NullVerifier:
     """A batch verifier that verifies no signatures."""
 
     async def run(self) -> None:
         await asyncio.Event().wait()
 
-    async def passed(self, root: Hash32) -> None: ...
+    async def wait_for(self, root: Hash32) -> None: ...
 
-    def add(self, arrivals: Sequence[ReceivedBlock]) -> None: ...
+    def add(self, received_blocks: Sequence[ReceivedBlock]) -> None: ...
 
-    def moved(self, root: Hash32) -> None: ...
+    def on_imported(self, root: Hash32) -> None: ...
 
 
 class Chain:
@@ -91,7 +93,7 @@ class Chain:
         self.slot = 10**9
         self.disliked = ""
         self.liked, self.liked_from = "", 0
-        self.wanted: Any = None
+        self.request_missing_block: Any = None
         self.word = "genesis"
         if not final:
             self.nodes[GENESIS] = BlockNode(GENESIS, GENESIS, 0, 0, GENESIS, self.final, self.final)
@@ -100,7 +102,7 @@ class Chain:
             if height < final:
                 self.stored[root_of(data)] = SimpleNamespace(height=height)
             else:
-                self.add(self.arrival(data, ""))
+                self.add(self.received(data, ""))
 
     def __contains__(self, root: Hash32) -> bool:
         return root in self.nodes
@@ -109,22 +111,22 @@ class Chain:
         node = self.nodes.get(root)
         return None if node is None else SimpleNamespace(node=node, root=root)
 
-    def arrival(self, data: bytes, source: str) -> ReceivedBlock:
+    def received(self, data: bytes, source: str) -> ReceivedBlock:
         height, parent, word = data.decode().split(maxsplit=2)
         header = SimpleNamespace(parent_root=Hash32(bytes.fromhex(parent)), slot=int(height), word=word)
         return ReceivedBlock(cast(Any, SimpleNamespace(header=header)), root_of(data), data, None, source)
 
-    def add(self, arrival: ReceivedBlock) -> None:
-        header: Any = arrival.block.header
+    def add(self, received: ReceivedBlock) -> None:
+        header: Any = received.block.header
         parent = self.nodes.get(header.parent_root)
         height = parent.height + 1 if parent else FINAL
         node = BlockNode(
-            arrival.root, header.parent_root, header.slot, height, arrival.root, self.final, self.final
+            received.root, header.parent_root, header.slot, height, received.root, self.final, self.final
         )
-        self.nodes[arrival.root] = node
-        self.stored[arrival.root] = SimpleNamespace(height=height)
+        self.nodes[received.root] = node
+        self.stored[received.root] = SimpleNamespace(height=height)
         if parent is None or self._rank(header.word, height) > self._rank(self.word, self.head.node.height):
-            self.head, self.word = self.get(arrival.root), header.word
+            self.head, self.word = self.get(received.root), header.word
 
     def _rank(self, word: str, height: int) -> tuple[bool, bool, int]:
         return word == self.liked and height >= self.liked_from, word != self.disliked, height
@@ -132,35 +134,35 @@ class Chain:
     def mine(self) -> None:
         """Make a block on the head."""
         height = self.head.node.height + 1
-        self.add(self.arrival(made(height, self.head.root, "own"), ""))
+        self.add(self.received(made(height, self.head.root, "own"), ""))
 
     async def idle(self) -> None: ...
 
-    def batch_verifier(self) -> Ahead:
-        return Ahead()
+    def batch_verifier(self) -> NullVerifier:
+        return NullVerifier()
 
-    async def check(self, arrival: ReceivedBlock, time_milliseconds: int) -> Accepted | Postponed:
-        word = cast(Any, arrival.block.header).word
+    async def check(self, received: ReceivedBlock, time_milliseconds: int) -> Accepted | Postponed:
+        word = cast(Any, received.block.header).word
         missing = {"future": "FromTheFuture", "bare": "InputMissing"}.get(word)
         return Accepted() if missing is None else Postponed(missing, f"{word} block")
 
     async def import_segment(self, blocks: Sequence[ReceivedBlock]) -> int:
         await asyncio.sleep(0.01)
-        for number, arrival in enumerate(blocks):
-            parent = arrival.block.header.parent_root
-            sound = isinstance(await self.check(arrival, 0), Accepted)
-            if arrival.root in self or parent not in self or not sound:
+        for number, received in enumerate(blocks):
+            parent = received.block.header.parent_root
+            sound = isinstance(await self.check(received, 0), Accepted)
+            if received.root in self or parent not in self or not sound:
                 return number
-            self.add(arrival)
+            self.add(received)
         return len(blocks)
 
-    async def import_received(self, arrival: ReceivedBlock) -> ValidationOutcome:
-        if arrival.root in self.nodes:
+    async def import_received(self, received: ReceivedBlock) -> ValidationOutcome:
+        if received.root in self.nodes:
             return AlreadyKnown()
-        if isinstance(await self.check(arrival, 0), Postponed):
+        if isinstance(await self.check(received, 0), Postponed):
             await asyncio.sleep(60)
             return Ignored("it waited too long")
-        self.add(arrival)
+        self.add(received)
         return Accepted()
 
 
@@ -252,7 +254,7 @@ def test_answers_that_end_early_because_they_are_long_are_nobodys_fault(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
-        monkeypatch.setattr(sync_module, "ANSWER_BYTES", 100)
+        monkeypatch.setattr(range_sync, "ANSWER_BYTES", 100)
         world = World(Chain([], final=0))
         peers = [world.peer(TRUNK[:300]) for _ in range(2)]
         for peer in peers:
@@ -329,7 +331,7 @@ def test_a_longer_chain_that_is_not_the_better_one_is_looked_at_once() -> None:
         world = World(chain)
         peer = world.peer(TRUNK)
         await world.start()
-        await world.run(10 * REST_SECONDS)
+        await world.run(10 * BACKOFF_SECONDS)
         assert chain.head.node.height == 310
         assert len(peer.asked) <= (1_000 - FINAL) / CHUNK + 8
         assert not world.transport.scores
@@ -351,11 +353,11 @@ def test_a_shorter_chain_that_is_the_better_one_is_found(last: int) -> None:
         await world.start()
         begun = asyncio.get_running_loop().time()
         while chain.head.root != root_of(TRUNK[last - 1]):
-            assert asyncio.get_running_loop().time() - begun < APART_SECONDS + STATUS_SECONDS + 20
+            assert asyncio.get_running_loop().time() - begun < DIVERGED_SECONDS + STATUS_SECONDS + 20
             await asyncio.sleep(0.1)
         assert (own.asked, world.transport.scores) == ([], {})
         assert len(other.asked) <= (last - FINAL) / CHUNK + 8
-        await world.run(10 * REST_SECONDS)
+        await world.run(10 * BACKOFF_SECONDS)
         assert len(other.asked) <= (last - FINAL) / CHUNK + 8
         await world.sync.stop()
 
@@ -405,7 +407,7 @@ def test_a_peer_that_says_now_this_and_now_that_is_not_asked_all_the_time() -> N
 
         await world.start()
         telling = asyncio.create_task(tell())
-        await world.run(5 * REST_SECONDS)
+        await world.run(5 * BACKOFF_SECONDS)
         telling.cancel()
         assert len(bad.asked) < 90
         honest.chain = TRUNK[:900]
@@ -421,7 +423,7 @@ def test_a_peer_whose_head_never_comes_costs_few_requests(claim: int) -> None:
         world = World(Chain(TRUNK[:150]))
         bad, honest = world.peer(TRUNK[:80], claim=claim), world.peer(TRUNK[:150])
         await world.start()
-        await world.run(10 * REST_SECONDS)
+        await world.run(10 * BACKOFF_SECONDS)
         # The node ignores a head below its final block.
         assert (len(bad.asked) == 0) == (claim < FINAL)
         assert len(bad.asked) <= 11 * CHUNKS_AHEAD // 2
@@ -440,8 +442,8 @@ def test_a_missing_block_of_a_peer_that_is_near_is_asked_for_whoever_else_is_far
         await world.start()
         names = [Hash32(bytes([number]) * 32) for number in range(3)]
         for name, source in zip(names, (far.name, near.name, PeerId("stranger")), strict=True):
-            world.sync._wanted(name, source)
-        assert world.sync._missing == {names[1]}
+            world.sync._lookup.request(name, source)
+        assert world.sync._lookup._missing == {names[1]}
         await world.sync.stop()
 
     run_virtually(story())
@@ -578,7 +580,7 @@ def test_what_a_node_cannot_take_of_its_only_peer_costs_few_requests() -> None:
             bad = world.peer(TRUNK, claim=10**6)
             bad.part = part
             await world.start()
-            await world.run(10 * REST_SECONDS)
+            await world.run(10 * BACKOFF_SECONDS)
             assert len(bad.asked) <= 11 * 16
             await world.sync.stop()
 
@@ -600,7 +602,7 @@ def test_a_node_whose_only_peer_has_failed_once_does_not_think_that_it_has_caugh
         peer.part = fail_once
         await world.start()
         node: Any = SimpleNamespace(sync=world.sync, chain=chain)
-        await FullNode._caught_up(node, 5.0)
+        await FullNode._wait_until_synced(node, 5.0)
         # The node waited for the backoff to end and for the remaining blocks.
         assert chain.head.node.height == 1_000
         assert (world.sync.is_behind, world.sync.goal) == (False, 1_000)
@@ -625,7 +627,7 @@ def test_a_peer_that_goes_in_the_middle_is_not_blamed_and_asked_again_when_it_is
         await world.run(1.0)
         assert len(peer.asked) <= CHUNKS_AHEAD
         assert chain.head.node.height < 150 + CHUNKS_AHEAD * CHUNK
-        assert await world.run(2 * REST_SECONDS, until=1_000) >= REST_SECONDS - 2.0
+        assert await world.run(2 * BACKOFF_SECONDS, until=1_000) >= BACKOFF_SECONDS - 2.0
         assert (chain.head.node.height, world.score(peer)) == (1_000, 0)
         await world.sync.stop()
 
@@ -640,21 +642,21 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
         config = SimpleNamespace(bootstrap=bootstrap, mdns=False)
         node: Any = SimpleNamespace(sync=world.sync, config=config)
         # A node without peers is in sync only if it expects none.
-        assert FullNode._is_level(node) is not bool(bootstrap)
+        assert FullNode._is_synced(node) is not bool(bootstrap)
         peer = world.peer(TRUNK)
         peer.delay = 1.0
         await world.start()
-        assert not FullNode._is_level(node)
+        assert not FullNode._is_synced(node)
         await world.run(100, until=1_000)
-        assert FullNode._is_level(node)
+        assert FullNode._is_synced(node)
         # Any unknown head, however low, may carry a newer justification.
         other = world.peer(forked(TRUNK, 150, 300, "other"))
         await world.sync._ask_status(other.name)
-        assert (FullNode._is_level(node), world.sync.is_behind) == (False, False)
+        assert (FullNode._is_synced(node), world.sync.is_behind) == (False, False)
         await world.run(2 * STATUS_SECONDS + 5)
-        assert FullNode._is_level(node)
+        assert FullNode._is_synced(node)
         config.bootstrap, config.mdns = (), True
-        assert FullNode._is_level(node)
+        assert FullNode._is_synced(node)
         await world.sync.stop()
 
 
@@ -666,7 +668,7 @@ def test_who_has_the_newest_blocks_waits_for_nobody_who_says_that_there_are_more
             world.peer(TRUNK, claim=10**6).delay = 9.0
         await world.start()
         node: Any = SimpleNamespace(sync=world.sync, chain=chain)
-        waiting = asyncio.create_task(FullNode._caught_up(node, 5.0))
+        waiting = asyncio.create_task(FullNode._wait_until_synced(node, 5.0))
         await asyncio.sleep(1)
         assert not waiting.done()
         chain.slot = chain.head.node.slot + sync_module.TIP_SLOTS
@@ -690,8 +692,8 @@ def test_a_peer_that_is_never_what_it_says_keeps_no_node_from_its_work(
         await world.start()
         node: Any = SimpleNamespace(sync=world.sync, chain=chain)
         begun = asyncio.get_running_loop().time()
-        await FullNode._caught_up(node, 5.0)
-        assert asyncio.get_running_loop().time() - begun < 2 * REST_SECONDS
+        await FullNode._wait_until_synced(node, 5.0)
+        assert asyncio.get_running_loop().time() - begun < 2 * BACKOFF_SECONDS
         # After repeated failures, the peer's claim counts only during a retry.
         behind = 0
         for _ in range(1_000):
@@ -722,7 +724,7 @@ def test_a_peer_that_fails_now_and_then_is_believed_as_long_as_it_helps() -> Non
             while len(failed) < times:
                 await asyncio.sleep(1)
             await asyncio.sleep(1)
-            assert world.sync.is_resting
+            assert world.sync.is_backing_off
             assert world.sync.goal == 1_000
         await world.sync.stop()
 
@@ -734,7 +736,7 @@ def test_who_goes_and_comes_back_is_no_better_than_before() -> None:
         world = World(Chain(TRUNK[:150]))
         bad = world.peer(TRUNK[:150], claim=10**6)
         await world.start()
-        await world.run(2 * REST_SECONDS + 10)
+        await world.run(2 * BACKOFF_SECONDS + 10)
         behind = 0
         for _ in range(100):
             world.transport.tell(PeerEventKind.DISCONNECTED, bad.name)
@@ -760,7 +762,7 @@ def test_a_node_one_block_behind_does_not_wait_long() -> None:
         await world.start()
         node: Any = SimpleNamespace(sync=world.sync, chain=chain)
         begun = asyncio.get_running_loop().time()
-        await FullNode._caught_up(node, 5.0)
+        await FullNode._wait_until_synced(node, 5.0)
         assert world.sync.is_behind
         assert asyncio.get_running_loop().time() - begun < 6
         await world.sync.stop()
@@ -775,7 +777,7 @@ def test_a_peer_that_reorganises_meanwhile_is_asked_again_later() -> None:
         await world.start()
         await world.run(60, until=170)
         peer.chain = forked(TRUNK, 155, 600, "second")
-        assert await world.run(200, until=600) < 2 * REST_SECONDS
+        assert await world.run(200, until=600) < 2 * BACKOFF_SECONDS
         assert world.chain.head.root == root_of(peer.chain[-1])
         assert not world.transport.scores
         await world.sync.stop()

@@ -21,7 +21,7 @@ from noria.node.verify import (
     NothingToVerify,
     VerificationFailed,
     Verified,
-    line,
+    longest_chain,
     verify_chain,
 )
 from noria.primitives import rlp
@@ -65,7 +65,7 @@ def roots(blocks: list[StoredBlock]) -> list[Hash32]:
 
 
 def test_the_longest_line_is_verified(store: BlockStore, chain: list[StoredBlock]) -> None:
-    assert roots(list(line(store, store.not_final()))) == roots(chain)
+    assert roots(list(longest_chain(store, store.not_final()))) == roots(chain)
 
 
 @pytest.mark.parametrize("final", [1, 3, 6])
@@ -74,7 +74,7 @@ def test_each_block_comes_once_though_some_become_final_meanwhile(
 ) -> None:
     above = list(store.not_final())
     store.finalise(Checkpoint(1, chain[final - 1].root), roots(chain[:final]), [])
-    assert roots(list(line(store, above))) == roots(chain)
+    assert roots(list(longest_chain(store, above))) == roots(chain)
 
 
 # ---------------------------------------------------------------- corrupt stores

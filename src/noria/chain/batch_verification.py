@@ -23,13 +23,13 @@ from noria.consensus.slots import epoch_of
 from noria.consensus.validity import ChainRules
 from noria.primitives.types import BlsPublicKey, BlsSignature, Hash32
 
-AT_ONCE: Final = 16
+BATCH_BLOCKS: Final = 16
 """Maximum number of blocks per batch."""
 KNOWN_MAX: Final = 1_024
 """Maximum number of cached signatures."""
 
 
-class KnownSignatures:
+class SignatureCache:
     """A signature scheme that caches verified signatures. Each entry answers one `verify` call.
 
     Parameters
@@ -42,7 +42,7 @@ class KnownSignatures:
         self._scheme = scheme
         self._known: OrderedDict[Signed, None] = OrderedDict()
 
-    def check_ahead(self, signed: Sequence[Signed]) -> bool:
+    def verify_and_cache(self, signed: Sequence[Signed]) -> bool:
         """Verify a batch of signatures and cache them if all are valid."""
         if not signed or not self._scheme.verify_many(signed):
             return False
@@ -75,7 +75,7 @@ class KnownSignatures:
 
 
 @dataclass(frozen=True, slots=True)
-class _Point:
+class _Cursor:
     """The last block that was included in a batch."""
 
     root: Hash32
@@ -104,86 +104,86 @@ class BatchVerifier:
         self,
         rules: ChainRules,
         tree: BlockTree,
-        known: KnownSignatures,
+        known: SignatureCache,
         threads: Callable[[Callable[[], int]], Awaitable[int]],
     ) -> None:
         self._rules, self._tree, self._known, self._threads = rules, tree, known, threads
-        self._line: deque[ReceivedBlock] = deque()
+        self._queue: deque[ReceivedBlock] = deque()
         self._tip: Hash32 | None = None
-        self._checked: _Point | None = None
-        self._moved = asyncio.Event()
-        self._stuck = asyncio.Condition()
-        self._is_working = self._is_over = False
+        self._checked: _Cursor | None = None
+        self._wake = asyncio.Event()
+        self._progress = asyncio.Condition()
+        self._is_working = self._is_stopped = False
 
-    def add(self, arrivals: Iterable[ReceivedBlock]) -> None:
+    def add(self, received_blocks: Iterable[ReceivedBlock]) -> None:
         """Queue blocks in import order."""
-        self._line.extend(arrivals)
-        self._moved.set()
+        self._queue.extend(received_blocks)
+        self._wake.set()
 
-    def moved(self, root: Hash32) -> None:
+    def on_imported(self, root: Hash32) -> None:
         """Record that a queued block has been imported, which may make further snapshots available."""
         self._tip = root
-        self._moved.set()
+        self._wake.set()
 
-    async def passed(self, root: Hash32) -> None:
+    async def wait_for(self, root: Hash32) -> None:
         """Wait until the verifier has processed a block, or cannot reach it before further imports."""
-        async with self._stuck:
-            while self._is_busy and any(arrival.root == root for arrival in self._line):
-                await self._stuck.wait()
+        async with self._progress:
+            while self._is_busy and any(received.root == root for received in self._queue):
+                await self._progress.wait()
 
     async def run(self) -> None:
         """Verify queued blocks until cancelled."""
         try:
             while True:
-                await self._moved.wait()
-                self._moved.clear()
+                await self._wake.wait()
+                self._wake.clear()
                 self._is_working = True
-                while self._line and (done := await self._threads(self._check_some)):
+                while self._queue and (done := await self._threads(self._verify_batch)):
                     for _ in range(done):
-                        self._line.popleft()
-                    await self._tell()
+                        self._queue.popleft()
+                    await self._notify()
                 self._is_working = False
-                await self._tell()
+                await self._notify()
         finally:
             # Release all waiters. Block validation verifies the remaining signatures.
-            self._is_over = True
-            await self._tell()
+            self._is_stopped = True
+            await self._notify()
 
     @property
     def _is_busy(self) -> bool:
-        return not self._is_over and (self._is_working or self._moved.is_set())
+        return not self._is_stopped and (self._is_working or self._wake.is_set())
 
-    async def _tell(self) -> None:
-        async with self._stuck:
-            self._stuck.notify_all()
+    async def _notify(self) -> None:
+        async with self._progress:
+            self._progress.notify_all()
 
-    def _check_some(self) -> int:
+    def _verify_batch(self) -> int:
         """Verify the next batch and return the number of blocks to remove from the queue."""
-        line = list(islice(self._line, AT_ONCE))
-        gone = sum(1 for arrival in line if arrival.root in self._tree)
-        if gone:
-            return gone
-        signed = self._signed(line)
-        self._known.check_ahead(signed)
+        blocks = list(islice(self._queue, BATCH_BLOCKS))
+        imported = sum(1 for received in blocks if received.root in self._tree)
+        if imported:
+            return imported
+        signed = self._signed(blocks)
+        self._known.verify_and_cache(signed)
         return len(signed) // 2
 
-    def _signed(self, line: Sequence[ReceivedBlock]) -> list[Signed]:
+    def _signed(self, blocks: Sequence[ReceivedBlock]) -> list[Signed]:
         """Return two signatures per block, up to the first block whose key or message is not yet known."""
         rules, parameters = self._rules, self._rules.parameters
         at = self._checked
-        if at is None or at.root != line[0].block.header.parent_root:
-            base = self._tree.get(line[0].block.header.parent_root)
+        if at is None or at.root != blocks[0].block.header.parent_root:
+            base = self._tree.get(blocks[0].block.header.parent_root)
             if base is None:
                 return []
-            at = _Point(base.root, base.node.slot, base.state.randomness)
+            at = _Cursor(base.root, base.node.slot, base.state.randomness)
         tip = self._tree.get(self._tip or at.root)
         if tip is None:
             return []
         # Later snapshots depend on blocks that have not been executed yet.
         latest = epoch_of(parameters, tip.node.slot) + 1
         found: list[Signed] = []
-        for arrival in line:
-            header = arrival.block.header
+        for received in blocks:
+            header = received.block.header
             epoch = epoch_of(parameters, header.slot)
             if header.parent_root != at.root or header.slot <= at.slot or epoch > latest:
                 break
@@ -192,9 +192,9 @@ class BatchVerifier:
             if row is None:
                 break
             message = vrf_message(rules.genesis_root, eta_for(at.randomness, epoch), header.slot)
-            found.append((row.bls_key, arrival.root, arrival.block.signature))
+            found.append((row.bls_key, received.root, received.block.signature))
             found.append((row.bls_key, message, header.vrf_proof))
             randomness = after_block(parameters, at.randomness, header.slot, header.vrf_proof)
-            at = _Point(arrival.root, header.slot, randomness)
+            at = _Cursor(received.root, header.slot, randomness)
         self._checked = at
         return found

@@ -27,9 +27,8 @@ from noria.consensus.validity import (
     PayloadRejected,
     Postponed,
     Rejected,
-    check_all_evidence,
     check_before_forwarding,
-    check_contents,
+    check_votes_and_evidence,
     outcome_of,
 )
 from noria.consensus.wire import InvalidMessage
@@ -46,7 +45,7 @@ class WrongInputSent(InvalidBlock):
     remember = False
 
 
-class BlockImport:
+class BlockImporter:
     """Validates, executes and stores blocks. Slow steps run in threads.
 
     Parameters
@@ -72,17 +71,17 @@ class BlockImport:
         self._rules, self._tree, self._store = rules, tree, store
         self._execution, self._threads = execution, threads
 
-    async def check(self, arrival: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
+    async def check(self, received: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
         """Run the checks that a block must pass before the node forwards it."""
-        view = self._tree.view(arrival.block.header.parent_root)
+        view = self._tree.view(received.block.header.parent_root)
 
         def checks() -> None:
-            check_before_forwarding(self._rules, arrival.block, view, time_milliseconds)
-            self._check_copy(arrival)
+            check_before_forwarding(self._rules, received.block, view, time_milliseconds)
+            self._check_copy(received)
 
         return await self.thread(outcome_of, checks)
 
-    async def run(self, arrival: ReceivedBlock) -> KnownBlock:
+    async def run(self, received: ReceivedBlock) -> KnownBlock:
         """Run the checks that follow `check`, execute the payload and store the block.
 
         Raises
@@ -92,7 +91,7 @@ class BlockImport:
         StoreError, BlockStoreError
             If a write fails.
         """
-        block = arrival.block
+        block = received.block
         view = self._tree.view(block.header.parent_root)
         if view is None:
             raise ParentMissing(f"parent 0x{block.header.parent_root.hex()} is no longer known")
@@ -101,9 +100,9 @@ class BlockImport:
             await self._execution.execute(block.payload, start.calls())
         except (_core.InvalidBlock, _core.InvalidEncoding, _core.InvalidTransaction) as error:
             raise _rejection(error) from error
-        return await self.keep(block, state, BlockBody(arrival.data, arrival.input))
+        return await self.store_block(block, state, BlockBody(received.data, received.input))
 
-    async def run_line(self, line: Sequence[ReceivedBlock], time_milliseconds: int) -> list[KnownBlock]:
+    async def run_segment(self, segment: Sequence[ReceivedBlock], time_milliseconds: int) -> list[KnownBlock]:
         """Validate and store consecutive blocks in one thread, stopping at the first that fails.
 
         The head does not change. To learn why a block failed, pass it to `check` and `run`.
@@ -114,37 +113,37 @@ class BlockImport:
             If a write fails. Earlier blocks of the segment may have been stored.
         """
 
-        def take(writer: ChainWriter) -> list[KnownBlock]:
+        def import_all(writer: ChainWriter) -> list[KnownBlock]:
             done: list[KnownBlock] = []
             bodies: list[tuple[StoredBlock, BlockBody]] = []
             try:
-                for arrival in line:
-                    state = self._execute_next(writer, arrival, time_milliseconds)
+                for received in segment:
+                    state = self._execute_next(writer, received, time_milliseconds)
                     if state is None:
                         break
-                    bodies.append((_stored(arrival.block, state), BlockBody(arrival.data, arrival.input)))
-                    done.append(self._tree.add(arrival.block, state))
+                    bodies.append((_stored(received.block, state), BlockBody(received.data, received.input)))
+                    done.append(self._tree.add(received.block, state))
             finally:
                 try:
                     self._store.put(bodies)
                 except BaseException:
-                    self._tree.take_back([known.root for known in done])
+                    self._tree.discard([known.root for known in done])
                     raise
             return done
 
-        return await self._execution.writing(take)
+        return await self._execution.writing(import_all)
 
     def _execute_next(
-        self, writer: ChainWriter, arrival: ReceivedBlock, time_milliseconds: int
+        self, writer: ChainWriter, received: ReceivedBlock, time_milliseconds: int
     ) -> BlockState | None:
         """Validate a block and store its payload in the engine. Return `None` if it cannot be imported."""
-        block = arrival.block
+        block = received.block
         view = self._tree.view(block.header.parent_root)
-        if view is None or arrival.root in self._tree:
+        if view is None or received.root in self._tree:
             return None
         try:
             check_before_forwarding(self._rules, block, view, time_milliseconds)
-            self._check_copy(arrival)
+            self._check_copy(received)
             state, start = self._contents(block, view)
             writer.execute(block.payload, start.calls(), False, ())
         except (InvalidBlock, NotYet, InvalidMessage):
@@ -153,7 +152,7 @@ class BlockImport:
             return None
         return state
 
-    async def keep(
+    async def store_block(
         self, block: Block, state: BlockState, body: BlockBody, *, durable: bool = False
     ) -> KnownBlock:
         """Write a block to the store and add it to the tree. The engine must already have its payload."""
@@ -165,27 +164,26 @@ class BlockImport:
         """Call a function off the event loop."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
 
-    def _check_copy(self, arrival: ReceivedBlock) -> None:
+    def _check_copy(self, received: ReceivedBlock) -> None:
         """Check the bytes that the root does not cover, so that only one encoding per root is forwarded."""
-        check_body(arrival.block.payload)
-        self._check_input(arrival)
+        check_body(received.block.payload)
+        self._check_input(received)
 
-    def _check_input(self, arrival: ReceivedBlock) -> None:
-        certificate = arrival.block.certificate
+    def _check_input(self, received: ReceivedBlock) -> None:
+        certificate = received.block.certificate
         if certificate is None:
-            if arrival.input is not None:
+            if received.input is not None:
                 raise WrongInputSent("an input came with a block that has no certificate")
             return
-        if arrival.input is None:
+        if received.input is None:
             raise InputMissing(f"input {certificate.input_id.hex()} did not come with the block")
         try:
-            check_input(self._rules.parameters, certificate, arrival.input)
+            check_input(self._rules.parameters, certificate, received.input)
         except WrongInput as error:
             raise WrongInputSent(str(error)) from error
 
     def _contents(self, block: Block, view: BlockView) -> tuple[BlockState, SlotStart]:
-        state = check_contents(self._rules, block, view)
-        guilty = check_all_evidence(self._rules, block, view) if block.evidence else ()
+        state, guilty = check_votes_and_evidence(self._rules, block, view)
         start = slot_start(
             self._rules,
             view,

@@ -199,7 +199,7 @@ class BlockStore:
                     "DELETE FROM bodies WHERE root = ? AND root NOT IN (SELECT root FROM blocks)", (root,)
                 )
 
-    def begin_again(self, checkpoint: Checkpoint | None) -> None:
+    def rewind_finality(self, checkpoint: Checkpoint | None) -> None:
         """Mark the blocks above a checkpoint as not final, or all blocks if the checkpoint is `None`."""
         with self._transaction() as db:
             height = 0

@@ -139,6 +139,12 @@ class BlockTree:
         """Iterate over the blocks. The tree may change during the iteration."""
         return iter(list(self._blocks.values()))
 
+    @property
+    def final_slot(self) -> int:
+        """The slot of the final block."""
+        known = self._blocks.get(self.final.root)
+        return known.node.slot if known else 0
+
     def get(self, root: Hash32) -> KnownBlock | None:
         """Return a block, or `None` if it is not in the tree."""
         return self._blocks.get(root)
@@ -173,7 +179,7 @@ class BlockTree:
         self.nodes[node.root] = node
         return known
 
-    def take_back(self, roots: Iterable[Hash32]) -> None:
+    def discard(self, roots: Iterable[Hash32]) -> None:
         """Remove newly added blocks after the store failed to write them."""
         for root in roots:
             self._blocks.pop(root, None)

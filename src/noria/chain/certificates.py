@@ -62,7 +62,7 @@ PENDING: Final = (CheckState.WAITING, CheckState.CHECKING, CheckState.SUSPECT)
 """States of a check that will finish, unless its block is pruned or more urgent checks displace it."""
 
 
-class Verdicts(Protocol):
+class VerdictStore(Protocol):
     """Stores verdicts by receipt, so that they apply to every block with that receipt."""
 
     def verdict(self, receipt: Hash32) -> bool | None:
@@ -106,19 +106,19 @@ class CertificateChecker:
     def __init__(
         self,
         runner: UnitRunner,
-        verdicts: Verdicts,
+        verdicts: VerdictStore,
         *,
         parameters: ChainParameters,
-        settled: Callable[[Hash32, CheckState], None],
-        suspect: Callable[[Hash32], None] = lambda root: None,
+        on_checked: Callable[[Hash32, CheckState], None],
+        on_suspect: Callable[[Hash32], None] = lambda root: None,
         draw: Callable[[], float] = _PRIVATE.random,
     ) -> None:
         self._runner, self._verdicts = runner, verdicts
-        self._settled, self._suspect = settled, suspect
+        self._on_checked, self._on_suspect = on_checked, on_suspect
         self._parameters, self._draw = parameters, draw
         self._states: OrderedDict[Hash32, CheckState] = OrderedDict()
-        self._known: OrderedDict[Hash32, _Check] = OrderedDict()
-        self._known_bytes = 0
+        self._skipped: OrderedDict[Hash32, _Check] = OrderedDict()
+        self._skipped_bytes = 0
         self._heap: list[_Check] = []
         self._count = itertools.count()
         self._wake = asyncio.Event()
@@ -153,11 +153,11 @@ class CertificateChecker:
         if self._budget(_BLOCK).drawn(certificate.proof.receipt.fuel, self._now()):
             self._enqueue(check)
         else:
-            self._put_aside(check, CheckState.NOT_DRAWN)
+            self._skip(check, CheckState.NOT_DRAWN)
 
-    def hurry(self, root: Hash32) -> None:
+    def prioritise(self, root: Hash32) -> None:
         """Move a block's check to the front after an alarm, even if sampling skipped it."""
-        check = self._take(root)
+        check = self._pop_skipped(root)
         if check is None:
             check = next((check for check in self._heap if check.root == root), None)
             if check is None:
@@ -173,7 +173,7 @@ class CertificateChecker:
         self._heap = [check for check in self._heap if check.root not in gone]
         heapq.heapify(self._heap)
         for root in roots:
-            self._take(root)
+            self._pop_skipped(root)
             if self._states.get(root) is CheckState.WAITING:
                 self._states[root] = CheckState.NOT_DRAWN
 
@@ -204,7 +204,7 @@ class CertificateChecker:
                 _log.exception("certificate_not_checked", block=check.root.hex(), error=repr(error))
                 state = CheckState.UNDECIDED
             if state is CheckState.UNDECIDED:
-                self._put_aside(check, state)
+                self._skip(check, state)
             self._finish(check.root, state)
 
     async def _check(self, check: _Check) -> CheckState:
@@ -224,7 +224,7 @@ class CertificateChecker:
                 return CheckState.RIGHT
             _log.warning("certificate_differs", block=check.root.hex(), reason=str(found))
             self._set(check.root, CheckState.SUSPECT)
-            self._suspect(check.root)
+            self._on_suspect(check.root)
             begun = self._now()
             try:
                 again = await self._runner.confirm(certificate.program, check.input, certificate.fuel_limit)
@@ -256,29 +256,29 @@ class CertificateChecker:
             self._heap.remove(last)
             heapq.heapify(self._heap)
             waiting -= len(last.input)
-            self._put_aside(last, CheckState.NOT_DRAWN)
+            self._skip(last, CheckState.NOT_DRAWN)
         self._wake.set()
 
-    def _put_aside(self, check: _Check, state: CheckState) -> None:
+    def _skip(self, check: _Check, state: CheckState) -> None:
         """Skip a check, but keep its input in case an alarm requests it."""
         self._set(check.root, state)
-        self._take(check.root)
-        self._known[check.root] = check
-        self._known_bytes += len(check.input)
-        while len(self._known) > WAITING_MAX or (
-            self._known_bytes > INPUT_BYTES_MAX and len(self._known) > 1
+        self._pop_skipped(check.root)
+        self._skipped[check.root] = check
+        self._skipped_bytes += len(check.input)
+        while len(self._skipped) > WAITING_MAX or (
+            self._skipped_bytes > INPUT_BYTES_MAX and len(self._skipped) > 1
         ):
-            self._take(next(iter(self._known)))
+            self._pop_skipped(next(iter(self._skipped)))
 
-    def _take(self, root: Hash32) -> _Check | None:
+    def _pop_skipped(self, root: Hash32) -> _Check | None:
         """Remove and return a skipped check."""
-        check = self._known.pop(root, None)
-        self._known_bytes -= 0 if check is None else len(check.input)
+        check = self._skipped.pop(root, None)
+        self._skipped_bytes -= 0 if check is None else len(check.input)
         return check
 
     def _finish(self, root: Hash32, state: CheckState) -> None:
         self._set(root, state)
-        self._settled(root, state)
+        self._on_checked(root, state)
 
     def _set(self, root: Hash32, state: CheckState) -> None:
         self._states[root] = state

@@ -9,44 +9,36 @@ The chain belongs to one event loop. It imports one block or segment at a time a
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import structlog
 
 from noria._core import Header as PayloadHeader
-from noria.chain.batch_verification import BatchVerifier, KnownSignatures
-from noria.chain.block_import import BlockImport
+from noria.chain.batch_verification import BatchVerifier, SignatureCache
+from noria.chain.block_import import BlockImporter
+from noria.chain.block_intake import BlockIntake
 from noria.chain.block_store import BlockBody, BlockStore
 from noria.chain.block_tree import BlockTree, KnownBlock
 from noria.chain.certificates import CertificateChecker, CheckState, receipt_id
 from noria.chain.events import ConsensusEvents, NewFinality, NewHead
-from noria.chain.import_queue import ImportQueue, Missing, ReceivedBlock
+from noria.chain.import_queue import ReceivedBlock
 from noria.chain.slot_clock import SlotClock
-from noria.chain.under_way import InFlightBlocks
 from noria.chain.unit_runner import UnitRunner
-from noria.chain.validation_outcome import AlreadyKnown, ChainStatus, Ignored, ValidationOutcome
+from noria.chain.validation_outcome import ValidationOutcome
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.fork_choice import ancestors, choose_head, final_checkpoint
 from noria.consensus.sent_block import SentBlock, decode_sent_block
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import Accepted, ChainRules, InvalidBlock, NotYet, Postponed, Rejected
+from noria.consensus.validity import ChainRules, Rejected
+from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import InvalidMessage
 from noria.execution.chain import ExecutionChain
 from noria.primitives.background import BackgroundTasks
-from noria.primitives.types import Address, Hash32
-
-INVALID_MAX: Final = 4096
-"""Maximum number of cached invalid roots, and separately of tracked (proposer, slot) pairs."""
-COPIES_FORWARDED: Final = 2
-"""Maximum number of different blocks forwarded per proposer and slot (protocol 4.6)."""
-COPIES_TAKEN: Final = 16
-"""The higher limit for blocks whose children are waiting. Range sync can import more from a peer's chain."""
-CHECKS_AT_ONCE: Final = 4
+from noria.primitives.types import Hash32
 
 T = TypeVar("T")
 
@@ -73,12 +65,30 @@ class Listener(Protocol):
         ...
 
 
-@dataclass(slots=True)
-class _Watched:
-    """The futures that callers await for one block: the forwarding decision and the import result."""
+@dataclass(frozen=True, slots=True)
+class ChainStatus:
+    """A summary of the consensus chain.
 
-    judged: asyncio.Future[ValidationOutcome]
-    done: asyncio.Future[ValidationOutcome]
+    Attributes
+    ----------
+    slot, epoch
+        The current slot and epoch by the clock.
+    head_root, head_slot, head_height
+        The position of the head block.
+    justified, finalised
+        The canonical chain's justified checkpoint, and the node's final checkpoint, which never reverts.
+    waiting
+        Number of blocks in the import queue.
+    """
+
+    slot: int
+    epoch: int
+    head_root: Hash32
+    head_slot: int
+    head_height: int
+    justified: Checkpoint
+    finalised: Checkpoint
+    waiting: int
 
 
 class ConsensusChain:
@@ -126,7 +136,7 @@ class ConsensusChain:
         *,
         draw: Callable[[], float] | None = None,
     ) -> None:
-        self._known_signatures = KnownSignatures(rules.scheme)
+        self._known_signatures = SignatureCache(rules.scheme)
         self.rules = replace(rules, scheme=self._known_signatures)
         self.tree, self.store, self.execution, self.clock = tree, store, execution, clock
         self.events = ConsensusEvents()
@@ -140,23 +150,18 @@ class ConsensusChain:
             runner,
             store,
             parameters=rules.parameters,
-            settled=self._settled,
-            suspect=self._doubt,
+            on_checked=self._on_checked,
+            on_suspect=self._on_suspect,
             **options,
         )
         self._threads = ThreadPoolExecutor(2, "noria-consensus")
-        self.importer = BlockImport(self.rules, tree, store, execution, self._threads)
+        self.importer = BlockImporter(self.rules, tree, store, execution, self._threads)
         self.lock = asyncio.Lock()
-        self._queue = ImportQueue()
-        self._under_way = InFlightBlocks()
-        self._watched: dict[Hash32, _Watched] = {}
-        self._invalid: OrderedDict[Hash32, str] = OrderedDict()
-        self._seen: OrderedDict[tuple[Address, int], set[Hash32]] = OrderedDict()
-        self._checks = asyncio.Semaphore(CHECKS_AT_ONCE)
+        self._intake = BlockIntake(self)
         self._tasks = BackgroundTasks("chain")
         self._stopped = False
-        self._followed_epoch = 0
-        self._told = NewFinality(tree.final, tree.final)
+        self._fork_choice_epoch = 0
+        self._published_finality = NewFinality(tree.final, tree.final)
         self.restored: list[KnownBlock] = []
 
     # ------------------------------------------------------------ life cycle
@@ -192,8 +197,7 @@ class ConsensusChain:
         async with self.lock:
             self._tasks.cancel()
         await self._tasks.wait()
-        for arrival in self._queue.clear():
-            self._conclude(arrival, Ignored("the chain has been stopped"))
+        self._intake.close()
         self.events.close()
         await asyncio.to_thread(self._threads.shutdown)
 
@@ -229,7 +233,7 @@ class ConsensusChain:
             head_height=self.head.node.height,
             justified=max(self.head.node.justified, self.tree.final),
             finalised=self.tree.final,
-            waiting=len(self._queue),
+            waiting=len(self._intake.queue),
         )
 
     def payload_at(self, tag: str) -> PayloadHeader:
@@ -247,18 +251,11 @@ class ConsensusChain:
 
     def knows(self, root: Hash32) -> bool:
         """Return whether a block is stored or queued."""
-        return root in self.tree or self._queue.has(root) or self.store.block(root) is not None
+        return root in self.tree or self._intake.queue.has(root) or self.store.block(root) is not None
 
     def block_by_root(self, root: Hash32) -> BlockBody | None:
         """Return a stored block's encoding and input. Reads the disk."""
         return self.store.body(root)
-
-    def root_of(self, payload_hash: Hash32) -> Hash32 | None:
-        """Return the root of the block that contains a payload. Reads the disk."""
-        if payload_hash == self.tree.genesis.payload_hash:
-            return self.tree.genesis.root
-        stored = self.store.by_payload(payload_hash)
-        return None if stored is None else stored.root
 
     def certificate_state(self, root: Hash32) -> CheckState | None:
         """Return the state of a block's certificate check, or `None` for an unknown block. Reads the disk."""
@@ -293,25 +290,23 @@ class ConsensusChain:
 
     async def process_gossip_block(self, data: bytes, source: str = "") -> ValidationOutcome:
         """Process a gossip block. Return as soon as the forwarding decision is known; import continues."""
-        arrival = self.decode_block(data, source)
-        if not isinstance(arrival, ReceivedBlock):
-            return arrival
-        if arrival.key not in self._watched and not self._under_way.has_room(arrival):
-            return Ignored("too many blocks are being checked")
-        return await asyncio.shield(self._take(arrival).judged)
+        received = self.decode_block(data, source)
+        if not isinstance(received, ReceivedBlock):
+            return received
+        return await self._intake.process_gossip(received)
 
     async def import_block(self, data: bytes, source: str = "") -> ValidationOutcome:
         """Decode and import a requested block, and return the outcome."""
-        arrival = self.decode_block(data, source)
-        if not isinstance(arrival, ReceivedBlock):
-            return arrival
-        return await self.import_received(arrival)
+        received = self.decode_block(data, source)
+        if not isinstance(received, ReceivedBlock):
+            return received
+        return await self.import_received(received)
 
-    async def import_received(self, arrival: ReceivedBlock) -> ValidationOutcome:
+    async def import_received(self, received: ReceivedBlock) -> ValidationOutcome:
         """Import a requested block that is already decoded, and return the outcome."""
-        return await asyncio.shield(self._take(arrival).done)
+        return await self._intake.import_requested(received)
 
-    async def import_segment(self, ancestors: Sequence[ReceivedBlock]) -> int:
+    async def import_segment(self, segment: Sequence[ReceivedBlock]) -> int:
         """Import consecutive blocks and update the head once.
 
         Returns
@@ -322,15 +317,14 @@ class ConsensusChain:
         async with self.lock:
             if self._stopped:
                 return 0
-            done = await self.importer.run_line(ancestors, self.clock.milliseconds())
-            for arrival, known in zip(ancestors, done, strict=False):
-                for listener in self.listeners:
-                    listener.forwardable(arrival.block)
-                self._imported(arrival.block, known, arrival.input)
+            done = await self.importer.run_segment(segment, self.clock.milliseconds())
+            for received, known in zip(segment, done, strict=False):
+                self.notify_forwardable(received.block)
+                self._imported(received.block, known, received.input)
             if done:
                 await self.update_head()
             for known in done:
-                self._wake(known)
+                self._intake.on_imported(known)
         return len(done)
 
     def batch_verifier(self) -> BatchVerifier:
@@ -346,190 +340,52 @@ class ConsensusChain:
             return Rejected(type(error).__name__, str(error), False)
         return ReceivedBlock(block, block.root(self.rules.genesis_root), sent.block, sent.input, source)
 
-    def _take(self, arrival: ReceivedBlock) -> _Watched:
-        watched = self._watched.get(arrival.key)
-        if watched is None:
-            loop = asyncio.get_running_loop()
-            watched = self._watched[arrival.key] = _Watched(loop.create_future(), loop.create_future())
-            self._begin(arrival)
-        return watched
-
-    def _begin(self, arrival: ReceivedBlock) -> None:
-        self._under_way.begin(arrival)
-        self.spawn(self._process(arrival))
-
-    async def _process(self, arrival: ReceivedBlock) -> None:
-        finding: ValidationOutcome = Ignored("it failed")
-        try:
-            async with self._checks:
-                found = await self._examine(arrival)
-            if found is None:
-                return
-            finding = found
-            if isinstance(finding, Accepted):
-                self._judged(arrival, finding)
-                async with self.lock:
-                    finding = await self._import(arrival)
-        except asyncio.CancelledError:
-            finding = Ignored("the chain has been stopped")
-            raise
-        finally:
-            self._under_way.end(arrival)
-            if not self._queue_has(arrival):
-                self._conclude(arrival, finding)
-
-    def _queue_has(self, arrival: ReceivedBlock) -> bool:
-        return self._queue.waits(arrival)
-
-    async def _examine(self, arrival: ReceivedBlock) -> ValidationOutcome | None:
-        """Run the checks before forwarding. Return `None` if the block was queued for later."""
-        root, parent = arrival.root, arrival.block.header.parent_root
-        if root in self.tree:
-            return AlreadyKnown()
-        if arrival.block.header.slot <= self._final_slot:
-            return (
-                AlreadyKnown() if self.store.block(root) is not None else Ignored("older than what is final")
-            )
-        for bad in (root, parent):
-            if (reason := self._invalid.get(bad)) is not None:
-                self._remember(root, reason)
-                return Rejected("InvalidAncestor", reason, True)
-        finding = await self.importer.check(arrival, self.clock.milliseconds())
-        if isinstance(finding, Postponed):
-            if finding.kind == "ParentMissing" and parent in self.tree:
-                return await self._examine(arrival)  # it has come meanwhile
-            return self._wait(arrival, finding)
-        if isinstance(finding, Rejected):
-            return self._reject(arrival, finding)
+    def notify_forwardable(self, block: Block) -> None:
+        """Notify the listeners of a block that has passed the checks before forwarding."""
         for listener in self.listeners:
-            listener.forwardable(arrival.block)
-        key = (arrival.block.header.proposer, arrival.block.header.slot)
-        seen = self._seen.setdefault(key, set())
-        if root not in seen and arrival.source:
-            most = COPIES_TAKEN if self._asked(root) else COPIES_FORWARDED
-            if len(seen) >= most:
-                return Ignored(f"block {len(seen) + 1} of 0x{key[0].hex()} for slot {key[1]}")
-        seen.add(root)
-        while len(self._seen) > INVALID_MAX:
-            self._seen.popitem(last=False)
-        return finding
-
-    def _asked(self, root: Hash32) -> bool:
-        """Tell whether other blocks wait for this one."""
-        return self._queue.has_children(root)
-
-    def _wait(self, arrival: ReceivedBlock, finding: Postponed) -> ValidationOutcome | None:
-        missing = {
-            "ParentMissing": Missing.PARENT,
-            "InputMissing": Missing.INPUT,
-            "SnapshotMissing": Missing.SNAPSHOT,
-        }.get(finding.kind, Missing.SLOT)
-        if (
-            missing is Missing.SLOT
-            and arrival.block.header.slot > self.slot + self.rules.parameters.epoch_slots
-        ):
-            return Ignored("too far in the future")
-        for gone in self._queue.add(arrival, missing, self._now()):
-            if gone is arrival:
-                return Ignored("too many blocks wait")
-            self._conclude(gone, Ignored("too many blocks wait"))
-        if missing is Missing.PARENT:
-            self.request_missing_block(self._queue.ancestor(arrival.block.header.parent_root), arrival.source)
-        elif missing is Missing.INPUT:
-            self.request_missing_block(arrival.root, arrival.source)
-        return None
-
-    def _reject(self, arrival: ReceivedBlock, finding: Rejected) -> Rejected:
-        _log.warning(
-            "block_rejected",
-            block=arrival.root.hex(),
-            slot=arrival.block.header.slot,
-            proposer="0x" + arrival.block.header.proposer.hex(),
-            source=arrival.source,
-            kind=finding.kind,
-            reason=finding.message,
-        )
-        if finding.remember:
-            self._remember(arrival.root, f"{finding.kind}: {finding.message}")
-        return finding
-
-    def _remember(self, root: Hash32, reason: str) -> None:
-        """Cache a root as invalid and reject its queued copies and descendants."""
-        self._invalid[root] = reason
-        while len(self._invalid) > INVALID_MAX:
-            self._invalid.popitem(last=False)
-        for arrival in [*self._queue.copies(root), *self._queue.descendants(root)]:
-            self._conclude(arrival, Rejected("InvalidAncestor", reason, True))
-
-    def _judged(self, arrival: ReceivedBlock, finding: ValidationOutcome) -> None:
-        watched = self._watched.get(arrival.key)
-        if watched is not None and not watched.judged.done():
-            watched.judged.set_result(finding)
-
-    def _conclude(self, arrival: ReceivedBlock, finding: ValidationOutcome) -> None:
-        self._judged(arrival, finding)
-        watched = self._watched.pop(arrival.key, None)
-        if watched is not None and not watched.done.done():
-            watched.done.set_result(finding)
-
-    # ------------------------------------------------------------ import
-
-    async def _import(self, arrival: ReceivedBlock) -> ValidationOutcome:
-        if arrival.root in self.tree:
-            return AlreadyKnown()
-        try:
-            known = await self.importer.run(arrival)
-        except InvalidBlock as error:
-            return self._reject(arrival, Rejected(type(error).__name__, str(error), error.remember))
-        except NotYet as error:
-            return Ignored(str(error))
-        await self.adopt(arrival.block, known, arrival.input)
-        return Accepted()
+            listener.forwardable(block)
 
     async def adopt(self, block: Block, known: KnownBlock, input: bytes | None) -> None:
         """Announce a stored block, update the head and resume its children. The caller must hold `lock`."""
         self._imported(block, known, input)
         await self.update_head()
-        self._wake(known)
+        self._intake.on_imported(known)
 
     def _imported(self, block: Block, known: KnownBlock, input: bytes | None) -> None:
         for listener in self.listeners:
             listener.imported(block, known)
         self.checker.submit(known.root, known.node.slot, block.certificate, input)
 
-    def _wake(self, known: KnownBlock) -> None:
-        """Resolve the queued copies of an imported block and resume its queued children."""
-        for copy in self._queue.copies(known.root):
-            self._conclude(copy, AlreadyKnown())
-        for child in self._queue.children(known.root):
-            self._begin(child)
+    # ------------------------------------------------------------ head and finality
 
     async def update_head(self) -> None:
         """Advance finality and run fork choice. The caller must hold `lock`."""
         await self.finalise()
-        self._followed_epoch = epoch_of(self.rules.parameters, self.slot)
-        root = choose_head(self.tree.nodes, self.tree.final, self._followed_epoch, self.refuted, self.suspect)
+        self._fork_choice_epoch = epoch_of(self.rules.parameters, self.slot)
+        root = choose_head(
+            self.tree.nodes, self.tree.final, self._fork_choice_epoch, self.refuted, self.suspect
+        )
         new, old = self.tree.get(root), self.head
         assert new is not None
         # Switch even if the head is unchanged. The execution chain follows a block as soon as it stores it,
         # even a refuted block that the node must not build on.
         await self.execution.switch_to(new.payload_hash)
         if root == old.root:
-            self._tell_finality()
+            self._publish_finality()
             return
-        depth = self._depth(old, new)
+        depth = self._reorg_depth(old, new)
         self.head = new
         if depth:
             _log.info("chain_reorganised", depth=depth, head=root.hex(), slot=new.node.slot)
         self.events.heads.publish(
             NewHead(root, new.node.slot, new.node.height, Hash32(new.payload_hash), depth)
         )
-        self._tell_finality()
+        self._publish_finality()
 
-    def _tell_finality(self) -> None:
+    def _publish_finality(self) -> None:
         found = NewFinality(max(self.head.node.justified, self.tree.final), self.tree.final)
-        if found != self._told:
-            self._told = found
+        if found != self._published_finality:
+            self._published_finality = found
             self.events.finality.publish(found)
 
     async def finalise(self) -> None:
@@ -537,82 +393,69 @@ class ConsensusChain:
         final = final_checkpoint(self.tree.nodes, self.tree.final)
         if final == self.tree.final:
             return
-        became = [node.root for node in ancestors(self.tree.nodes, final.root)]
+        finalised = [node.root for node in ancestors(self.tree.nodes, final.root)]
         known = self.tree.get(final.root)
         assert known is not None
         dropped = self.tree.dropped_by(final)
-        await self.importer.thread(self.store.finalise, final, became, dropped)
+        await self.importer.thread(self.store.finalise, final, finalised, dropped)
         window = self.rules.parameters.window_epochs * self.rules.parameters.epoch_slots
         await self.importer.thread(self.store.forget_verdicts, known.node.slot - window)
         self.tree.finalise(final)
         self.checker.forget(dropped)
         self.refuted &= set(self.tree.nodes) - {final.root}
         self.suspect &= set(self.tree.nodes) - {final.root}
-        for arrival in self._queue.expire(self._now(), known.node.slot):
-            self._conclude(arrival, Ignored("older than what is final"))
+        self._intake.on_finalised()
         for listener in self.listeners:
             listener.finalised(known)
         _log.info("finalised", epoch=final.epoch, root=final.root.hex(), slot=known.node.slot)
 
-    def _depth(self, old: KnownBlock, new: KnownBlock) -> int:
-        line_of_new = {node.root for node in ancestors(self.tree.nodes, new.root)}
+    def _reorg_depth(self, old: KnownBlock, new: KnownBlock) -> int:
+        canonical = {node.root for node in ancestors(self.tree.nodes, new.root)}
         depth = 0
         for node in ancestors(self.tree.nodes, old.root):
-            if node.root in line_of_new:
+            if node.root in canonical:
                 break
             depth += 1
         return depth
 
     # ------------------------------------------------------------ certificates
 
-    def _may_be_left(self, root: Hash32) -> bool:
+    def _is_revertible(self, root: Hash32) -> bool:
         return root in self.tree and root != self.tree.final.root
 
-    def _doubt(self, root: Hash32) -> None:
-        if self._may_be_left(root):
+    def _on_suspect(self, root: Hash32) -> None:
+        if self._is_revertible(root):
             self.suspect.add(root)
-            self._follow_soon()
+            self._schedule_head_update()
 
-    def _settled(self, root: Hash32, state: CheckState) -> None:
-        was_doubted = root in self.suspect
+    def _on_checked(self, root: Hash32, state: CheckState) -> None:
+        was_suspect = root in self.suspect
         self.suspect.discard(root)
-        if state is CheckState.REFUTED and self._may_be_left(root):
+        if state is CheckState.REFUTED and self._is_revertible(root):
             self.refuted.add(root)
             _log.warning("certificate_refuted", block=root.hex())
-            self._follow_soon()
-        elif was_doubted:
-            self._follow_soon()
+            self._schedule_head_update()
+        elif was_suspect:
+            self._schedule_head_update()
         for listener in self.listeners:
             listener.certificate_checked(root, state)
 
-    def _follow_soon(self) -> None:
+    def _schedule_head_update(self) -> None:
         if not self._stopped:
-            self.spawn(self._refollow())
+            self.spawn(self._lock_and_update_head())
 
-    async def _refollow(self) -> None:
+    async def _lock_and_update_head(self) -> None:
         async with self.lock:
             await self.update_head()
 
     # ------------------------------------------------------------ time
-
-    @property
-    def _final_slot(self) -> int:
-        known = self.tree.get(self.tree.final.root)
-        return known.node.slot if known else 0
 
     async def _tick(self) -> None:
         slot = self.slot
         while True:
             slot = max(slot + 1, self.slot)
             await self.clock.wait_for(slot)
-            for arrival in self._queue.due(slot):
-                self._begin(arrival)
-            for arrival in self._queue.expire(self._now(), self._final_slot):
-                self._conclude(arrival, Ignored("it waited too long"))
-            if epoch_of(self.rules.parameters, slot) != self._followed_epoch:
+            self._intake.on_slot(slot)
+            if epoch_of(self.rules.parameters, slot) != self._fork_choice_epoch:
                 # Another branch's justification may now be old enough to change the head (protocol 4.7).
-                self._follow_soon()
-
-    @staticmethod
-    def _now() -> float:
-        return asyncio.get_running_loop().time()
+                self._schedule_head_update()

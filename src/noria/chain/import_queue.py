@@ -25,6 +25,11 @@ COPIES_MAX: Final = 3
 PER_SOURCE_MAX: Final = 128
 WAIT_SECONDS: Final = 60.0
 
+IN_FLIGHT_BLOCKS_MAX: Final = 256
+IN_FLIGHT_BYTES_MAX: Final = 64 << 20
+IN_FLIGHT_SHARE: Final = 4
+"""Each sender may use 1/IN_FLIGHT_SHARE of both in-flight limits."""
+
 
 class Missing(Enum):
     """The dependency that a queued block waits for."""
@@ -69,10 +74,10 @@ class ReceivedBlock:
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class _Queued:
     """A queued block, its missing dependency and the time at which it was queued."""
 
-    arrival: ReceivedBlock
+    received: ReceivedBlock
     missing: Missing
     since: float
 
@@ -81,7 +86,7 @@ class ImportQueue:
     """Blocks that cannot be validated yet, oldest first."""
 
     def __init__(self) -> None:
-        self._waiting: OrderedDict[Hash32, Waiting] = OrderedDict()
+        self._waiting: OrderedDict[Hash32, _Queued] = OrderedDict()
         self._by_root: dict[Hash32, set[Hash32]] = {}
         self._children: dict[Hash32, set[Hash32]] = {}
         self._sources: dict[str, int] = {}
@@ -100,9 +105,9 @@ class ImportQueue:
         """Return whether any copy of a block is queued."""
         return root in self._by_root
 
-    def waits(self, arrival: ReceivedBlock) -> bool:
+    def waits(self, received: ReceivedBlock) -> bool:
         """Return whether this exact copy is queued."""
-        return arrival.key in self._waiting
+        return received.key in self._waiting
 
     def has_children(self, root: Hash32) -> bool:
         """Return whether a child of the block is queued."""
@@ -113,23 +118,23 @@ class ImportQueue:
         seen: set[Hash32] = set()
         while (keys := self._by_root.get(root)) and root not in seen:
             seen.add(root)
-            root = self._waiting[next(iter(keys))].arrival.block.header.parent_root
+            root = self._waiting[next(iter(keys))].received.block.header.parent_root
         return root
 
-    def add(self, arrival: ReceivedBlock, missing: Missing, now: float) -> list[ReceivedBlock]:
+    def add(self, received: ReceivedBlock, missing: Missing, now: float) -> list[ReceivedBlock]:
         """Queue a block. Return the blocks dropped to stay within the limits, possibly including this one."""
-        key = arrival.key
+        key = received.key
         if key in self._waiting:
             return []
-        if len(self._by_root.get(arrival.root, ())) >= COPIES_MAX:
-            return [arrival]
-        if arrival.source and self._sources.get(arrival.source, 0) >= PER_SOURCE_MAX:
-            return [arrival]
-        self._waiting[key] = Waiting(arrival, missing, now)
-        self._by_root.setdefault(arrival.root, set()).add(key)
-        self._children.setdefault(arrival.block.header.parent_root, set()).add(key)
-        self._sources[arrival.source] = self._sources.get(arrival.source, 0) + 1
-        self._bytes += arrival.size
+        if len(self._by_root.get(received.root, ())) >= COPIES_MAX:
+            return [received]
+        if received.source and self._sources.get(received.source, 0) >= PER_SOURCE_MAX:
+            return [received]
+        self._waiting[key] = _Queued(received, missing, now)
+        self._by_root.setdefault(received.root, set()).add(key)
+        self._children.setdefault(received.block.header.parent_root, set()).add(key)
+        self._sources[received.source] = self._sources.get(received.source, 0) + 1
+        self._bytes += received.size
         gone = []
         while len(self._waiting) > BLOCKS_MAX or self._bytes > BYTES_MAX:
             gone.append(self._remove(next(iter(self._waiting))))
@@ -143,9 +148,9 @@ class ImportQueue:
         """Remove and return the queued descendants of a block."""
         found, todo = [], [root]
         while todo:
-            for arrival in self.children(todo.pop()):
-                found.append(arrival)
-                todo.append(arrival.root)
+            for received in self.children(todo.pop()):
+                found.append(received)
+                todo.append(received.root)
         return found
 
     def copies(self, root: Hash32) -> list[ReceivedBlock]:
@@ -159,7 +164,7 @@ class ImportQueue:
             for key, waiting in self._waiting.items()
             if waiting.missing is not Missing.PARENT
             and waiting.missing is not Missing.INPUT
-            and waiting.arrival.block.header.slot <= slot
+            and waiting.received.block.header.slot <= slot
         ]
         return [self._remove(key) for key in keys]
 
@@ -168,7 +173,7 @@ class ImportQueue:
         keys = [
             key
             for key, waiting in self._waiting.items()
-            if now - waiting.since > WAIT_SECONDS or waiting.arrival.block.header.slot <= final_slot
+            if now - waiting.since > WAIT_SECONDS or waiting.received.block.header.slot <= final_slot
         ]
         return [self._remove(key) for key in keys]
 
@@ -177,16 +182,64 @@ class ImportQueue:
         return [self._remove(key) for key in list(self._waiting)]
 
     def _remove(self, key: Hash32) -> ReceivedBlock:
-        arrival = self._waiting.pop(key).arrival
-        self._bytes -= arrival.size
-        _discard(self._by_root, arrival.root, key)
-        _discard(self._children, arrival.block.header.parent_root, key)
-        left = self._sources[arrival.source] - 1
+        received = self._waiting.pop(key).received
+        self._bytes -= received.size
+        _discard(self._by_root, received.root, key)
+        _discard(self._children, received.block.header.parent_root, key)
+        left = self._sources[received.source] - 1
         if left:
-            self._sources[arrival.source] = left
+            self._sources[received.source] = left
         else:
-            del self._sources[arrival.source]
-        return arrival
+            del self._sources[received.source]
+        return received
+
+
+class InFlightBlocks:
+    """Counts the blocks that are being validated or await import, in total and per sender.
+
+    Without a limit, a peer could exhaust memory by sending blocks faster than the node validates them, or
+    during a long write.
+    """
+
+    def __init__(self) -> None:
+        self._sources: dict[str, tuple[int, int]] = {}
+        self._count = self._bytes = 0
+
+    def __len__(self) -> int:
+        """Return the number of blocks in flight."""
+        return self._count
+
+    @property
+    def size_bytes(self) -> int:
+        """Total size of the blocks in flight and their inputs."""
+        return self._bytes
+
+    def has_room(self, received: ReceivedBlock) -> bool:
+        """Return whether a block fits the limits. A sender's first block only has to fit the total."""
+        if self._count >= IN_FLIGHT_BLOCKS_MAX or self._bytes + received.size > IN_FLIGHT_BYTES_MAX:
+            return False
+        count, size = self._sources.get(received.source, (0, 0))
+        return not count or (
+            count < IN_FLIGHT_BLOCKS_MAX // IN_FLIGHT_SHARE
+            and size + received.size <= IN_FLIGHT_BYTES_MAX // IN_FLIGHT_SHARE
+        )
+
+    def begin(self, received: ReceivedBlock) -> None:
+        """Start counting a block."""
+        self._add(received, 1)
+
+    def end(self, received: ReceivedBlock) -> None:
+        """Stop counting a block."""
+        self._add(received, -1)
+
+    def _add(self, received: ReceivedBlock, sign: int) -> None:
+        self._count += sign
+        self._bytes += sign * received.size
+        count, size = self._sources.get(received.source, (0, 0))
+        if count + sign:
+            self._sources[received.source] = count + sign, size + sign * received.size
+        else:
+            del self._sources[received.source]
 
 
 def _discard(groups: dict[Hash32, set[Hash32]], name: Hash32, key: Hash32) -> None:

@@ -16,7 +16,6 @@ from noria.chain.block_tree import BlockView, KnownBlock
 from noria.chain.certificates import PENDING, CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.slasher import EvidencePool, Slasher, accused, evidence_id
-from noria.chain.system_call import snapshot_of
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.chain.vote_pool import VotePool
 from noria.consensus.alarms import (
@@ -44,7 +43,7 @@ from noria.consensus.slashing import (
     encode_evidence,
 )
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import Accepted, NotYet, Postponed, Rejected
+from noria.consensus.validity import Accepted, NotYet, Postponed, Rejected, snapshot_of
 from noria.consensus.votes import (
     SignedVote,
     UnknownVoter,
@@ -58,7 +57,7 @@ from noria.primitives.types import Address, BlsSignature, Hash32
 
 ALARMS_MAX: Final = 4096
 """Maximum number of processed alarms kept to detect duplicates."""
-GUILTY_TOLD: Final = 16
+LOGGED_MINERS_MAX: Final = 16
 """Maximum number of accused miners in one log line."""
 
 _log = structlog.get_logger(__name__)
@@ -136,7 +135,7 @@ class OperationPool:
         self.votes, self.evidence = VotePool(), EvidencePool()
         self.publisher: GossipPublisher = NullPublisher()
         self.alarm_signer: tuple[Address, Signer] | None = None
-        self._watch = Slasher(chain.rules.genesis_root)
+        self._slasher = Slasher(chain.rules.genesis_root)
         self._alarm_record = AlarmRecord()
         self._alarms: OrderedDict[tuple[Address, Hash32], None] = OrderedDict()
         chain.listeners.append(self)
@@ -173,9 +172,9 @@ class OperationPool:
             return Postponed(type(error).__name__, str(error))
         if self.votes.has(vote):
             return AlreadyKnown()
-        found = self._watch.vote(AttributedVote(vote.vote, (vote.miner,), vote.signature))
+        found = self._slasher.vote(AttributedVote(vote.vote, (vote.miner,), vote.signature))
         if found:
-            self._accuse(found)
+            self._report_offences(found)
             return Ignored(f"0x{vote.miner.hex()} has voted otherwise")
         self.votes.add(vote, counts=vote.vote == tally.vote)
         return Accepted()
@@ -227,7 +226,7 @@ class OperationPool:
             return Ignored("there is enough evidence about whom it accuses")
         return Accepted()
 
-    def _accuse(self, found: Sequence[Evidence]) -> None:
+    def _report_offences(self, found: Sequence[Evidence]) -> None:
         parameters = self._chain.rules.parameters
         for evidence in found:
             if self.evidence.has(evidence) or not self.evidence.add(parameters, evidence):
@@ -235,7 +234,7 @@ class OperationPool:
             _log.warning(
                 "offence_noticed",
                 kind=type(evidence).__name__,
-                miners=["0x" + miner.hex() for miner in accused(evidence)[:GUILTY_TOLD]],
+                miners=["0x" + miner.hex() for miner in accused(evidence)[:LOGGED_MINERS_MAX]],
                 evidence=evidence_id(evidence).hex(),
             )
             self.publisher.publish_evidence(encode_evidence([evidence]))
@@ -285,7 +284,7 @@ class OperationPool:
             return Ignored("the certificate is right")
         if state is not CheckState.REFUTED:
             self._alarm_record = record_alarm(self._alarm_record, alarm)
-            chain.checker.hurry(alarm.block_root)
+            chain.checker.prioritise(alarm.block_root)
         return Accepted()
 
     @property
@@ -295,7 +294,7 @@ class OperationPool:
     def _is_pending(self, root: Hash32) -> bool:
         return self._chain.checker.state(root) in PENDING
 
-    def _warn(self, root: Hash32) -> None:
+    def _raise_alarm(self, root: Hash32) -> None:
         if self.alarm_signer is None:
             return
         miner, key = self.alarm_signer
@@ -310,9 +309,9 @@ class OperationPool:
 
     def forwardable(self, block: Block) -> None:
         """Check whether the proposer has signed another block for the same slot."""
-        evidence = self._watch.proposal(block.signed_header)
+        evidence = self._slasher.proposal(block.signed_header)
         if evidence is not None:
-            self._accuse([evidence])
+            self._report_offences([evidence])
 
     def imported(self, block: Block, known: KnownBlock) -> None:
         """Check the block's votes against their signers' earlier votes."""
@@ -323,12 +322,12 @@ class OperationPool:
             tally = tally_for(known.state.finality, aggregate.vote)
             signers = voters(snapshot_of(view, tally.voting_epoch), aggregate)
             vote = AttributedVote(aggregate.vote, tuple(sorted(signers)), aggregate.signature)
-            self._accuse(self._watch.vote(vote))
+            self._report_offences(self._slasher.vote(vote))
 
     def certificate_checked(self, root: Hash32, state: CheckState) -> None:
         """Raise an alarm for a refuted certificate, or record the signers of false alarms."""
         if state is CheckState.REFUTED:
-            self._warn(root)
+            self._raise_alarm(root)
         is_right = state is CheckState.RIGHT
         self._alarm_record, wrong = record_check(
             self._chain.rules.parameters, self._alarm_record, root, is_right=is_right, epoch=self._epoch

@@ -146,7 +146,7 @@ async def _restore(chain: ConsensusChain) -> None:
         lost = True
     if lost:
         _log.warning("engine_behind", final_epoch=checkpoint.epoch if checkpoint else 0)
-        store.begin_again(checkpoint)
+        store.rewind_finality(checkpoint)
     if checkpoint is not None:
         stored = store.block(checkpoint.root)
         assert stored is not None

@@ -34,7 +34,7 @@ PROPOSALS_MAX: Final = 8192
 VOTERS_MAX: Final = 4096
 VOTES_PER_VOTER: Final = 128
 POOL_MAX: Final = 256
-EACH_MAX: Final = 4
+PER_MINER_MAX: Final = 4
 """Pieces of evidence kept per miner, so that a repeat offender cannot crowd out evidence against others."""
 
 
@@ -61,8 +61,7 @@ class Slasher:
         return ProposalEvidence(first, header) if double_proposal(self._genesis_root, first, header) else None
 
     def vote(self, vote: AttributedVote) -> list[VoteEvidence]:
-        """Record a single or aggregated vote. Return evidence for each earlier vote that it conflicts with.
-        """
+        """Record a single or aggregated vote. Return evidence for each conflicting earlier vote."""
         found: dict[AttributedVote, VoteEvidence] = {}
         target = vote.vote.target.epoch
         for signer in vote.signers:
@@ -114,11 +113,11 @@ class EvidencePool:
         """
         piece = _piece(parameters, evidence)
         miners = set(piece.accused)
-        if not miners or any(self._about[miner] < EACH_MAX for miner in miners):
+        if not miners or any(self._about[miner] < PER_MINER_MAX for miner in miners):
             return True
         return any(
             other.epoch > piece.epoch
-            and all(self._about[miner] + (miner in miners) > EACH_MAX for miner in other.accused)
+            and all(self._about[miner] + (miner in miners) > PER_MINER_MAX for miner in other.accused)
             for other in self._pool.values()
         )
 
@@ -130,7 +129,7 @@ class EvidencePool:
         piece = _piece(parameters, evidence)
         self._pool[key] = piece
         self._about.update(piece.accused)
-        while (spare := self._spare(EACH_MAX)) is not None:
+        while (spare := self._spare(PER_MINER_MAX)) is not None:
             self._remove(spare)
         while len(self._pool) > POOL_MAX:
             self._remove(self._spare(1) or next(iter(self._pool)))

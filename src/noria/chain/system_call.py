@@ -10,7 +10,7 @@ from noria.consensus.bitfield import bits_of, positions_of
 from noria.consensus.finality import FinalityState, count_vote, enter_epoch, tally_for
 from noria.consensus.lottery import prev_randao
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import BlockState, ChainRules, SnapshotMissing
+from noria.consensus.validity import BlockState, ChainRules, snapshot_of
 from noria.consensus.votes import AggregatedVote
 from noria.consensus.weight import Snapshot, snapshot_root
 from noria.execution.block_start import Ballot, SlotStart
@@ -75,7 +75,7 @@ def slot_start(
     parameters = rules.parameters
     epoch, before = epoch_of(parameters, slot), epoch_of(parameters, parent.block.slot)
     first = parent.block.height == 0
-    roots, members, sleepers = [], [], 0
+    roots, members, inactive = [], [], 0
     if first or epoch > before:
         start = max(epoch - 1, 0) if first else max(before + 2, epoch - 1)
         roots = [
@@ -87,31 +87,23 @@ def slot_start(
         for number in range(max(before + 1, epoch - 1), epoch + 1):
             rows = snapshot_of(parent, voting[number]).rows
             members.append(parent.state.contracts.index_bits(row.miner for row in rows))
-        sleepers = parent.state.contracts.newly_inactive
+        inactive = parent.state.contracts.newly_inactive
     return SlotStart(
         prev_randao=prev_randao(parent.block.payload.prev_randao, vrf_proof),
         vrf_proof=vrf_proof,
         snapshot_roots=tuple(roots),
         members=tuple(members),
-        newly_inactive=sleepers,
+        newly_inactive=inactive,
         votes=_ballots(parent, votes, finality),
         guilty=tuple(guilty),
     )
 
 
-def positions_in(snapshot: Snapshot, contracts_miners: ContractView, indices: int) -> int:
+def positions_in(snapshot: Snapshot, state: ContractView, indices: int) -> int:
     """Convert a bitfield of registry indices to a bitfield of snapshot rows."""
-    by_index = {found.index: address for address, found in contracts_miners.contracts.miners.items()}
+    by_index = {found.index: address for address, found in state.contracts.miners.items()}
     rows = (snapshot.position(by_index[index]) for index in positions_of(indices) if index in by_index)
     return bits_of(row for row in rows if row is not None)
-
-
-def snapshot_of(parent: Parent, epoch: int) -> Snapshot:
-    """Return an epoch's snapshot; raise `SnapshotMissing` where it is not there."""
-    snapshot = parent.snapshot(epoch)
-    if snapshot is None:
-        raise SnapshotMissing(f"the snapshot of epoch {epoch} has not been computed")
-    return snapshot
 
 
 def _ballots(parent: Parent, votes: Sequence[AggregatedVote], finality: FinalityState) -> tuple[Ballot, ...]:

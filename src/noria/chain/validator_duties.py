@@ -19,7 +19,7 @@ from noria.chain.certificates import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool, Signer
 from noria.chain.slashing_protection import SlashingProtection, SlashingProtectionError
-from noria.chain.system_call import finality_with, slot_start, snapshot_of
+from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
 from noria.consensus.blocks import Block, encode_block, make_block, signed
 from noria.consensus.certificate import Certificate, CertificateError, named_receipt
@@ -30,7 +30,7 @@ from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slashing import Evidence
 from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.state import MinerRecord
-from noria.consensus.validity import BlockState, NotYet
+from noria.consensus.validity import BlockState, NotYet, snapshot_of
 from noria.consensus.votes import AggregatedVote, SignedVote, encode_signed_vote, vote_message
 from noria.consensus.voting import (
     Abstain,
@@ -48,8 +48,8 @@ from noria.primitives.types import Address, BlsSignature, Hash32
 
 BUILD_SHARE: Final = 0.3
 """Fraction of a slot during which the miner adds transactions to its block."""
-NOT_LEVEL: Final = "what was voted for before is not known until this node has what its peers have"
-COMING_EPOCHS: Final = 2
+NOT_SYNCED: Final = "what was voted for before is not known until this node has what its peers have"
+BRANCH_WAIT_EPOCHS: Final = 2
 """Epochs that a miner with a new signing record waits for other branches if justification has stalled."""
 _NO_SIGNATURE: Final = BlsSignature(bytes(96))
 
@@ -131,15 +131,15 @@ class ValidatorDuties:
         operations: OperationPool,
         address: Address,
         key: Signer,
-        journal: SlashingProtection,
+        protection: SlashingProtection,
         *,
         work: WorkArchive | None = None,
         fee_recipient: Address | None = None,
         extra_data: bytes = b"",
-        is_level: Callable[[], bool] = lambda: True,
+        is_synced: Callable[[], bool] = lambda: True,
     ) -> None:
-        self._chain, self._operations, self._is_level = chain, operations, is_level
-        self._address, self._key, self._journal, self._work = address, key, journal, work
+        self._chain, self._operations, self._is_synced = chain, operations, is_synced
+        self._address, self._key, self._protection, self._work = address, key, protection, work
         self._fee_recipient = fee_recipient or address
         self._extra_data = extra_data
         self._decided_epoch = 0
@@ -148,7 +148,7 @@ class ValidatorDuties:
         self._reason = ""
         self._running = self._is_warned = False
         operations.alarm_signer = (address, key)
-        chain.listeners.append(_Settled(self))
+        chain.listeners.append(_VoteRetry(self))
 
     @property
     def status(self) -> MinerStatus:
@@ -184,11 +184,11 @@ class ValidatorDuties:
         chain, parameters = self._chain, self._chain.rules.parameters
         epoch = epoch_of(parameters, slot)
         head = chain.head
-        if epoch <= self._decided_epoch or head.node.slot > slot or epoch < self._journal.first_vote_epoch:
+        if epoch <= self._decided_epoch or head.node.slot > slot or epoch < self._protection.first_vote_epoch:
             return None
         tally = due_tally(parameters, head.root, head.node.slot, head.state.finality, epoch)
         if tally is not None and self._may_surround(tally):
-            self._reason = NOT_LEVEL
+            self._reason = NOT_SYNCED
             return None
         voter = False
         if tally is not None:
@@ -217,7 +217,7 @@ class ValidatorDuties:
         message = vote_message(chain.rules.genesis_root, decision.vote)
         signature = await chain.importer.thread(self._key.sign, message)
         vote = SignedVote(decision.vote, self._address, signature)
-        await chain.importer.thread(self._journal.vote, vote)
+        await chain.importer.thread(self._protection.vote, vote)
         self._decided_epoch = epoch
         self._votes += 1
         self._reason = ""
@@ -229,18 +229,18 @@ class ValidatorDuties:
 
         Branches other than the longest take some time to arrive.
         """
-        journal = self._journal
-        first = journal.first_vote_epoch
-        if not journal.is_new or tally.source.epoch >= latest_source(first):
+        protection = self._protection
+        first = protection.first_vote_epoch
+        if not protection.is_new or tally.source.epoch >= latest_source(first):
             return False
-        return tally.target.epoch < first + COMING_EPOCHS or not self._is_level()
+        return tally.target.epoch < first + BRANCH_WAIT_EPOCHS or not self._is_synced()
 
     def _record(self) -> SigningRecord:
         """Return the signing record or, before a new record's first vote, a conservative estimate."""
-        journal, tree = self._journal, self._chain.tree
-        if not journal.is_new:
-            return journal.record
-        return without_record(tree.nodes, tree.final, journal.first_vote_epoch)
+        protection, tree = self._protection, self._chain.tree
+        if not protection.is_new:
+            return protection.record
+        return without_record(tree.nodes, tree.final, protection.first_vote_epoch)
 
     async def _send_vote(self, vote: SignedVote) -> None:
         await self._operations.import_vote(vote)
@@ -248,7 +248,7 @@ class ValidatorDuties:
 
     async def _repeat_last_vote(self) -> None:
         """Resend the last vote, which a crash may have left unsent. An identical vote is not slashable."""
-        last = self._journal.last_vote
+        last = self._protection.last_vote
         if last is None:
             return
         self._decided_epoch = last.vote.target.epoch
@@ -258,9 +258,9 @@ class ValidatorDuties:
     def _may_vote(self, view: BlockView, voting_epoch: int, epoch: int) -> bool:
         record = view.state.miner(self._address)
         in_set = snapshot_of(view, voting_epoch).position(self._address) is not None
-        return record is not None and self._is_own(record) and in_set and not record.jailed(epoch)
+        return record is not None and self._has_registered_key(record) and in_set and not record.jailed(epoch)
 
-    def _is_own(self, record: MinerRecord) -> bool:
+    def _has_registered_key(self, record: MinerRecord) -> bool:
         """Return whether the miner is registered with this key. Log the first mismatch."""
         if record.bls_key == self._key.public_key:
             return True
@@ -285,7 +285,7 @@ class ValidatorDuties:
             # If a write failed after the engine's commit, the execution chain is ahead. This resets it.
             await chain.update_head()
             head = chain.head
-            if head.node.slot >= slot or slot <= self._journal.record.proposed_slot:
+            if head.node.slot >= slot or slot <= self._protection.record.proposed_slot:
                 return None
             view = chain.tree.view(head.root)
             assert view is not None
@@ -319,14 +319,14 @@ class ValidatorDuties:
             self._lose(plan.slot, "the head has changed")
             return None
         try:
-            await chain.importer.thread(self._journal.propose, plan.slot)
+            await chain.importer.thread(self._protection.propose, plan.slot)
         except WouldBeSlashable as error:
             self._lose(plan.slot, str(error))
             return None
         block, state = await chain.importer.thread(self._signed, plan, built.rlp())
         await chain.execution.store(built)
         body = BlockBody(encode_block(block), plan.input)
-        known = await chain.importer.keep(block, state, body, durable=True)
+        known = await chain.importer.store_block(block, state, body, durable=True)
         self._operations.forwardable(block)
         await chain.adopt(block, known, plan.input)
         self._blocks += 1
@@ -340,7 +340,7 @@ class ValidatorDuties:
         epoch = epoch_of(parameters, slot)
         snapshot = snapshot_of(view, epoch)
         row, record = snapshot.row(self._address), view.state.miner(self._address)
-        if record is None or not self._is_own(record) or row is None or record.jailed(epoch):
+        if record is None or not self._has_registered_key(record) or row is None or record.jailed(epoch):
             return None
         eta = eta_for(view.block.randomness, epoch)
         proof = self._key.sign(vrf_message(rules.genesis_root, eta, slot))
@@ -416,7 +416,7 @@ class ValidatorDuties:
         _log.warning("slot_lost", slot=slot, reason=reason)
 
 
-class _Settled:
+class _VoteRetry:
     """A chain listener that retries the miner's vote as soon as a certificate check finishes."""
 
     def __init__(self, miner: ValidatorDuties) -> None:

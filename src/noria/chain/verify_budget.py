@@ -15,7 +15,7 @@ from noria.consensus.sampling import CERTAIN, check_chance
 
 HORIZON_SECONDS: Final = 60.0
 """The period over which demand is averaged and unused budget accumulates."""
-SECONDS_PER_FUEL_AT_FIRST: Final = 1e-9
+SECONDS_PER_FUEL_INITIAL: Final = 1e-9
 SECONDS_PER_FUEL_MAX: Final = 30e-9
 """The cost of the slowest known program under the calibrated instruction prices."""
 _LEARNING: Final = 0.2
@@ -37,7 +37,7 @@ class VerifyBudget:
     def __init__(self, parameters: ChainParameters, draw: Callable[[], float], now: float) -> None:
         self._parameters, self._draw = parameters, draw
         share = self._share = parameters.verify_share_percent / WHOLE_PERCENT
-        self._seconds_per_fuel = SECONDS_PER_FUEL_AT_FIRST
+        self._seconds_per_fuel = SECONDS_PER_FUEL_INITIAL
         self._demand = 0.0
         self._demand_at = now
         self._saved = share * HORIZON_SECONDS

@@ -114,9 +114,9 @@ class WorkArchive:
                 unit.program,
                 unit.input_id,
                 integer_to_bytes(unit.fuel_limit),
-                [integer_to_bytes(number) for piece in own for number in piece],
+                [integer_to_bytes(number) for piece in entry for number in piece],
             ]
-            for unit, own in zip(units, pieces, strict=True)
+            for unit, entry in zip(units, pieces, strict=True)
         ]
         self._write(self._path(root), [rlp.encode([batch.encode(), fields])])
 
@@ -143,13 +143,13 @@ class WorkArchive:
         BatchMissing, BatchDamaged, ArchivedInputMissing
             If the receipt or its input is unavailable.
         """
-        own = self._batch(batch_root)
-        proof = own.batch.proof_at_weight(weight_offset)
-        place = proof.receipt.index - own.batch.commitment.first_index
-        unit = own.units[place]
+        entry = self._batch(batch_root)
+        proof = entry.batch.proof_at_weight(weight_offset)
+        position = proof.receipt.index - entry.batch.commitment.first_index
+        unit = entry.units[position]
         return (
             Certificate(proof, unit.program, unit.input_id, unit.fuel_limit),
-            self._input(batch_root, unit, own.pieces[place]),
+            self._input(batch_root, unit, entry.pieces[position]),
         )
 
     def _batch(self, root: Hash32) -> ArchivedBatch:
@@ -199,24 +199,24 @@ class WorkArchive:
         self, root: Hash32, inputs: Iterable[Sequence[bytes]]
     ) -> list[tuple[tuple[int, int], ...]]:
         """Write the deduplicated input parts and return the byte ranges of each input."""
-        places: OrderedDict[Hash32, tuple[int, int]] = OrderedDict()
+        ranges: OrderedDict[Hash32, tuple[int, int]] = OrderedDict()
         found: list[tuple[tuple[int, int], ...]] = []
 
         def parts() -> Iterator[bytes]:
             end = 0
-            for own in inputs:
+            for entry in inputs:
                 pieces = []
-                for part in own:
+                for part in entry:
                     name = blake3(part)
-                    if name not in places:
-                        places[name] = (end, end + len(part))
+                    if name not in ranges:
+                        ranges[name] = (end, end + len(part))
                         end += len(part)
-                        if len(places) > _PARTS_SHARED:
-                            places.popitem(last=False)
+                        if len(ranges) > _PARTS_SHARED:
+                            ranges.popitem(last=False)
                         yield part
                     else:
-                        places.move_to_end(name)
-                    pieces.append(places[name])
+                        ranges.move_to_end(name)
+                    pieces.append(ranges[name])
                 found.append(tuple(pieces))
 
         self._write(self._inputs_path(root), parts())

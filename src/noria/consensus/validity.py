@@ -292,6 +292,13 @@ def check_before_forwarding(
 
 
 def check_contents(rules: ChainRules, block: Block, parent: ParentView) -> BlockState:
+    """Run `check_votes_and_evidence` and return only the state (protocol 4.6)."""
+    return check_votes_and_evidence(rules, block, parent)[0]
+
+
+def check_votes_and_evidence(
+    rules: ChainRules, block: Block, parent: ParentView
+) -> tuple[BlockState, tuple[Address, ...]]:
     """Check the votes and evidence of a block that has passed `check_before_forwarding` (protocol 4.6).
 
     Returns
@@ -307,9 +314,9 @@ def check_contents(rules: ChainRules, block: Block, parent: ParentView) -> Block
         A subclass that names the failed check.
     """
     finality = check_votes(rules, block, parent)
-    check_all_evidence(rules, block, parent)
+    guilty = check_all_evidence(rules, block, parent)
     header = block.header
-    return BlockState(
+    state = BlockState(
         root=block.root(rules.genesis_root),
         slot=header.slot,
         height=parent.block.height + 1,
@@ -317,6 +324,7 @@ def check_contents(rules: ChainRules, block: Block, parent: ParentView) -> Block
         randomness=after_block(rules.parameters, parent.block.randomness, header.slot, header.vrf_proof),
         finality=finality,
     )
+    return state, guilty
 
 
 def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> FinalityState:
@@ -332,7 +340,7 @@ def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> Finality
     finality = enter_epoch(parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch)
     for aggregate in block.votes:
         try:
-            voting_set = _snapshot(parent, tally_for(finality, aggregate.vote).voting_epoch)
+            voting_set = snapshot_of(parent, tally_for(finality, aggregate.vote).voting_epoch)
             for miner in voters(voting_set, aggregate):
                 _require_free(parent.state, miner, epoch)
             check_aggregate(rules.scheme, rules.genesis_root, voting_set, aggregate)
@@ -378,14 +386,13 @@ def check_result(certificate: Certificate, *, status: int, output_id: BlobId, fu
     if claimed != found:
         raise CertificateRefuted(
             f"unit {receipt.unit_id.hex()} gave status {status}, output {output_id.hex()}, fuel {fuel}; the"
-            " receipt"
-            f" says {receipt.status:d}, {receipt.output_id.hex()}, {receipt.fuel}"
+            f" receipt says {receipt.status:d}, {receipt.output_id.hex()}, {receipt.fuel}"
         )
 
 
 def _proposer(rules: ChainRules, block: Block, parent: ParentView) -> tuple[SnapshotRow, int]:
     epoch, proposer = epoch_of(rules.parameters, block.header.slot), block.header.proposer
-    snapshot = _snapshot(parent, epoch)
+    snapshot = snapshot_of(parent, epoch)
     row = snapshot.row(proposer)
     if row is None:
         raise UnknownProposer(f"0x{proposer.hex()} has no weight in epoch {epoch}")
@@ -401,7 +408,8 @@ def _require_free(state: StateView, miner: Address, epoch: int) -> None:
         raise VoterInJail(f"0x{miner.hex()} may not vote in epoch {epoch}")
 
 
-def _snapshot(parent: ParentView, epoch: int) -> Snapshot:
+def snapshot_of(parent: ParentView, epoch: int) -> Snapshot:
+    """Return an epoch's snapshot on the parent's chain, or raise `SnapshotMissing` (protocol 4.3)."""
     snapshot = parent.snapshot(epoch)
     if snapshot is None:
         raise SnapshotMissing(f"the snapshot of epoch {epoch} has not been computed")

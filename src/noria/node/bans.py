@@ -18,7 +18,7 @@ _ANOTHER_CHAIN: Final = "compare chain.json with that of the peer: another speci
 _log = structlog.get_logger(__name__)
 
 
-class BanWatch:
+class BanLogger:
     """Logs each ban, with a separate event for a peer on another chain.
 
     Parameters
@@ -44,18 +44,18 @@ class BanWatch:
         while True:
             events = self._transport.events()
             for ban in self._transport.bans():
-                self._tell(ban.peer, ban.reason)
+                self._log_ban(ban.peer, ban.reason)
             try:
                 async for event in events:
                     if event.kind is PeerEventKind.BANNED:
-                        self._tell(event.peer, event.reason)
+                        self._log_ban(event.peer, event.reason)
                     elif event.kind is PeerEventKind.LAGGED:
                         break
             except SubscriptionClosed as closed:
                 if closed.reason == "transport-closed":
                     return
 
-    def _tell(self, peer: PeerId, reason: str) -> None:
+    def _log_ban(self, peer: PeerId, reason: str) -> None:
         kind = "peer_on_another_chain" if reason.startswith(FOREIGN) else "peer_banned"
         left_out = self._lines.take(kind, asyncio.get_running_loop().time())
         if left_out is None:

@@ -21,7 +21,7 @@ from noria.node.logs import LEVELS
 ENVIRONMENT_PREFIX: Final = "NORIA_"
 PASSWORD_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}PASSWORD_FILE"
 """Wallets read this variable too, so it may be set for a node that does not mine."""
-SLIP: Final = 0.75
+TYPO_SIMILARITY: Final = 0.75
 """Similarity (0 to 1) at which a variable counts as a misspelt setting. Other commands' variables score less.
 """
 CONFIG_BYTES_MAX: Final = 1 << 20
@@ -254,7 +254,7 @@ def _check_variables(environment: Mapping[str, str], hints: Mapping[str, Any]) -
         name = variable.removeprefix(ENVIRONMENT_PREFIX).lower()
         if not value or not variable.startswith(ENVIRONMENT_PREFIX):
             continue
-        close = get_close_matches(name, hints, 1, SLIP)
+        close = get_close_matches(name, hints, 1, TYPO_SIMILARITY)
         if close and variable != ENVIRONMENT_PREFIX + close[0].upper():
             raise InvalidConfiguration(
                 f"{variable}: there is no setting {name!r}; did you mean"

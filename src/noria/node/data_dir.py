@@ -44,10 +44,10 @@ def saved_spec(data_dir: Path) -> ChainSpec | None:
             return ChainSpec.load(path, is_stored=True)
         if not data_dir.exists():
             return None
-        strangers = [entry.name for entry in data_dir.iterdir() if not entry.name.startswith(f"{SPEC_FILE}.")]
+        others = [entry.name for entry in data_dir.iterdir() if not entry.name.startswith(f"{SPEC_FILE}.")]
     except OSError as error:
-        raise UnusableDataDirectory(_complaint(data_dir, error)) from error
-    if strangers:
+        raise UnusableDataDirectory(_unusable_message(data_dir, error)) from error
+    if others:
         raise ForeignDataDirectory(
             f"{data_dir} is not empty and holds no {SPEC_FILE}: it is no chain's folder; choose another one"
         )
@@ -81,7 +81,7 @@ def save_spec(data_dir: Path, spec: ChainSpec) -> ChainSpec:
             partial.unlink(missing_ok=True)
         _sync_folder(data_dir)
     except OSError as error:
-        raise UnusableDataDirectory(_complaint(data_dir, error)) from error
+        raise UnusableDataDirectory(_unusable_message(data_dir, error)) from error
     return spec
 
 
@@ -93,5 +93,5 @@ def _sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-def _complaint(data_dir: Path, error: OSError) -> str:
+def _unusable_message(data_dir: Path, error: OSError) -> str:
     return f"data directory {data_dir} cannot be used: {error.strerror or error}; choose another or mend it"

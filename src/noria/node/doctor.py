@@ -161,22 +161,22 @@ def check_port(host: str, port: int) -> CheckResult:
 
 def check_disk(folder: Path) -> CheckResult:
     """Check that the folder, or its nearest existing parent, is writable and has free space."""
-    place = folder.absolute()
-    while not place.exists() and place != place.parent:
-        place = place.parent
-    if not place.is_dir():
-        return CheckResult("disk", "fail", f"{place} is not a folder", "choose another --data-dir")
+    existing = folder.absolute()
+    while not existing.exists() and existing != existing.parent:
+        existing = existing.parent
+    if not existing.is_dir():
+        return CheckResult("disk", "fail", f"{existing} is not a folder", "choose another --data-dir")
     try:
-        with tempfile.NamedTemporaryFile(dir=place, prefix=".noria-doctor-") as probe:
+        with tempfile.NamedTemporaryFile(dir=existing, prefix=".noria-doctor-") as probe:
             probe.write(bytes(4096))
             probe.flush()
             os.fsync(probe.fileno())
     except OSError as error:
         return CheckResult(
-            "disk", "fail", f"{place} cannot be written: {error.strerror}", "choose another --data-dir"
+            "disk", "fail", f"{existing} cannot be written: {error.strerror}", "choose another --data-dir"
         )
-    free = shutil.disk_usage(place).free
-    detail = f"{place}: {_size(free)} free"
+    free = shutil.disk_usage(existing).free
+    detail = f"{existing}: {_size(free)} free"
     if free < DISK_FAIL:
         return CheckResult("disk", "fail", detail, f"free some space: at least {_size(DISK_FAIL)}")
     if free < DISK_WARN:

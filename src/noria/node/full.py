@@ -32,7 +32,7 @@ from noria.network.peer_exchange import PeerExchange
 from noria.network.peers import PeerId
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
-from noria.node.bans import BanWatch
+from noria.node.bans import BanLogger
 from noria.node.bls_keystore import read_keystore, read_password_file
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
@@ -40,7 +40,7 @@ from noria.node.gossip import Gossip
 from noria.node.market import account_key, start_market
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
-from noria.node.peer_heads import REST_SECONDS
+from noria.node.peer_heads import BACKOFF_SECONDS
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.resolving import resolved
 from noria.node.sync import STATUS_SECONDS, Sync
@@ -55,7 +55,7 @@ from noria.work.workers import WorkerPool
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
 """Ban duration for a peer that the operator has blocked."""
 
-PATIENCE_SLOTS: Final = 5
+SYNC_IDLE_SLOTS: Final = 5
 """Slots without a new head after which a starting miner stops waiting for its peers."""
 POLL_SECONDS: Final = 0.1
 
@@ -151,8 +151,8 @@ class FullNode:
         stack.push_async_callback(asyncio.to_thread, engine.close)
         self.execution = ExecutionChain(engine, self.spec, automine=False)
         await stack.enter_async_context(self.execution)
-        await self._join(engine, stack)
-        await self._complete(programs, missing, stack)
+        await self._start_network(engine, stack)
+        await self._share_programs(programs, missing, stack)
 
         cache = compiled_folder()
         pool = await asyncio.to_thread(WorkerPool, config.workers, cache=cache)
@@ -207,7 +207,7 @@ class FullNode:
             takes_jobs=self.market is not None,
         )
 
-    async def _join(self, engine: Engine, stack: AsyncExitStack) -> None:
+    async def _start_network(self, engine: Engine, stack: AsyncExitStack) -> None:
         """Start the transport and connect to peers. Each service registers its own request handlers later."""
         config, parameters = self.config, self.spec.parameters
         genesis = engine.header(engine.genesis_hash)
@@ -231,7 +231,7 @@ class FullNode:
             ),
         )
         stack.push_async_callback(self.transport.close)
-        bans = BanWatch(self.transport)
+        bans = BanLogger(self.transport)
         bans.start()
         stack.push_async_callback(bans.stop)
         self.apply_blocked()
@@ -239,7 +239,7 @@ class FullNode:
         exchange.start()
         stack.push_async_callback(exchange.stop)
 
-    async def _complete(
+    async def _share_programs(
         self, programs: dict[ProgramId, Path], missing: Sequence[ProgramId], stack: AsyncExitStack
     ) -> None:
         """Serve the local pinned programs and fetch the missing ones."""
@@ -293,7 +293,7 @@ class FullNode:
         address = Address(parse_address(config.miner_address))
         # Without a signing record, earlier signatures are unknown, so skip the current slot and epoch.
         new_from = first_unsigned(chain)
-        journal = SlashingProtection(
+        protection = SlashingProtection(
             self.folder.journal, chain.rules.genesis_root, address, new_from=new_from
         )
         recipient = None if config.fee_recipient is None else Address(parse_address(config.fee_recipient))
@@ -302,15 +302,18 @@ class FullNode:
             self.operations,
             address,
             key,
-            journal,
+            protection,
             work=work,
             fee_recipient=recipient,
-            is_level=self._is_level,
+            is_synced=self._is_synced,
         )
 
-    def _is_level(self) -> bool:
+    def _is_synced(self) -> bool:
         """Return whether the node has every peer's head. A node that expects peers needs at least one."""
-        return bool(self.sync.peers or not (self.config.bootstrap or self.config.mdns)) and self.sync.has_all
+        return (
+            bool(self.sync.peers or not (self.config.bootstrap or self.config.mdns))
+            and self.sync.has_all_heads
+        )
 
     def _begin_mining(self, miner: ValidatorDuties, stack: AsyncExitStack) -> None:
         self.miner = miner
@@ -327,22 +330,22 @@ class FullNode:
     async def _mine(self, miner: ValidatorDuties) -> None:
         # Catch up first: blocks on a stale head would be orphaned.
         if self.config.bootstrap:
-            await self._caught_up(PATIENCE_SLOTS * self.chain.rules.parameters.slot_seconds)
+            await self._wait_until_synced(SYNC_IDLE_SLOTS * self.chain.rules.parameters.slot_seconds)
         await miner.run()
 
-    async def _caught_up(self, patience_seconds: float) -> None:
+    async def _wait_until_synced(self, idle_seconds: float) -> None:
         """Wait until no peer is ahead or the head is recent. Give up if the head stops advancing.
 
         If all peers that are ahead are in backoff, wait for one backoff period: they may be the only source.
         """
         loop = asyncio.get_running_loop()
-        height, until, may_rest = -1, 0.0, True
+        height, until, may_extend = -1, 0.0, True
         while not self.sync.peers or self.sync.is_far_behind:
             now = loop.time()
             if self.chain.head.node.height != height:
-                height, until, may_rest = self.chain.head.node.height, now + patience_seconds, True
-            if may_rest and self.sync.is_resting:
-                until, may_rest = now + REST_SECONDS + STATUS_SECONDS + patience_seconds, False
+                height, until, may_extend = self.chain.head.node.height, now + idle_seconds, True
+            if may_extend and self.sync.is_backing_off:
+                until, may_extend = now + BACKOFF_SECONDS + STATUS_SECONDS + idle_seconds, False
             if now >= until:
                 return
             await asyncio.sleep(POLL_SECONDS)

@@ -21,9 +21,9 @@ from noria.primitives.background import BackgroundTasks
 from noria.primitives.line_budget import LineBudget
 from noria.primitives.subscriptions import SubscriptionClosed
 
-HEARD_MAX: Final = 32_768
+RECEIVED_MAX: Final = 32_768
 """Maximum number of received transaction hashes kept, so that the node does not republish them as its own."""
-FORGED: Final = frozenset(
+SENDER_FAULTS: Final = frozenset(
     {"encoding", "signature", "chain-id", "blob-unsupported", "type-unsupported", "oversized"}
 )
 """Rejections that are the sender's fault. Others may be due to a different head."""
@@ -56,7 +56,7 @@ class Gossip:
     ) -> None:
         self._transport, self._topics = transport, topics
         self._chain, self._operations = chain, operations
-        self._heard: OrderedDict[bytes, None] = OrderedDict()
+        self._received: OrderedDict[bytes, None] = OrderedDict()
         self._tasks = BackgroundTasks("gossip")
         self._lines = LineBudget()
         self.counts: Counter[tuple[str, str]] = Counter()
@@ -65,10 +65,10 @@ class Gossip:
         """Subscribe to the chain's topics and start publishing."""
         topics, subscribe = self._topics, self._transport.subscribe
         self._operations.publisher = self
-        subscribe(topics.blocks, self._judging(self._chain.process_gossip_block))
-        subscribe(topics.votes, self._judging(self._operations.process_gossip_vote))
-        subscribe(topics.evidence, self._judging(self._operations.process_gossip_evidence))
-        subscribe(topics.alarms, self._judging(self._operations.process_gossip_alarm))
+        subscribe(topics.blocks, self._validator(self._chain.process_gossip_block))
+        subscribe(topics.votes, self._validator(self._operations.process_gossip_vote))
+        subscribe(topics.evidence, self._validator(self._operations.process_gossip_evidence))
+        subscribe(topics.alarms, self._validator(self._operations.process_gossip_alarm))
         subscribe(topics.transactions, self._transaction)
         self._tasks.spawn(self._own_transactions())
 
@@ -84,15 +84,15 @@ class Gossip:
 
     # ------------------------------------------------------------ incoming messages
 
-    def _judging(
-        self, judge: Callable[[bytes, str], Awaitable[ValidationOutcome]]
+    def _validator(
+        self, validate: Callable[[bytes, str], Awaitable[ValidationOutcome]]
     ) -> Callable[[Message], Awaitable[Verdict]]:
         async def validator(message: Message) -> Verdict:
-            finding = await judge(message.data, message.source)
-            self.counts[message.topic, type(finding).__name__.lower()] += 1
-            if isinstance(finding, Rejected):
-                self._tell(message, finding.kind, finding.message)
-            return verdict(finding)
+            outcome = await validate(message.data, message.source)
+            self.counts[message.topic, type(outcome).__name__.lower()] += 1
+            if isinstance(outcome, Rejected):
+                self._log_rejection(message, outcome.kind, outcome.message)
+            return verdict(outcome)
 
         return validator
 
@@ -100,17 +100,17 @@ class Gossip:
         (outcome,) = await self._chain.execution.submit([message.data])
         if isinstance(outcome, RejectedTransaction):
             self.counts[message.topic, outcome.kind] += 1
-            if outcome.kind not in FORGED:
+            if outcome.kind not in SENDER_FAULTS:
                 return Verdict.IGNORE
-            self._tell(message, outcome.kind, outcome.message)
+            self._log_rejection(message, outcome.kind, outcome.message)
             return Verdict.REJECT
         self.counts[message.topic, "accepted"] += 1
-        self._heard[outcome] = None
-        while len(self._heard) > HEARD_MAX:
-            self._heard.popitem(last=False)
+        self._received[outcome] = None
+        while len(self._received) > RECEIVED_MAX:
+            self._received.popitem(last=False)
         return Verdict.ACCEPT
 
-    def _tell(self, message: Message, kind: str, reason: str) -> None:
+    def _log_rejection(self, message: Message, kind: str, reason: str) -> None:
         """Log a rejected message, with a rate limit. ``reason`` names the claimed signer."""
         left_out = self._lines.take(f"{message.topic} {kind}", asyncio.get_running_loop().time())
         if left_out is not None:
@@ -127,19 +127,19 @@ class Gossip:
 
     def publish_block(self, data: bytes) -> None:
         """Send a block with its input."""
-        self._say(self._topics.blocks, data)
+        self._send(self._topics.blocks, data)
 
     def publish_vote(self, data: bytes) -> None:
         """Send a vote."""
-        self._say(self._topics.votes, data)
+        self._send(self._topics.votes, data)
 
     def publish_evidence(self, data: bytes) -> None:
         """Send one piece of evidence, encoded as a one-item list."""
-        self._say(self._topics.evidence, data)
+        self._send(self._topics.evidence, data)
 
     def publish_alarm(self, data: bytes) -> None:
         """Send an alarm."""
-        self._say(self._topics.alarms, data)
+        self._send(self._topics.alarms, data)
 
     async def _own_transactions(self) -> None:
         while True:
@@ -149,8 +149,8 @@ class Gossip:
                         # Yield, so that the validator can first mark gossip transactions as received.
                         await asyncio.sleep(0)
                         for transaction in event.transactions:
-                            if transaction.hash not in self._heard:
-                                self._say(self._topics.transactions, transaction.raw)
+                            if transaction.hash not in self._received:
+                                self._send(self._topics.transactions, transaction.raw)
                 except SubscriptionClosed as closed:
                     if closed.reason != "slow-subscriber":
                         return
@@ -158,7 +158,7 @@ class Gossip:
                 else:
                     return
 
-    def _say(self, topic: str, data: bytes) -> None:
+    def _send(self, topic: str, data: bytes) -> None:
         if len(self._tasks) >= SENDING_MAX:
             _log.warning("message_not_sent", topic=topic, reason="too many are on their way")
             return
@@ -166,14 +166,14 @@ class Gossip:
 
     async def _publish(self, topic: str, data: bytes) -> None:
         try:
-            heard = await self._transport.publish(topic, data)
-            self.counts[topic, "sent" if heard else "unheard"] += 1
+            delivered = await self._transport.publish(topic, data)
+            self.counts[topic, "sent" if delivered else "unheard"] += 1
         except TransportError as error:
             _log.warning("message_not_sent", topic=topic, reason=str(error))
 
 
-def verdict(finding: ValidationOutcome) -> Verdict:
+def verdict(outcome: ValidationOutcome) -> Verdict:
     """Map a validation outcome to a gossip verdict: forward, ignore, or penalise the sender."""
-    if isinstance(finding, Accepted):
+    if isinstance(outcome, Accepted):
         return Verdict.ACCEPT
-    return Verdict.REJECT if isinstance(finding, Rejected) else Verdict.IGNORE
+    return Verdict.REJECT if isinstance(outcome, Rejected) else Verdict.IGNORE

@@ -57,7 +57,7 @@ def configure_logging(level: str = "info", *, json: bool = False, stream: TextIO
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
-            presentable,
+            sanitise,
             renderer,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
@@ -66,7 +66,7 @@ def configure_logging(level: str = "info", *, json: bool = False, stream: TextIO
     )
 
 
-def presentable(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+def sanitise(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
     """Hide secrets, format bytes as hexadecimal, truncate long values and replace control characters."""
     for key, value in event.items():
         if any(secret in key.lower() for secret in _SECRETS):

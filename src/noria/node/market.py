@@ -136,14 +136,14 @@ async def start_market(
         domain=Domain(spec.chain_id, rules.genesis_root),
         rules=market_rules,
         pinned=frozenset(ProgramId(program) for program in spec.programs),
-        counting=lambda: counting_batches(chain, key.address),
+        counting=lambda: batches_in_window(chain, key.address),
     )
     await service.start()
     stack.push_async_callback(service.stop)
     return service
 
 
-def counting_batches(chain: ConsensusChain, miner: Address) -> set[Hash32] | None:
+def batches_in_window(chain: ConsensusChain, miner: Address) -> set[Hash32] | None:
     """Return the roots of a miner's credited batches within the window, or `None` if unknown.
 
     Reads the contracts' ledger, newest credit first.

@@ -36,7 +36,7 @@ LOGS_MAX: Final = 10_000
 ADDRESSES_MAX: Final = 8
 """Maximum number of addresses reported per miner."""
 KNOWN: Final = "already-known"
-LEAST_TIP: Final = 1
+TIP_MIN: Final = 1
 """The tip in wei per gas while blocks are not full."""
 FULL_NUMERATOR: Final = 3
 FULL_DENOMINATOR: Final = 4
@@ -220,7 +220,7 @@ class NodeAccess:
         if self._tip is None or self._tip[0] != head.hash:
             count = min(TIP_BLOCKS, head.number + 1)
             history = await self._read(execution.engine.fee_history, head.hash, count, [TIP_PERCENTILE])
-            self._tip = (head.hash, suggested_tip(history) if _is_crowded(history) else LEAST_TIP)
+            self._tip = (head.hash, suggested_tip(history) if _is_crowded(history) else TIP_MIN)
         return self._tip[1]
 
     # ------------------------------------------------------------ peers

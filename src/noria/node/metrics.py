@@ -70,8 +70,8 @@ class NodeCollector(Collector):
             "Messages by topic and what was found of them.",
             labels=["topic", "finding"],
         )
-        for (topic, finding), count in sorted(node.gossip.counts.items()):
-            messages.add_metric([topic, finding], count)
+        for (topic, outcome), count in sorted(node.gossip.counts.items()):
+            messages.add_metric([topic, outcome], count)
         yield messages
 
     def _miner(self) -> Iterator[Metric]:

@@ -22,7 +22,7 @@ from noria.node.errors import ChainMismatch, InvalidConfiguration, NodeError
 
 SEED_BYTES: Final = 32
 BLOCKED_MAX: Final = 4_096
-SPEC_MODE: Final = 0o600
+SEED_MODE: Final = 0o600
 
 
 class DataDirectoryInUse(NodeError):
@@ -167,7 +167,7 @@ class NodeFolder:
         self.path.mkdir(parents=True, exist_ok=True)
         partial = self.path / "identity.partial"
         partial.unlink(missing_ok=True)
-        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, SPEC_MODE), "wb") as file:
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, SEED_MODE), "wb") as file:
             file.write(seed)
             file.flush()
             os.fsync(file.fileno())

@@ -35,7 +35,7 @@ class PeerClocks:
         self._clocks: dict[PeerId, float] = {}
         self.ahead_seconds: float | None = None
 
-    def note(self, peer: PeerId, ahead_milliseconds: float, present: Collection[PeerId]) -> None:
+    def record(self, peer: PeerId, ahead_milliseconds: float, present: Collection[PeerId]) -> None:
         """Record an offset, and log one warning when the median crosses the threshold.
 
         Parameters

@@ -11,11 +11,11 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
 
-REST_SECONDS: Final = 60.0
+BACKOFF_SECONDS: Final = 60.0
 """How long range sync skips a peer after a failed or useless response."""
-APART_SECONDS: Final = 15.0
+DIVERGED_SECONDS: Final = 15.0
 """How long a peer's head may stay unknown before the node requests that peer's chain, however short."""
-IN_VAIN_MAX: Final = 2
+FAILURES_MAX: Final = 2
 """Backoffs without progress after which the node disregards a peer's claimed head during its backoff."""
 GONE_MAX: Final = 256
 """Maximum number of disconnected peers whose failures are kept, so that reconnecting does not reset them."""
@@ -29,8 +29,8 @@ class _Peer:
     awaited: PeerStatus
     """The earlier status whose head the node has been waiting for since `awaited_since`."""
     awaited_since: float
-    rests_until: float = 0.0
-    in_vain: int = 0
+    backoff_until: float = 0.0
+    failures: int = 0
     """Number of backoffs since the peer last advanced this node's head."""
 
 
@@ -56,22 +56,22 @@ class PeerHeads:
 
     # ------------------------------------------------------------ updates
 
-    def note(self, peer: PeerId, status: PeerStatus) -> bool:
+    def record(self, peer: PeerId, status: PeerStatus) -> bool:
         """Record a peer's status and return whether it may have blocks that this node lacks."""
         known = self._peers.get(peer)
         if known is None:
             known = _Peer(status, status, self._now(), *self._gone.pop(peer, (0.0, 0)))
             self._peers[peer] = known
         known.status = status
-        if not self._is_news(status) or not self._is_news(known.awaited):
+        if not self._has_unknown_head(status) or not self._has_unknown_head(known.awaited):
             known.awaited, known.awaited_since = status, self._now()
-        return status.head_height > self._chain.head.node.height or self.is_apart(peer)
+        return status.head_height > self._chain.head.node.height or self.has_diverged(peer)
 
     def forget(self, peer: PeerId) -> None:
         """Remove a disconnected peer, but keep its failure record."""
         known = self._peers.pop(peer, None)
-        if known is not None and known.in_vain:
-            self._gone[peer] = known.rests_until, known.in_vain
+        if known is not None and known.failures:
+            self._gone[peer] = known.backoff_until, known.failures
             while len(self._gone) > GONE_MAX:
                 del self._gone[next(iter(self._gone))]
 
@@ -80,13 +80,13 @@ class PeerHeads:
         for peer in [peer for peer in self._peers if peer not in present]:
             self.forget(peer)
 
-    def rest(self, peer: PeerId) -> None:
+    def back_off(self, peer: PeerId) -> None:
         """Skip a peer for `BACKOFF_SECONDS`, then ask it last, so that bad peers cannot starve good ones."""
         known = self._peers.pop(peer, None)
         if known is not None:
             now = self._now()
-            known.in_vain += known.rests_until <= now
-            known.rests_until = now + REST_SECONDS
+            known.failures += known.backoff_until <= now
+            known.backoff_until = now + BACKOFF_SECONDS
             self._peers[peer] = known
 
     def ask_last(self, peer: PeerId) -> None:
@@ -101,10 +101,10 @@ class PeerHeads:
             known.awaited, known.awaited_since = known.status, self._now()
             self._peers[peer] = known
 
-    def has_helped(self, peer: PeerId) -> None:
+    def reset_failures(self, peer: PeerId) -> None:
         """Reset a peer's failure count after its blocks advanced the head."""
         if peer in self._peers:
-            self._peers[peer].in_vain = 0
+            self._peers[peer].failures = 0
 
     # ------------------------------------------------------------ queries
 
@@ -120,7 +120,7 @@ class PeerHeads:
         return {
             peer: known.status.head_height
             for peer, known in self._peers.items()
-            if known.rests_until <= now and self._is_news(known.status)
+            if known.backoff_until <= now and self._has_unknown_head(known.status)
         }
 
     def best_height(self) -> int:
@@ -133,19 +133,20 @@ class PeerHeads:
         return [
             peer.status.head_height
             for peer in self._peers.values()
-            if (peer.rests_until <= now or peer.in_vain < IN_VAIN_MAX) and self._is_news(peer.status)
+            if (peer.backoff_until <= now or peer.failures < FAILURES_MAX)
+            and self._has_unknown_head(peer.status)
         ]
 
-    def is_apart(self, peer: PeerId) -> bool:
+    def has_diverged(self, peer: PeerId) -> bool:
         """Return whether a peer's head has stayed unknown for `DIVERGED_SECONDS`.
 
         Its branch may be too long to fetch block by block, and may win fork choice even if it is shorter than
         the local chain.
         """
         known = self._peers[peer]
-        return self._is_news(known.awaited) and self._now() - known.awaited_since >= APART_SECONDS
+        return self._has_unknown_head(known.awaited) and self._now() - known.awaited_since >= DIVERGED_SECONDS
 
-    def _is_news(self, status: PeerStatus) -> bool:
+    def _has_unknown_head(self, status: PeerStatus) -> bool:
         """Return whether a peer's head is unknown and above the final block."""
         return status.head_height > self.final_height and status.head_root not in self._chain.tree
 

@@ -29,11 +29,11 @@ PACKAGED: Final = Path(__file__).resolve().parent / "pinned"
 """The folder of the modules bundled with the package."""
 MODULE_BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 256
-PATIENCE_SECONDS: Final = 120.0
+IDLE_SECONDS: Final = 120.0
 """How long a download waits for the next piece before it fails."""
 PAUSE_SECONDS: Final = 1.0
 """Delay between download attempts."""
-TOLD_SECONDS: Final = 5.0
+LOG_INTERVAL_SECONDS: Final = 5.0
 """Minimum interval between progress lines in the log."""
 
 _log = structlog.get_logger(__name__)
@@ -131,7 +131,7 @@ async def fetch_programs(
     missing: Sequence[ProgramId],
     folder: Path,
     *,
-    patience_seconds: float = PATIENCE_SECONDS,
+    idle_seconds: float = IDLE_SECONDS,
 ) -> dict[ProgramId, Path]:
     """Fetch modules from connected peers, verifying each piece on arrival.
 
@@ -158,7 +158,7 @@ async def fetch_programs(
         path = folder / f"{program.hex()}.wasm"
         try:
             await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
-            await _Fetching(transport, program, path, patience_seconds).run()
+            await _Download(transport, program, path, idle_seconds).run()
         except OSError as error:
             raise ProgramsMissing(
                 f"pinned program {format_data(program)} is not on this machine, and cannot be kept in"
@@ -168,15 +168,15 @@ async def fetch_programs(
     return found
 
 
-class _Fetching:
+class _Download:
     """The download of one module."""
 
     def __init__(
-        self, transport: TransportProtocol, program: ProgramId, path: Path, patience_seconds: float
+        self, transport: TransportProtocol, program: ProgramId, path: Path, idle_seconds: float
     ) -> None:
         self._transport, self._program, self._path = transport, program, path
-        self._patience = patience_seconds
-        self._since = self._told = asyncio.get_running_loop().time()
+        self._idle_seconds = idle_seconds
+        self._since = self._logged_at = asyncio.get_running_loop().time()
 
     async def run(self) -> None:
         """Retry with all connected peers until the download completes or the idle timeout expires."""
@@ -185,11 +185,11 @@ class _Fetching:
         reason = "no peer is connected"
         _log.info("program_wanted", program=format_data(self._program))
         self._since = loop.time()
-        while loop.time() < self._since + self._patience:
+        while loop.time() < self._since + self._idle_seconds:
             peers = [info.peer for info in self._transport.peers() if info.agent]
             if peers:
                 try:
-                    async with asyncio.timeout(self._patience) as limit:
+                    async with asyncio.timeout(self._idle_seconds) as limit:
                         self._limit = limit
                         await fetch(
                             self._transport,
@@ -197,26 +197,26 @@ class _Fetching:
                             peers,
                             self._path,
                             bytes_max=MODULE_BYTES_MAX,
-                            progress=self._came,
+                            progress=self._on_piece,
                         )
                 except (BlobUnavailable, BlobTooLong) as error:
                     reason = str(error)
                 except TimeoutError:
-                    reason = f"nothing came for {self._patience:g} s"
+                    reason = f"nothing came for {self._idle_seconds:g} s"
                 else:
                     _log.info("program_fetched", program=format_data(self._program), file=str(self._path))
                     return
-            await asyncio.sleep(min(PAUSE_SECONDS, self._patience))
+            await asyncio.sleep(min(PAUSE_SECONDS, self._idle_seconds))
         raise ProgramsMissing(
             f"pinned program {format_data(self._program)} is not on this machine, and peers have not sent it"
             f" ({reason:.300}): put its module into a folder and name that with programs, or name other peers"
             " with bootstrap"
         )
 
-    def _came(self, pieces: int, count: int) -> None:
+    def _on_piece(self, pieces: int, count: int) -> None:
         now = asyncio.get_running_loop().time()
         self._since = now
-        self._limit.reschedule(now + self._patience)
-        if now >= self._told + TOLD_SECONDS:
-            self._told = now
+        self._limit.reschedule(now + self._idle_seconds)
+        if now >= self._logged_at + LOG_INTERVAL_SECONDS:
+            self._logged_at = now
             _log.info("program_fetching", program=format_data(self._program), percent=100 * pieces // count)

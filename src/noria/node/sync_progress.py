@@ -36,7 +36,7 @@ def sync_progress(node: FullNode) -> SyncProgress | None:
     """
     sync, head = node.sync, node.chain.head.node
     needs_peers = bool(node.config.bootstrap or node.config.mdns)
-    is_uncertain = needs_peers and not sync.has_heard and node.chain.slot - head.slot > TIP_SLOTS
+    is_uncertain = needs_peers and not sync.has_peer_status and node.chain.slot - head.slot > TIP_SLOTS
     if sync.goal <= head.height + 1 and not is_uncertain:
         return None
     return SyncProgress(min(sync.first_height, head.height), head.height, sync.goal)

@@ -44,7 +44,7 @@ class VerificationFailed(NodeError):
 
 
 class EnginesDisagree(NodeError):
-    """This machine's two engines disagree about a unit, so it cannot verify the certificate."""
+    """The two local engines disagree about a unit, so this machine cannot verify the certificate."""
 
 
 class NothingToVerify(NodeError):
@@ -113,10 +113,10 @@ async def verify_chain(
         pool = WorkerPool(1, cache=cache)
         try:
             runner = PoolRunner(pool, modules, cache=cache)
-            async with _Replica(Path(temporary), spec, runner) as replica:
-                store = BlockStore(folder.blocks, replica.rules.genesis_root, read_only=True)
+            async with _ReplayChain(Path(temporary), spec, runner) as chain:
+                store = BlockStore(folder.blocks, chain.rules.genesis_root, read_only=True)
                 try:
-                    async for found in _replay(store, replica, runner, height):
+                    async for found in _replay(store, chain, runner, height):
                         yield found
                 finally:
                     store.close()
@@ -124,7 +124,7 @@ async def verify_chain(
             await asyncio.to_thread(pool.close)
 
 
-class _Replica:
+class _ReplayChain:
     """A temporary chain for the replay. It is never started, so it runs no background checks."""
 
     def __init__(self, folder: Path, spec: ChainSpec, runner: PoolRunner) -> None:
@@ -151,13 +151,13 @@ class _Replica:
 
 
 async def _replay(
-    store: BlockStore, replica: ConsensusChain, runner: PoolRunner, height: int | None
+    store: BlockStore, chain: ConsensusChain, runner: PoolRunner, height: int | None
 ) -> AsyncIterator[Verified]:
     # A running node keeps advancing. Read finality first, so that the blocks read later must support it.
     recorded = next(iter(store.final_checkpoints()), None)
     above = list(store.not_final())
-    last, before = 0, replica.rules.genesis_root
-    for stored in line(store, above):
+    last, before = 0, chain.rules.genesis_root
+    for stored in longest_chain(store, above):
         if height is not None and stored.height > height:
             break
         last = stored.height
@@ -169,7 +169,7 @@ async def _replay(
         if stored.parent != before:
             raise VerificationFailed(f"{_name(stored)}: its parent, 0x{stored.parent.hex()}, is missing")
         before = stored.root
-        found = await _block(replica, stored, body)
+        found = await _block(chain, stored, body)
         outcome = None
         if found.certificate is not None and height in (None, stored.height):
             outcome = await _certificate(runner, stored, found, body)
@@ -177,33 +177,33 @@ async def _replay(
     if height is not None and last < height:
         raise NothingToVerify(f"there is no block {height}: the last one is {last}")
     if height is None and recorded is not None:
-        if recorded.epoch > replica.tree.final.epoch:
+        if recorded.epoch > chain.tree.final.epoch:
             # The finalising votes may be on a shorter branch.
             for stored in above:
-                is_next = stored.parent in replica.tree and stored.root not in replica.tree
+                is_next = stored.parent in chain.tree and stored.root not in chain.tree
                 if is_next and (body := store.body(stored.root)) is not None:
-                    await _block(replica, stored, body)
-        _check_finality(recorded, replica)
+                    await _block(chain, stored, body)
+        _check_finality(recorded, chain)
 
 
-async def _block(replica: ConsensusChain, stored: StoredBlock, body: BlockBody) -> Block:
-    arrival = replica.decode_block(encode_sent_block(SentBlock(body.block, body.input)), "")
-    if isinstance(arrival, Rejected):
-        raise VerificationFailed(f"{_name(stored)}: {arrival.kind}: {arrival.message}")
-    if arrival.root != stored.root:
-        raise VerificationFailed(f"{_name(stored)}: its bytes are another block's, 0x{arrival.root.hex()}")
-    if arrival.block.certificate is not None and body.input is None:
+async def _block(chain: ConsensusChain, stored: StoredBlock, body: BlockBody) -> Block:
+    received = chain.decode_block(encode_sent_block(SentBlock(body.block, body.input)), "")
+    if isinstance(received, Rejected):
+        raise VerificationFailed(f"{_name(stored)}: {received.kind}: {received.message}")
+    if received.root != stored.root:
+        raise VerificationFailed(f"{_name(stored)}: its bytes are another block's, 0x{received.root.hex()}")
+    if received.block.certificate is not None and body.input is None:
         raise VerificationFailed(f"{_name(stored)}: the input of its certificate's unit is missing")
     try:
         async with asyncio.timeout(BLOCK_SECONDS):
-            finding = await replica.import_received(arrival)
+            outcome = await chain.import_received(received)
     except TimeoutError:
         raise VerificationFailed(f"{_name(stored)}: no verdict within {BLOCK_SECONDS:g} s") from None
-    if isinstance(finding, Rejected):
-        raise VerificationFailed(f"{_name(stored)}: {finding.kind}: {finding.message}")
-    if not isinstance(finding, Accepted):
-        raise VerificationFailed(f"{_name(stored)}: it does not continue the chain ({finding})")
-    return arrival.block
+    if isinstance(outcome, Rejected):
+        raise VerificationFailed(f"{_name(stored)}: {outcome.kind}: {outcome.message}")
+    if not isinstance(outcome, Accepted):
+        raise VerificationFailed(f"{_name(stored)}: it does not continue the chain ({outcome})")
+    return received.block
 
 
 async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, body: BlockBody) -> Outcome:
@@ -223,17 +223,17 @@ async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, bo
     raise VerificationFailed(f"{_name(stored)}: its certificate is a lie: {refuted}")
 
 
-def _check_finality(recorded: Checkpoint, replica: ConsensusChain) -> None:
-    if recorded.epoch > replica.tree.final.epoch:
+def _check_finality(recorded: Checkpoint, chain: ConsensusChain) -> None:
+    if recorded.epoch > chain.tree.final.epoch:
         raise VerificationFailed(
             f"the store holds epoch {recorded.epoch} as final, its blocks finalise no more than"
-            f" {replica.tree.final.epoch}"
+            f" {chain.tree.final.epoch}"
         )
-    if recorded.epoch == replica.tree.final.epoch and recorded != replica.tree.final:
+    if recorded.epoch == chain.tree.final.epoch and recorded != chain.tree.final:
         raise VerificationFailed(f"epoch {recorded.epoch} is final with another block than the store holds")
 
 
-def line(store: BlockStore, not_final: Iterable[StoredBlock]) -> Iterable[StoredBlock]:
+def longest_chain(store: BlockStore, not_final: Iterable[StoredBlock]) -> Iterable[StoredBlock]:
     """Yield the final blocks, then the longest branch above them.
 
     Blocks in ``not_final`` may have become final since the caller read them.

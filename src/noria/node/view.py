@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from noria.chain.block_store import StoredBlock
 from noria.chain.block_tree import BlockView
-from noria.chain.certificates import CheckState
 from noria.chain.events import NewFinality
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.slots import epoch_of
@@ -206,7 +205,8 @@ class NodeView:
         """Return a block's consensus envelope. Reads the disk."""
         stored = self.find(name)
         block = None if stored is None else self._decoded(stored)
-        if stored is None or block is None:
+        state = None if stored is None else self._node.chain.certificate_state(stored.root)
+        if stored is None or block is None or state is None:
             return None
         chain = self._node.chain
         return {
@@ -224,20 +224,21 @@ class NodeView:
             ],
             "evidence": len(block.evidence),
             "certificate": block.certificate is not None,
-            "certificateState": self._state(stored, block).value,
+            "certificateState": state.value,
         }
 
     def certificate(self, name: bytes) -> dict[str, Any] | None:
         """Return a block's work certificate and the state of its local check. Reads the disk."""
         stored = self.find(name)
         block = None if stored is None else self._decoded(stored)
-        if stored is None or block is None:
+        state = None if stored is None else self._node.chain.certificate_state(stored.root)
+        if stored is None or block is None or state is None:
             return None
         found: dict[str, Any] = {
             "root": format_data(stored.root),
             "slot": stored.slot,
             "proposer": format_data(block.header.proposer),
-            "state": self._state(stored, block).value,
+            "state": state.value,
             "certificate": None,
         }
         certificate = block.certificate
@@ -264,19 +265,6 @@ class NodeView:
     def _decoded(self, stored: StoredBlock) -> Block | None:
         body = self._node.chain.block_by_root(stored.root)
         return None if body is None else decode_block(body.block)
-
-    def _state(self, stored: StoredBlock, block: Block) -> CheckState:
-        from noria.chain.certificates import receipt_id
-
-        if block.certificate is None:
-            return CheckState.EMPTY
-        state = self._node.chain.checker.state(stored.root)
-        if state is not None:
-            return state
-        remembered = self._node.chain.store.verdict(receipt_id(block.certificate))
-        if remembered is None:
-            return CheckState.NOT_DRAWN
-        return CheckState.RIGHT if remembered else CheckState.REFUTED
 
     # ------------------------------------------------------------ for servers
 

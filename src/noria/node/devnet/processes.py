@@ -155,8 +155,6 @@ def partition(network: Network, groups: Sequence[Sequence[NodeEntry]]) -> None:
     for node in network.nodes:
         own = next((group for group in groups if node in group), None)
         blocked = [] if own is None else [other.peer_id for other in network.nodes if other not in own]
-        if not groups:
-            blocked = []
         path = network.node_folder(node) / "blocked-peers"
         partial = path.with_name("blocked-peers.partial")
         partial.write_text("".join(f"{peer}\n" for peer in blocked))

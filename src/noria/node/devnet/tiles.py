@@ -37,7 +37,7 @@ def _scene() -> bytes:
     return (PACKAGED / "scene.bin").read_bytes()
 
 
-def tile_input(seed: int, place: int) -> bytes:
+def tile_input(seed: int, tile: int) -> bytes:
     """Return the input of the unit that renders one tile.
 
     Parameters
@@ -48,8 +48,8 @@ def tile_input(seed: int, place: int) -> bytes:
         The tile's index, from 0 to `TILES` - 1.
     """
     scene = _scene()
-    x = place % (WIDTH // TILE_WIDTH) * TILE_WIDTH
-    y = place // (WIDTH // TILE_WIDTH) * TILE_HEIGHT
+    x = tile % (WIDTH // TILE_WIDTH) * TILE_WIDTH
+    y = tile // (WIDTH // TILE_WIDTH) * TILE_HEIGHT
     shapes = (len(scene) - VIEW_BYTES) // SHAPE_BYTES
     numbers = (WIDTH, HEIGHT, x, y, TILE_WIDTH, TILE_HEIGHT, SAMPLES, BOUNCES, seed, shapes)
     return MAGIC + struct.pack("<10I", *numbers) + scene

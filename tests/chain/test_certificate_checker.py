@@ -66,7 +66,7 @@ def test_a_second_engines_time_counts_against_the_share_whatever_it_says(
             runner,
             NothingKnown(),
             parameters=DEVNET,
-            settled=lambda root, state: found.append(state),
+            on_checked=lambda root, state: found.append(state),
             draw=lambda: 0.0,
         )
         running = asyncio.create_task(checker.run())
@@ -97,21 +97,21 @@ def test_inputs_that_wait_have_so_many_bytes_and_the_latest_is_among_them(
             Runner(b"", b""),
             NothingKnown(),
             parameters=DEVNET,
-            settled=lambda root, state: None,
+            on_checked=lambda root, state: None,
         )
         roots = [Hash32(bytes([index]) * 32) for index in range(8)]
         for slot, root in enumerate(roots):
             checker.submit(root, slot, certificate, input)
         waiting = [check.root for check in checker._heap]
-        aside = list(checker._known)
+        aside = list(checker._skipped)
         if drawn:
             # The oldest checks stay queued. An alarm can still request the newest skipped ones.
             assert (sorted(waiting), aside) == (roots[:3], roots[5:])
         else:
             assert (waiting, aside) == ([], roots[5:])
-        checker.hurry(roots[7])
+        checker.prioritise(roots[7])
         checker.forget(roots[5:6])
-        assert checker._known_bytes == sum(len(check.input) for check in checker._known.values())
+        assert checker._skipped_bytes == sum(len(check.input) for check in checker._skipped.values())
         assert roots[7] in [check.root for check in checker._heap]
         assert len(checker._heap) <= 3
 

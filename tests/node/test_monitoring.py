@@ -30,7 +30,7 @@ from noria.node.view import BEHIND_MAX, FINALITY_LAG_MAX
 from noria.primitives.types import Hash32
 from tests.chain.drawn import PARAMETERS, Network
 from tests.network.settings import eventually, transport
-from tests.node.networked import Networked, Speaker
+from tests.node.networked import Networked, NetworkedNode
 from tests.node.served import drawn_miner, served
 from tests.virtual_time import run_virtually
 
@@ -52,7 +52,7 @@ def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead
         for number in range(3):
             await network.join(number, mines=False)
         await network.run_to(5)
-        skewed = Speaker(network, 3, False, "skewed", -ahead)
+        skewed = NetworkedNode(network, 3, False, "skewed", -ahead)
         network.nodes.append(skewed)
         network.speakers.append(skewed)
         with capture_logs() as logs:
@@ -85,7 +85,7 @@ def test_a_clock_that_differs_by_less_than_half_a_slot_is_not_told(tmp_path: Pat
     async def story() -> None:
         network = Networked(tmp_path)
         await network.join(0, mines=False)
-        skewed = Speaker(network, 1, False, "skewed", -0.3)
+        skewed = NetworkedNode(network, 1, False, "skewed", -0.3)
         network.nodes.append(skewed)
         with capture_logs() as logs:
             await skewed.start()

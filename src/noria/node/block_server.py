@@ -26,7 +26,7 @@ def decoded(decode: Callable[[bytes], Message], data: bytes) -> Message:
         raise Refusal(str(error)) from error
 
 
-class BlockServing:
+class BlockServer:
     """Answers requests for blocks.
 
     Parameters

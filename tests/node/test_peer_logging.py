@@ -17,19 +17,19 @@ from noria.primitives.line_budget import AT_ONCE, SECONDS_EACH
 from noria.primitives.types import BlsSignature, Hash32
 from tests.chain.drawn import FakeKey, address
 from tests.network.memory import MemoryTransport
-from tests.node.networked import TOPICS, Networked, Speaker
+from tests.node.networked import TOPICS, Networked, NetworkedNode
 from tests.virtual_time import run_virtually
 
 UNSIGNED = BlsSignature(bytes(96))
 
 
-async def a_node_and_a_stranger(folder: Path) -> tuple[Networked, Speaker, MemoryTransport]:
+async def a_node_and_a_stranger(folder: Path) -> tuple[Networked, NetworkedNode, MemoryTransport]:
     network = Networked(folder)
     node = await network.join(0)
     return network, node, network.memory.connect("stranger")
 
 
-def some_vote(node: Speaker, root: bytes = b"\x11" * 32) -> Vote:
+def some_vote(node: NetworkedNode, root: bytes = b"\x11" * 32) -> Vote:
     tally = node.chain.head.state.finality.tallies[-1]
     return Vote(tally.source, Checkpoint(tally.target.epoch, Hash32(root)))
 
