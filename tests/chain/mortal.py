@@ -45,9 +45,9 @@ class RecordingKey:
 class Mortal(Node):
     """A node that is killed when a number of steps is done."""
 
-    def __init__(self, network: Network, number: int, tell: Callable[[int, str, bytes], None]) -> None:
+    def __init__(self, network: Network, number: int, on_publish: Callable[[int, str, bytes], None]) -> None:
         super().__init__(network, number, True)
-        self.tell = tell
+        self.on_publish = on_publish
         self.steps_left = NEVER
         self.dead = False
         self.failure: Exception | None = None
@@ -95,7 +95,7 @@ class Mortal(Node):
     def _say(self, kind: str, data: bytes) -> None:
         self.step()
         if not self.dead:
-            self.tell(self.number, kind, data)
+            self.on_publish(self.number, kind, data)
             super()._say(kind, data)
             self.step()
 

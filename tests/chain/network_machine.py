@@ -27,10 +27,10 @@ class WatchedNode(Mortal):
         self,
         network: Network,
         number: int,
-        tell: Callable[[int, str, bytes], None],
+        on_publish: Callable[[int, str, bytes], None],
         imported: Callable[[Node, Block, KnownBlock], None],
     ) -> None:
-        super().__init__(network, number, tell)
+        super().__init__(network, number, on_publish)
         self.look = imported
 
     def watch(self) -> None:
@@ -94,7 +94,7 @@ class NetworkMachine(RuleBasedStateMachine):
         return [node for node in self.nodes if node.number in set(numbers) and node.running]
 
     @staticmethod
-    def say(hearers: Iterable[Node], kind: str, messages: Iterable[bytes], source: Node) -> None:
+    def deliver(hearers: Iterable[Node], kind: str, messages: Iterable[bytes], source: Node) -> None:
         """Deliver messages without awaiting their outcomes, which can take a minute."""
         for data in messages:
             for node in hearers:

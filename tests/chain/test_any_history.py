@@ -119,7 +119,7 @@ def carried(node: Node, known: KnownBlock) -> dict[str, object]:
     }
 
 
-def told(node: Node, state: BlockState, holders: list[Address]) -> dict[str, object]:
+def engine_view(node: Node, state: BlockState, holders: list[Address]) -> dict[str, object]:
     """A block's contents, receipts and post-state according to a node's engine."""
     engine, block_hash = node.engine, state.payload.block_hash
     header = engine.header(block_hash)
@@ -321,7 +321,7 @@ class Histories(NetworkMachine):
         self.do(self.hear(nodes, "vote", votes))
 
     async def hear(self, nodes: list[Mortal], kind: str, messages: list[bytes]) -> None:
-        self.say(nodes, kind, messages, self.nodes[GUILTY])
+        self.deliver(nodes, kind, messages, self.nodes[GUILTY])
         await self.pass_slots(2)
 
     # ------------------------------------------------------------ invariants
@@ -336,7 +336,7 @@ class Histories(NetworkMachine):
         for node in self.nodes:
             if node.running and node.chain.head.root != self.genesis.root:
                 head = node.chain.head
-                says = told(node, head.state, sorted(self.writer.holders))
+                says = engine_view(node, head.state, sorted(self.writer.holders))
                 assert says == found.setdefault(head.root, says)
 
     def end(self) -> None:
@@ -399,10 +399,10 @@ class Histories(NetworkMachine):
         self.check_supply(stranger)
         holders = sorted(self.writer.holders)
         for root, made in self.made.items():
-            says = told(stranger, made.state, holders)
+            says = engine_view(stranger, made.state, holders)
             for other in (reader, self.dice.choice(self.nodes)):
                 if other.engine.header(made.state.payload.block_hash) is not None:
-                    assert told(other, made.state, holders) == says
+                    assert engine_view(other, made.state, holders) == says
                 else:
                     assert root not in line
         for other in (stranger, reader):
@@ -461,7 +461,7 @@ class Histories(NetworkMachine):
         assert found[-1].stored.height == node.chain.head.node.height
 
 
-def test_who_has_taken_its_bond_out_is_in_no_voting_set_when_its_place_is_free(tmp_path: Path) -> None:
+def test_an_unbonded_miner_is_in_no_voting_set_when_its_index_is_free(tmp_path: Path) -> None:
     """A restarted node reads votes by registry index, so the index must still belong to the voter."""
 
     async def story() -> None:

@@ -35,7 +35,7 @@ class Kills(NetworkMachine):
         self.offences: list[str] = []
         self.final: list[Hash32] = []
 
-    def tell(self, number: int, kind: str, data: bytes) -> None:
+    def on_publish(self, number: int, kind: str, data: bytes) -> None:
         """Check a vote against all earlier votes of its miner."""
         if kind == "vote":
             vote = decode_signed_vote(data).vote
@@ -56,7 +56,7 @@ class Kills(NetworkMachine):
     def begin(self) -> None:
         self.network = fast_network(self.folder, MINERS)
         self.network.signer = lambda number: RecordingKey(number, lambda message: self.sign(number, message))
-        self.nodes = [Mortal(self.network, number, self.tell) for number in range(MINERS)]
+        self.nodes = [Mortal(self.network, number, self.on_publish) for number in range(MINERS)]
         self.network.nodes.extend(self.nodes)
 
         async def start() -> None:

@@ -58,7 +58,7 @@ def signed(number: int) -> Signed:
     return key, message, FAKE.sign(key, message)
 
 
-def test_what_was_found_right_is_believed_once() -> None:
+def test_a_cached_signature_is_used_once() -> None:
     counting = Counting()
     known = SignatureCache(counting)
     assert known.verify_and_cache([signed(1), signed(2)])
@@ -73,7 +73,7 @@ def test_what_was_found_right_is_believed_once() -> None:
     assert counting.alone == 3
 
 
-def test_with_one_wrong_among_them_nothing_is_believed() -> None:
+def test_a_failed_batch_caches_no_signature() -> None:
     counting = Counting()
     known = SignatureCache(counting)
     key, message, _ = signed(2)
@@ -122,7 +122,7 @@ async def taken(chain: ConsensusChain, verifier: BatchVerifier, line: list[Recei
     return findings
 
 
-def test_a_line_of_blocks_needs_hardly_a_signature_alone(tmp_path: Path) -> None:
+def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path) -> None:
     async def story() -> None:
         late, blocks, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
@@ -163,7 +163,7 @@ def test_one_wrong_signature_of_many_is_found_and_the_others_count(tmp_path: Pat
     run_virtually(story())
 
 
-def test_what_is_no_line_is_left_to_the_blocks_own_checks(tmp_path: Path) -> None:
+def test_unlinked_blocks_are_left_to_block_validation(tmp_path: Path) -> None:
     async def story() -> None:
         late, blocks, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
@@ -180,7 +180,7 @@ def test_what_is_no_line_is_left_to_the_blocks_own_checks(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("how", ["fails", "is cancelled"])
-def test_where_it_ends_in_the_middle_nobody_waits_for_it(tmp_path: Path, how: str) -> None:
+def test_a_stopped_verifier_releases_its_waiters(tmp_path: Path, how: str) -> None:
     async def story() -> None:
         late, blocks, _, _, chain = await prepared(tmp_path)
         begun, goes_on = asyncio.Event(), asyncio.Event()
@@ -212,7 +212,7 @@ def test_where_it_ends_in_the_middle_nobody_waits_for_it(tmp_path: Path, how: st
     run_virtually(story())
 
 
-def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
+def test_a_segment_is_imported_up_to_its_first_invalid_block(tmp_path: Path) -> None:
     async def story() -> None:
         late, blocks, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
@@ -246,7 +246,9 @@ def test_a_line_is_taken_as_far_as_nothing_is_wrong(tmp_path: Path) -> None:
     run_virtually(story())
 
 
-def test_a_line_that_cannot_be_stored_is_not_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_segment_that_cannot_be_stored_is_discarded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def story() -> None:
         late, blocks, _, _, chain = await prepared(tmp_path)
         line = received_blocks(chain, blocks)

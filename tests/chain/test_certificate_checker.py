@@ -56,7 +56,7 @@ class NothingKnown:
         (None, CheckState.UNDECIDED),
     ],
 )
-def test_a_second_engines_time_counts_against_the_share_whatever_it_says(
+def test_the_second_engines_time_always_counts_against_the_budget(
     second: bytes | None, state: CheckState
 ) -> None:
     async def story() -> None:

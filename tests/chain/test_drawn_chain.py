@@ -61,7 +61,7 @@ def test_each_epoch_becomes_final_in_the_next_but_one(tmp_path: Path) -> None:
     run_virtually(story())
 
 
-def test_contracts_and_consensus_say_the_same_after_every_block(tmp_path: Path) -> None:
+def test_contracts_and_consensus_agree_after_every_block(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         node = network.nodes[0]
@@ -244,7 +244,7 @@ def test_what_is_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
     run_virtually(story())
 
 
-def test_states_that_share_closed_tallies_say_what_those_say_that_do_not(tmp_path: Path) -> None:
+def test_sharing_closed_tallies_does_not_change_the_state(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         await network.run_to(70)

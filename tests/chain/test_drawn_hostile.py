@@ -198,7 +198,7 @@ def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
     run_virtually(story())
 
 
-def test_a_proposer_that_lies_about_its_state_is_remembered(tmp_path: Path) -> None:
+def test_a_block_with_a_wrong_state_root_is_cached_as_invalid(tmp_path: Path) -> None:
     async def story() -> None:
         node, [data, next_data, _] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
@@ -245,7 +245,7 @@ def test_a_root_that_is_forgotten_by_what_follows_it_is_still_a_reason(
     run_virtually(story())
 
 
-def test_of_one_slot_and_proposer_so_many_blocks_are_taken_whoever_asks_for_them(tmp_path: Path) -> None:
+def test_even_requested_blocks_are_limited_per_proposer_and_slot(tmp_path: Path) -> None:
     async def story() -> None:
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)
@@ -419,7 +419,7 @@ def test_the_queue_gives_children_back_and_forgets_what_waited_too_long(block: B
 # ---------------------------------------------------------------- blocks in flight
 
 
-def test_what_is_under_way_is_bounded_per_sender_and_in_all(
+def test_blocks_in_flight_are_bounded_per_sender_and_in_total(
     block: Block, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(import_queue, "IN_FLIGHT_BLOCKS_MAX", 8)

@@ -176,7 +176,7 @@ def test_a_store_of_another_chain_is_refused(tmp_path: Path) -> None:
     with pytest.raises(BlockStoreForeign, match="use its specification or another folder"):
         BlockStore(tmp_path / "blocks", Hash32(b"\x02" * 32))
     (tmp_path / "garbage").write_bytes(b"no database" * 1000)
-    with pytest.raises(BlockStoreForeign, match="no store of blocks"):
+    with pytest.raises(BlockStoreForeign, match="not a block store"):
         BlockStore(tmp_path / "garbage", Hash32(b"\x01" * 32))
 
 
@@ -294,7 +294,7 @@ def test_who_has_lost_everything_votes_when_it_has_what_others_have(tmp_path: Pa
     run_virtually(story())
 
 
-def test_what_may_be_signed_without_a_journal_is_told_by_the_clock_and_the_blocks(tmp_path: Path) -> None:
+def test_clock_and_blocks_limit_signing_without_a_record(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         assert first_unsigned(network.nodes[0].chain) == (0, 0)

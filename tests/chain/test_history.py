@@ -82,7 +82,7 @@ class History:
             await self.chain.import_block(block.rlp(), block_start_calls(block.header.prev_randao))
         assert self.chain.head.hash == rival.head.hash
 
-    async def tell(self) -> None:
+    async def sync_rival(self) -> None:
         """Bring the rival to our branch."""
         missing: list[bytes] = []
         at = self.chain.head
@@ -141,7 +141,7 @@ async def test_what_the_pool_offers_can_be_mined(
     chain = await make_chain(automine=False)
     rival = Engine(str(tmp_path / "rival"), spec.engine_json(), sync=False)
     history = History(chain, rival, dev_keys[:4], dice)
-    steps = [history.send] * 6 + [history.mine] * 2 + [history.delegate, history.overtake, history.tell]
+    steps = [history.send] * 6 + [history.mine] * 2 + [history.delegate, history.overtake, history.sync_rival]
     if seed % 2:
         steps.append(history.revert)
     for _ in range(120):

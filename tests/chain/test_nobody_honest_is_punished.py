@@ -293,9 +293,9 @@ class Accusations(NetworkMachine):
 
     # ------------------------------------------------------------ accusations
 
-    def tell(self, who: Iterable[int], kind: str, *messages: bytes) -> None:
+    def send_to(self, who: Iterable[int], kind: str, *messages: bytes) -> None:
         async def hear() -> None:
-            self.say(self.running(who), kind, messages, self.adversary)
+            self.deliver(self.running(who), kind, messages, self.adversary)
             await self.to_slot(self.slot + 1)
 
         self.do(hear())
@@ -306,7 +306,7 @@ class Accusations(NetworkMachine):
         made = [
             self.archive.accusation(dice, FakeKey(ADVERSARY), self.genesis_root) for _ in range(ACCUSATIONS)
         ]
-        self.tell(who, "evidence", *(encode_evidence([evidence]) for evidence in made))
+        self.send_to(who, "evidence", *(encode_evidence([evidence]) for evidence in made))
 
     @rule(seed=st.integers(0, 2**32 - 1))
     def it_will_accuse_in_its_next_blocks(self, seed: int) -> None:
@@ -337,20 +337,20 @@ class Accusations(NetworkMachine):
     def it_accuses_in_a_block_that_it_makes_for_that(self, who: set[int], seed: int) -> None:
         """Build on any block, possibly orphaning others, in any slot not yet signed for."""
         dice = Random(seed)
-        places = self.places()
-        if places:
-            known, slot = dice.choice(places)
+        winning_slots = self.winning_slots()
+        if winning_slots:
+            known, slot = dice.choice(winning_slots)
             evidence, guilty = self.charge(dice)
-            self.tell(who, "block", self.forged(known, slot, evidence, guilty))
+            self.send_to(who, "block", self.forged(known, slot, evidence, guilty))
 
     @rule(who=st.sets(st.sampled_from(HONEST), min_size=1), seed=st.integers(0, 2**32 - 1))
     def it_leaves_out_the_blocks_of_others(self, who: set[int], seed: int) -> None:
-        places = self.places()
-        if places:
-            known, slot = Random(seed).choice(places)
-            self.tell(who, "block", self.forged(known, slot))
+        winning_slots = self.winning_slots()
+        if winning_slots:
+            known, slot = Random(seed).choice(winning_slots)
+            self.send_to(who, "block", self.forged(known, slot))
 
-    def places(self) -> list[tuple[KnownBlock, int]]:
+    def winning_slots(self) -> list[tuple[KnownBlock, int]]:
         """Blocks, and slots after them that the adversary wins and has signed no block for."""
         latest = sorted(self.adversary.chain.tree, key=lambda known: -known.node.slot)[:PARENTS]
         return [
@@ -421,20 +421,20 @@ class Accusations(NetworkMachine):
             if is_signed_by_others and self.archive.votes:
                 signature = self.archive.votes[-1].signature
             alarms.append(encode_alarm(Alarm(known.root, address(who), signature)))
-        self.tell(HONEST, "alarm", *alarms)
+        self.send_to(HONEST, "alarm", *alarms)
 
     # ------------------------------------------------------------ offences
 
     @precondition(lambda self: self.slot > OFFENCES_FROM)
     @rule(who=st.permutations(HONEST), seed=st.integers(0, 2**32 - 1))
     def it_makes_two_blocks_for_a_slot(self, who: list[int], seed: int) -> None:
-        places = self.places()
-        if places:
+        winning_slots = self.winning_slots()
+        if winning_slots:
             event("two blocks")
-            known, slot = Random(seed).choice(places)
+            known, slot = Random(seed).choice(winning_slots)
             blocks = [self.forged(known, slot, extra_data=extra_data) for extra_data in (b"one", b"another")]
-            self.tell(who[:1], "block", blocks[0])
-            self.tell(who[1:2], "block", blocks[1])
+            self.send_to(who[:1], "block", blocks[0])
+            self.send_to(who[1:2], "block", blocks[1])
 
     @precondition(lambda self: self.slot > OFFENCES_FROM)
     @rule(who=st.permutations(HONEST), epoch=st.integers(-1, 1), source=st.integers(0, 4))
@@ -446,7 +446,7 @@ class Accusations(NetworkMachine):
         vote = Vote(Checkpoint(source, self.genesis_root), Checkpoint(epoch, blake3(b"%d" % self.slot)))
         signature = FakeKey(ADVERSARY).sign(vote_message(self.genesis_root, vote))
         self.archive.add_vote(AttributedVote(vote, (address(ADVERSARY),), signature))
-        self.tell(who, "vote", encode_signed_vote(SignedVote(vote, address(ADVERSARY), signature)))
+        self.send_to(who, "vote", encode_signed_vote(SignedVote(vote, address(ADVERSARY), signature)))
 
     # ------------------------------------------------------------ invariants
 

@@ -190,7 +190,7 @@ def test_of_one_miners_offences_those_are_kept_that_can_be_punished_first() -> N
         max_size=60,
     )
 )
-def test_about_everybody_who_was_accused_something_is_kept(
+def test_the_pool_keeps_evidence_against_every_accused_miner(
     offended: list[tuple[set[int], int, int]],
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -310,7 +310,7 @@ async def alarm(node: Node, number: int, root: Hash32) -> ValidationOutcome:
     )
 
 
-def test_an_alarm_that_this_machine_cannot_decide_does_not_mute_who_raised_it(tmp_path: Path) -> None:
+def test_an_undecided_alarm_does_not_mute_its_signer(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         node = await careless(network)
@@ -397,9 +397,7 @@ def test_an_alarm_about_a_block_of_an_epoch_that_this_chain_has_not_come_to_wait
     run_virtually(story())
 
 
-def test_an_alarm_that_found_no_place_does_not_mute_who_raised_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_displaced_alarm_does_not_mute_its_signer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         node = await careless(network)

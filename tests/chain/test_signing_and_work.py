@@ -105,7 +105,7 @@ def test_a_journal_that_cannot_be_written_signs_nothing(tmp_path: Path) -> None:
     book = journal(tmp_path)
     (tmp_path / "journal").unlink()
     tmp_path.rmdir()
-    with pytest.raises(SlashingProtectionError, match="nothing is signed"):
+    with pytest.raises(SlashingProtectionError, match="the miner will not sign"):
         book.propose(5)
     assert book.record.proposed_slot == 0
 
@@ -151,7 +151,7 @@ def test_genesis_work_is_run_kept_and_shown(tmp_path: Path) -> None:
             run_genesis_work(
                 pool, source, inputs, miner=MINER, origin=ROOT, parameters=DEVNET, fuel_limit=10**12
             )
-        with pytest.raises(UnusableWork, match="are no batch"):
+        with pytest.raises(UnusableWork, match="a batch must have"):
             run_genesis_work(pool, source, [], miner=MINER, origin=ROOT, parameters=DEVNET)
         with pytest.raises(UnusableWork, match="carries no weight"):
             run_genesis_work(pool, source, [bytes(300_000)], miner=MINER, origin=ROOT, parameters=DEVNET)
@@ -178,7 +178,7 @@ def test_genesis_work_is_run_kept_and_shown(tmp_path: Path) -> None:
         WorkArchive(tmp_path / "work", durable=False).certificate(entry.root, 0)
     work.forget(entry.root)
     assert work.roots() == []
-    with pytest.raises(BatchMissing, match="are lost"):
+    with pytest.raises(BatchMissing, match="loses the slots"):
         work.certificate(entry.root, 0)
     assert list((tmp_path / "work" / "batches").iterdir()) == []
 
@@ -198,7 +198,7 @@ def test_an_input_that_is_gone_or_damaged_is_missed_by_name(tmp_path: Path) -> N
         with pytest.raises(ArchivedInputMissing, match="is damaged"):
             work.certificate(made.entry.root, 0)
     path.unlink()
-    with pytest.raises(ArchivedInputMissing, match="are lost"):
+    with pytest.raises(ArchivedInputMissing, match="loses the slots"):
         work.certificate(made.entry.root, 0)
 
 

@@ -109,7 +109,7 @@ class Watch:
         if isinstance(outcome, Rejected | Postponed):
             named = NAME.fullmatch(outcome.kind) and outcome.kind not in TOO_VAGUE and outcome.message
         else:
-            named = not isinstance(outcome, Ignored) or outcome.reason not in ("", "it failed")
+            named = not isinstance(outcome, Ignored) or outcome.reason not in ("", "the import failed")
         if not named:
             self.failures.append(f"no name: {outcome} of a message of {topic}")
 
@@ -179,7 +179,7 @@ class Wire(MemoryTransport):
         await asyncio.sleep(DIAL_SECONDS)
         if "/p2p/1111" in address:
             raise InvalidAddress(address)
-        raise DialFailed("nobody is there")
+        raise DialFailed("no peer at this address")
 
     def peers(self) -> Sequence[PeerInfo]:
         return [

@@ -290,7 +290,7 @@ class AnyPeer(RuleBasedStateMachine):
         await asyncio.sleep(slots)
 
     @rule(who=WHO, seed=SEEDS, slots=st.sampled_from([2, 6]), count=st.sampled_from([10, 60]))
-    def somebody_is_faster_than_the_honest(self, who: int, seed: int, slots: int, count: int) -> None:
+    def a_stranger_is_faster_than_the_honest_peer(self, who: int, seed: int, slots: int, count: int) -> None:
         """A stranger delivers forged copies of the next blocks before the honest peer does."""
         self.do(self._be_faster(who, random.Random(seed), slots, count))
 
@@ -330,7 +330,7 @@ class AnyPeer(RuleBasedStateMachine):
             assert not (found := beyond_bounds(self.house)), "\n".join(found)
 
     @invariant()
-    def nobody_honest_is_blamed(self) -> None:
+    def honest_peers_are_not_penalised(self) -> None:
         """The two honest nodes never penalise each other, except as a result of a partition."""
         if self.is_begun:
             for node, other in ((self.house, self.honest), (self.honest, self.house)):
@@ -366,7 +366,7 @@ class AnyPeer(RuleBasedStateMachine):
         assert agree(self.network)
         self.nothing_has_failed_and_all_is_named()
         assert not (found := beyond_bounds(house)), "\n".join(found)
-        self.nobody_honest_is_blamed()
+        self.honest_peers_are_not_penalised()
         gc.collect()
         grown = memory_bytes(os.getpid()) - AnyPeer.resident
         assert grown <= GROWTH_BYTES_MAX, grown
@@ -388,7 +388,7 @@ TestAnyPeer.settings = settings(
 )
 
 
-def test_every_container_of_the_rooms_is_found() -> None:
+def test_the_walk_finds_every_container() -> None:
     class TestsOwn(vote_pool.VotePool):
         pass
 

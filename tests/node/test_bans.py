@@ -20,7 +20,7 @@ from tests.virtual_time import run_virtually
 EVENT = "peer_on_another_chain"
 
 
-async def test_a_node_with_another_specification_than_its_peers_is_told_to_compare_them(
+async def test_a_specification_mismatch_is_logged_with_advice(
     tmp_path: Path,
 ) -> None:
     async with transport(1, config(network="other")) as peer:
@@ -28,13 +28,13 @@ async def test_a_node_with_another_specification_than_its_peers_is_told_to_compa
         with capture_logs() as logged:
             async with FullNode(mine, "noria/0") as node:
 
-                def told() -> bool:
+                def logged() -> bool:
                     # The side that identifies the other first disconnects. If that was the peer, retry.
                     if any(ban.peer == node.transport.peer_id for ban in peer.bans()):
                         peer.unban(node.transport.peer_id)
                     return any(line["event"] == EVENT for line in logged)
 
-                await eventually(told)
+                await eventually(logged)
                 root = node.chain.rules.genesis_root.hex()
     line = next(line for line in logged if line["event"] == EVENT)
     assert (line["log_level"], line["peer"]) == ("warning", peer.peer_id)
@@ -42,7 +42,7 @@ async def test_a_node_with_another_specification_than_its_peers_is_told_to_compa
     assert "chain.json" in line["advice"]
 
 
-def test_every_ban_is_told_also_those_from_before_and_many_do_not_flood_the_log() -> None:
+def test_old_and_new_bans_are_logged_with_a_rate_limit() -> None:
     async def story() -> None:
         node = MemoryNetwork([], []).connect("node")
         node.ban(PeerId("early"), 60.0, "")

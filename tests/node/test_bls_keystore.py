@@ -93,13 +93,13 @@ def test_what_is_written_can_be_read_by_its_owner_alone(tmp_path: Path) -> None:
     assert read_keystore(path, "passwo\u0308rd") == key
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert key.secret.hex() not in path.read_text()
-    with pytest.raises(KeystoreError, match="is there already"):
+    with pytest.raises(KeystoreError, match="already exists"):
         write_keystore(path, key, "other", rounds=100)
     with pytest.raises(KeystoreError, match="needs a password"):
         write_keystore(tmp_path / "other.json", key, "")
 
 
-def test_a_wrong_password_is_told_as_such(tmp_path: Path) -> None:
+def test_a_wrong_password_has_its_own_error(tmp_path: Path) -> None:
     key, path = BlsSecretKey.generate(), tmp_path / "key.json"
     write_keystore(path, key, "right", rounds=100)
     with pytest.raises(WrongKeystorePassword) as caught:
@@ -122,19 +122,19 @@ def changed(**changes: Any) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("document", "words"),
     [
-        ({}, "no EIP-2335"),
-        ([], "no EIP-2335"),
+        ({}, "not an EIP-2335"),
+        ([], "not an EIP-2335"),
         (changed(version=3), "version 3"),
         (changed(crypto__kdf__function="md5"), "unknown key derivation"),
         (changed(crypto__kdf__params__c=10**12), "rounds"),
-        (changed(crypto__kdf__params__c="many"), "no positive number"),
+        (changed(crypto__kdf__params__c="many"), "must be a positive integer"),
         (changed(crypto__kdf__params__salt=3), "damaged"),
         (changed(crypto__cipher__params={}), "damaged"),
         (changed(crypto__cipher__message="zz"), "damaged"),
-        (changed(pubkey="00" * 48), "another key's"),
+        (changed(pubkey="00" * 48), "does not match its secret key"),
     ],
 )
-def test_what_is_no_key_file(tmp_path: Path, document: object, words: str) -> None:
+def test_an_invalid_key_file_is_rejected(tmp_path: Path, document: object, words: str) -> None:
     with pytest.raises(DamagedKeystore, match=words) as caught:
         read_keystore(stored(tmp_path, document), PASSWORD)
     assert "\n" not in str(caught.value)

@@ -50,19 +50,19 @@ def test_lists_come_from_flags_files_and_the_environment(tmp_path: Path) -> None
     ("text", "environment", "flags", "words"),
     [
         ("rpc_prot = 1", {}, {}, ["node.toml", "rpc_prot", "did you mean 'rpc_port'"]),
-        ("rpc_port = 'x'", {}, {}, ["node.toml", "rpc_port", "no whole number"]),
+        ("rpc_port = 'x'", {}, {}, ["node.toml", "rpc_port", "not an integer"]),
         ("rpc_port = 70000", {}, {}, ["node.toml", "rpc_port", "70000", "0 to 65535"]),
         ("mdns = 1", {}, {}, ["mdns", "neither true nor false"]),
-        ("rpc_port = true", {}, {}, ["rpc_port", "no whole number"]),
-        ("bootstrap = 'x'", {}, {}, ["bootstrap", "no list"]),
+        ("rpc_port = true", {}, {}, ["rpc_port", "not an integer"]),
+        ("bootstrap = 'x'", {}, {}, ["bootstrap", "not a list"]),
         ("bootstrap = ['example.org']", {}, {}, ["bootstrap", "'example.org'", "/ip4/"]),
         ("listen = []", {}, {}, ["listen", "is empty"]),
         ("listen = ['/ip4/300.0.0.1/tcp/1']", {}, {}, ["listen", "300.0.0.1"]),
-        ("external = ['/dns4/example.org/tcp/1']", {}, {}, ["external", "example.org", "its address"]),
+        ("external = ['/dns4/example.org/tcp/1']", {}, {}, ["external", "example.org", "an IP address"]),
         ("listen = ['/ip6/192.0.2.1/tcp/1']", {}, {}, ["listen", "192.0.2.1"]),
         ("listen = ['/ip4/192.0.2.1/tcp/65536']", {}, {}, ["listen", "65536"]),
         ("listen = ['/ip4/192.0.2.1/udp/1']", {}, {}, ["listen", "udp"]),
-        ("rpc_port = ", {}, {}, ["node.toml", "no TOML"]),
+        ("rpc_port = ", {}, {}, ["node.toml", "invalid TOML"]),
         ("", {"NORIA_WORKERS": "many"}, {}, ["NORIA_WORKERS", "workers", "'many'"]),
         ("", {"NORIA_WORKERS": "0"}, {}, ["NORIA_WORKERS", "workers", "1 to"]),
         ("", {"NORIA_MDNS": "perhaps"}, {}, ["NORIA_MDNS", "'perhaps'"]),
@@ -133,7 +133,7 @@ def test_a_file_that_is_not_there(tmp_path: Path) -> None:
         load_config(tmp_path / "absent.toml", {}, {})
 
 
-def test_a_miner_takes_jobs_where_its_account_is_there_and_nobody_says_no(tmp_path: Path) -> None:
+def test_a_miner_with_an_account_key_accepts_jobs_by_default(tmp_path: Path) -> None:
     miner = {
         "miner_keystore": tmp_path / "key.json",
         "miner_address": "0x" + "11" * 20,

@@ -58,8 +58,8 @@ async def test_a_chain_goes_on_after_a_restart(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"chain_id": 78}, "holds a chain with chain id 5132114, asked for is 78"),
-        ({"gas_limit": 30_000_000}, "holds a chain with gas limit 36000000, asked for is 30000000"),
+        ({"chain_id": 78}, "holds a chain with chain id 5132114, not 78"),
+        ({"gas_limit": 30_000_000}, "holds a chain with gas limit 36000000, not 30000000"),
         ({"accounts": 11}, "without genesis funds for 1 of these 11 accounts"),
         ({"mnemonic": "abandon " * 11 + "about"}, "without genesis funds for 10 of these 10 accounts"),
     ],
@@ -86,7 +86,7 @@ async def test_a_folder_with_other_things_is_left_alone(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.txt"]
 
 
-async def test_a_file_is_no_folder(tmp_path: Path) -> None:
+async def test_a_file_is_rejected_as_a_data_directory(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     for place in (tmp_path / "file", tmp_path / "file" / "below"):
         with pytest.raises(UnusableDataDirectory, match="cannot be used: Not a directory"):
@@ -140,7 +140,7 @@ def test_the_first_of_two_specifications_stays(tmp_path: Path) -> None:
     assert [path.name for path in (tmp_path / "chain").iterdir()] == [SPEC_FILE]
 
 
-def test_a_half_written_specification_is_no_obstacle(tmp_path: Path) -> None:
+def test_a_half_written_specification_is_ignored(tmp_path: Path) -> None:
     (tmp_path / f"{SPEC_FILE}.12345").write_bytes(b'{"na')
     assert saved_spec(tmp_path) is None
 
@@ -148,7 +148,7 @@ def test_a_half_written_specification_is_no_obstacle(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({"accounts": -1}, "-1 accounts are asked for, 0 to 1000 are possible"),
+        ({"accounts": -1}, "the number of accounts must be 0 to 1000, not -1"),
         ({"accounts": 1_001}, "1001 accounts"),
         ({"block_time_seconds": 0}, "block time 0 s is out of bounds"),
         ({"block_time_seconds": 86_401}, "block time 86401 s is out of bounds"),

@@ -77,7 +77,7 @@ def test_a_network_is_made_of_work_that_was_run(tmp_path: Path) -> None:
 
 def test_what_is_refused(tmp_path: Path) -> None:
     for nodes, units in ((0, 1), (65, 1), (1, 0), (1, tiles.TILES + 1)):
-        with pytest.raises(NetworkError, match="are possible"):
+        with pytest.raises(NetworkError, match="must be 1 to"):
             Plan(nodes=nodes, units=units)
     (tmp_path / "something").write_text("precious")
     with pytest.raises(NetworkError, match="is not empty"):

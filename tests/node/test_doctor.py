@@ -75,7 +75,7 @@ def test_the_disk_needs_room(free: int, status: str, tmp_path: Path, monkeypatch
     assert bool(result.advice) == (status != "ok")
 
 
-def test_a_file_is_no_folder(tmp_path: Path) -> None:
+def test_a_file_is_rejected_as_a_data_directory(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     result = doctor.check_disk(tmp_path / "file")
     assert (result.name, result.status) == ("disk", "fail")
@@ -107,7 +107,7 @@ def test_memory_is_what_the_machine_and_the_group_leave(
     assert doctor.check_memory(tmp_path / "meminfo", tmp_path).status == status
 
 
-def test_what_cannot_be_checked_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_check_that_cannot_run_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def broken() -> doctor.CheckResult:
         raise OSError("no such thing")
 

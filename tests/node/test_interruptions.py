@@ -120,7 +120,7 @@ def rows_apart(network: Network) -> list[dict[str, Any]] | None:
         (["1,2", "3,5"], 1, "no node '5'"),
     ],
 )
-def test_what_is_no_partition(
+def test_an_invalid_partition_is_rejected(
     network: Network, capsys: pytest.CaptureFixture[str], arguments: list[str], code: int, words: str
 ) -> None:
     outcome = noria_here(capsys, "network", "partition", *arguments, "--dir", network.folder)

@@ -229,14 +229,14 @@ async def check_access(access: NodeAccess, key: PrivateKey) -> None:
     with pytest.raises(CallReverted, match="JobMarket: "):
         await access.estimate_gas(key.address, JOB_MARKET, close_call(99), 0)
     assert int.from_bytes(await access.call(MINER_REGISTRY, call_data("count()")), "big") == 2
-    with pytest.raises(TransactionRefused, match="was not taken"):
+    with pytest.raises(TransactionRefused, match="was rejected"):
         await access.send(b"\x02\x01")
 
 
 async def check_view(view: NodeView, price: int, roots: list[bytes]) -> None:
-    told = view.parameters()
-    assert told["parameters"]["unit_fuel_max"] == DEVNET.unit_fuel_max
-    assert set(told["programs"]) == {"python", "pathtracer"}
+    logged = view.parameters()
+    assert logged["parameters"]["unit_fuel_max"] == DEVNET.unit_fuel_max
+    assert set(logged["programs"]) == {"python", "pathtracer"}
     market = view.market()
     assert market is not None
     assert market["askPriceWei"] == str(PRICE)

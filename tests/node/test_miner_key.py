@@ -67,18 +67,18 @@ def test_a_miner_whose_key_is_not_registered_signs_nothing_and_is_not_blamed(tmp
         assert mistaken.miner is not None
         status = mistaken.miner.status
         assert (status.blocks, status.votes) == (0, 0)
-        assert "is not the one" in status.last_reason
+        assert "differs from the miner's registered key" in status.last_reason
         # It follows the others, whose weight suffices.
         assert address(MISTAKEN) not in {block.header.proposer for block in chain_of(mistaken)}
         assert agree(network)
         assert min(node.chain.tree.final.epoch for node in network.nodes) >= 3
         # The node logs the mismatch once, with the remedy.
-        (told,) = differences(logs)
-        assert told["log_level"] == "error"
-        assert told["miner"] == format_data(address(MISTAKEN))
-        assert told["registered"] == format_data(key(MISTAKEN).public_key)
-        assert told["given"] == format_data(key(STRANGER).public_key)
-        assert "miner_keystore" in told["advice"]
+        (logged,) = differences(logs)
+        assert logged["log_level"] == "error"
+        assert logged["miner"] == format_data(address(MISTAKEN))
+        assert logged["registered"] == format_data(key(MISTAKEN).public_key)
+        assert logged["given"] == format_data(key(STRANGER).public_key)
+        assert "miner_keystore" in logged["advice"]
         await network.stop()
 
     run_virtually(story())

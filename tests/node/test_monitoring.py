@@ -41,12 +41,12 @@ AHEAD_SECONDS = 0.7
 # ---------------------------------------------------------------- clocks
 
 
-def told(logs: list[Any]) -> list[float]:
+def logged(logs: list[Any]) -> list[float]:
     return [line["ahead_seconds"] for line in logs if line["event"] == "clock_differs"]
 
 
 @pytest.mark.parametrize("ahead", [AHEAD_SECONDS, -AHEAD_SECONDS])
-def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead: float) -> None:
+def test_a_clock_that_differs_from_most_peers_is_logged_once(tmp_path: Path, ahead: float) -> None:
     async def story() -> None:
         network = Networked(tmp_path)
         for number in range(3):
@@ -59,7 +59,7 @@ def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead
             await skewed.start()
             await network.run_to(45)
             # The node polls its peers every ten seconds, but warns only once.
-            (seen,) = told(logs)
+            (seen,) = logged(logs)
             assert seen == pytest.approx(ahead, abs=0.1)
             assert skewed.sync.clocks.ahead_seconds == pytest.approx(ahead, abs=0.1)
             # One skewed peer out of three does not move the median.
@@ -69,10 +69,10 @@ def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead
             skewed.lag = 0.0
             await network.run_to(65)
             assert skewed.sync.clocks.ahead_seconds == pytest.approx(0, abs=0.1)
-            assert len(told(logs)) == 1
+            assert len(logged(logs)) == 1
             skewed.lag = -ahead
             await network.run_to(85)
-            assert len(told(logs)) == 2
+            assert len(logged(logs)) == 2
         (line, _) = [line for line in logs if line["event"] == "clock_differs"]
         assert line["log_level"] == "warning"
         assert "synchronise" in line["advice"]
@@ -81,7 +81,7 @@ def test_a_clock_that_differs_from_most_peers_is_told_once(tmp_path: Path, ahead
     run_virtually(story())
 
 
-def test_a_clock_that_differs_by_less_than_half_a_slot_is_not_told(tmp_path: Path) -> None:
+def test_a_clock_offset_below_half_a_slot_is_not_logged(tmp_path: Path) -> None:
     async def story() -> None:
         network = Networked(tmp_path)
         await network.join(0, mines=False)
@@ -90,7 +90,7 @@ def test_a_clock_that_differs_by_less_than_half_a_slot_is_not_told(tmp_path: Pat
         with capture_logs() as logs:
             await skewed.start()
             await network.run_to(25)
-        assert told(logs) == []
+        assert logged(logs) == []
         assert skewed.sync.clocks.ahead_seconds == pytest.approx(0.3, abs=0.1)
         await network.stop()
 
@@ -144,7 +144,7 @@ async def test_a_node_on_a_chain_that_stands_still_is_not_well(tmp_path: Path) -
         assert lag == f"nothing final for {FINALITY_LAG_MAX + 1} epochs"
 
 
-async def test_a_node_with_peers_to_find_and_none_found_is_not_well(tmp_path: Path) -> None:
+async def test_a_node_that_expects_peers_and_has_none_is_unhealthy(tmp_path: Path) -> None:
     config = follower(specified(tmp_path / "one", int(time.time())), bootstrap=("/ip4/127.0.0.1/tcp/1",))
     async with served(config) as (_, url):
         assert await health(url) == (503, ["no peers"])
@@ -210,7 +210,7 @@ async def call(url: str, method: str) -> Any:
     return answer.json()["result"]
 
 
-async def test_a_node_that_catches_up_says_so(tmp_path: Path) -> None:
+async def test_a_node_that_catches_up_reports_syncing(tmp_path: Path) -> None:
     behind = {"startingBlock": "0x0", "currentBlock": "0x0", "highestBlock": "0x5"}
     config = follower(specified(tmp_path / "one", int(time.time())))
     async with served(config) as (node, url), connect(url.replace("http", "ws", 1), proxy=None) as client:

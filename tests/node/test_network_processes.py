@@ -164,8 +164,8 @@ def check_watching(node: NodeEntry) -> None:
             async with asyncio.timeout(60):
                 return dict(json.loads(await socket.recv())["params"]["result"])
 
-    told = asyncio.run(subscribe())
-    assert told["justified"]["epoch"] > told["finalised"]["epoch"] >= finality["finalised"]["epoch"]
+    logged = asyncio.run(subscribe())
+    assert logged["justified"]["epoch"] > logged["finalised"]["epoch"] >= finality["finalised"]["epoch"]
 
 
 def check_verification(network: Network) -> None:

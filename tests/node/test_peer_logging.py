@@ -34,14 +34,12 @@ def some_vote(node: NetworkedNode, root: bytes = b"\x11" * 32) -> Vote:
     return Vote(tally.source, Checkpoint(tally.target.epoch, Hash32(root)))
 
 
-def told(logged: list[MutableMapping[str, Any]], event: str = "message_rejected") -> list[dict[str, Any]]:
+def logged(logged: list[MutableMapping[str, Any]], event: str = "message_rejected") -> list[dict[str, Any]]:
     return [dict(line) for line in logged if line["event"] == event]
 
 
-@pytest.mark.parametrize("what", ["vote", "evidence", "alarm", "transaction", "vote that is none"])
-def test_what_is_rejected_is_told_with_its_kind_its_sender_and_who_is_said_to_have_signed(
-    tmp_path: Path, what: str
-) -> None:
+@pytest.mark.parametrize("what", ["vote", "evidence", "alarm", "transaction", "malformed vote"])
+def test_a_rejection_is_logged_with_its_kind_sender_and_claimed_signer(tmp_path: Path, what: str) -> None:
     async def story() -> None:
         network, node, stranger = await a_node_and_a_stranger(tmp_path)
         certified: list[Hash32] = []
@@ -63,7 +61,7 @@ def test_what_is_rejected_is_told_with_its_kind_its_sender_and_who_is_said_to_ha
                 "WrongVoteSignature",
                 True,
             ),
-            "vote that is none": (TOPICS.votes, b"\xc0", "WrongShape", False),
+            "malformed vote": (TOPICS.votes, b"\xc0", "WrongShape", False),
             "evidence": (
                 TOPICS.evidence,
                 encode_evidence([VoteEvidence(first, second)]),
@@ -81,7 +79,7 @@ def test_what_is_rejected_is_told_with_its_kind_its_sender_and_who_is_said_to_ha
         with capture_logs() as logged:
             await stranger.publish(topic, data)
             await asyncio.sleep(1)
-        (line,) = told(logged)
+        (line,) = logged(logged)
         assert (line["topic"], line["kind"], line["peer"], line["log_level"]) == (
             topic,
             kind,
@@ -98,24 +96,24 @@ def test_what_is_rejected_is_told_with_its_kind_its_sender_and_who_is_said_to_ha
     run_virtually(story())
 
 
-def test_a_flood_of_what_is_rejected_is_no_flood_in_the_log(tmp_path: Path) -> None:
+def test_a_flood_of_rejections_does_not_flood_the_log(tmp_path: Path) -> None:
     async def story() -> None:
         network, _, stranger = await a_node_and_a_stranger(tmp_path)
         with capture_logs() as logged:
             for number in range(50):
                 await stranger.publish(TOPICS.votes, b"\xc0" + bytes([number]))
             await asyncio.sleep(1)
-            assert 0 < len(told(logged)) <= AT_ONCE
+            assert 0 < len(logged(logged)) <= AT_ONCE
             await asyncio.sleep(2 * SECONDS_EACH)
             await stranger.publish(TOPICS.votes, b"\xc1\xc0")
             await asyncio.sleep(1)
-        assert told(logged)[-1]["left_out"] > 0
+        assert logged(logged)[-1]["left_out"] > 0
         await network.stop()
 
     run_virtually(story())
 
 
-def test_who_is_guilty_of_an_offence_is_named(tmp_path: Path) -> None:
+def test_the_log_names_the_miner_behind_an_offence(tmp_path: Path) -> None:
     async def story() -> None:
         network = Networked(tmp_path)
         for number in range(4):
@@ -132,7 +130,7 @@ def test_who_is_guilty_of_an_offence_is_named(tmp_path: Path) -> None:
                     TOPICS.votes, encode_signed_vote(SignedVote(vote, address(guilty), signature))
                 )
                 await asyncio.sleep(1)
-        lines = told(logged, "offence_noticed")
+        lines = logged(logged, "offence_noticed")
         assert lines
         assert {line["kind"] for line in lines} == {"VoteEvidence"}
         assert {miner for line in lines for miner in line["miners"]} == {"0x" + address(guilty).hex()}

@@ -101,10 +101,10 @@ async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tm
         server.close()
 
 
-async def test_nobody_who_has_it_is_an_error_that_says_what_to_do(tmp_path: Path) -> None:
+async def test_an_unavailable_program_gives_an_error_with_a_remedy(tmp_path: Path) -> None:
     async with connected(SETTINGS, SETTINGS) as (reader, empty):
         server = serve(empty, {})
-        with pytest.raises(ProgramsMissing, match=r"not here.*put its module into a folder"):
+        with pytest.raises(ProgramsMissing, match=r"not here.*pass its folder with --programs"):
             await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=0.5)
         server.close()
     async with connected(SETTINGS) as (alone,):
@@ -115,7 +115,7 @@ async def test_nobody_who_has_it_is_an_error_that_says_what_to_do(tmp_path: Path
 async def test_a_folder_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     async with connected(SETTINGS) as (alone,):
-        with pytest.raises(ProgramsMissing, match=r"cannot be kept in .*: Not a directory; mend that"):
+        with pytest.raises(ProgramsMissing, match=r"cannot be saved in .*: Not a directory; fix that folder"):
             await fetch_programs(alone, [program_id(MODULE)], tmp_path / "file" / "programs")
 
 
@@ -147,7 +147,7 @@ async def test_a_node_without_a_pinned_program_fetches_it_and_starts(tmp_path: P
     modules.mkdir()
     (modules / "spin.wasm").write_bytes(SPIN)
     base = NodeConfig(spec=spec, listen=("/ip4/127.0.0.1/tcp/0",))
-    with pytest.raises(ProgramsMissing, match="no peer can be asked"):
+    with pytest.raises(ProgramsMissing, match="no peers are set"):
         await FullNode(dataclasses.replace(base, data_dir=tmp_path / "alone"), "noria/0").start()
     has = dataclasses.replace(base, data_dir=tmp_path / "has", programs=modules)
     async with FullNode(has, "noria/0") as first:

@@ -50,6 +50,6 @@ async def test_an_unknown_name_is_passed_over_or_an_error_of_one_line(
     names: dict[str, list[tuple[Any, str]]],
 ) -> None:
     assert await resolved(["/dns4/gone.example/tcp/4", PLAIN]) == (PLAIN,)
-    with pytest.raises(InvalidConfiguration, match=r"bootstrap: .*gone.* cannot be looked up") as raised:
+    with pytest.raises(InvalidConfiguration, match=r"bootstrap: .*gone.* cannot be resolved") as raised:
         await resolved(["/dns4/gone.example/tcp/4"])
     assert "\n" not in str(raised.value)

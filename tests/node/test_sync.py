@@ -250,7 +250,7 @@ def test_one_request_brings_a_chunk_and_no_request_is_made_twice(last: int) -> N
     run_virtually(story())
 
 
-def test_answers_that_end_early_because_they_are_long_are_nobodys_fault(
+def test_a_response_cut_at_the_size_limit_is_not_penalised(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
@@ -364,7 +364,7 @@ def test_a_shorter_chain_that_is_the_better_one_is_found(last: int) -> None:
     run_virtually(story())
 
 
-def test_who_says_to_be_far_ahead_does_not_hide_a_shorter_chain_that_is_the_better_one() -> None:
+def test_a_false_height_does_not_hide_a_better_shorter_chain() -> None:
     async def story() -> None:
         chain = Chain(forked(TRUNK, 150, 400, "own"))
         chain.liked, chain.liked_from = "trunk", 290
@@ -383,7 +383,7 @@ def test_who_says_to_be_far_ahead_does_not_hide_a_shorter_chain_that_is_the_bett
     run_virtually(story())
 
 
-def test_a_peer_that_says_now_this_and_now_that_is_not_asked_all_the_time() -> None:
+def test_a_peer_with_an_alternating_status_gets_few_requests() -> None:
     async def story() -> None:
         chain = Chain(TRUNK[:400])
         world = World(chain)
@@ -434,7 +434,7 @@ def test_a_peer_whose_head_never_comes_costs_few_requests(claim: int) -> None:
     run_virtually(story())
 
 
-def test_a_missing_block_of_a_peer_that_is_near_is_asked_for_whoever_else_is_far_ahead() -> None:
+def test_a_near_peers_missing_block_is_fetched_even_if_others_are_far_ahead() -> None:
     async def story() -> None:
         world = World(Chain(TRUNK[:150]))
         far, near = world.peer(TRUNK, claim=10**6), world.peer(TRUNK[:140])
@@ -532,7 +532,7 @@ def test_silent_peers_hold_a_node_up_once_each_however_many(count: int) -> None:
 
 
 @pytest.mark.parametrize("is_told_of_loss", [True, False])
-def test_a_peer_whose_going_nobody_has_told_is_forgotten(is_told_of_loss: bool) -> None:
+def test_a_peer_is_forgotten_even_without_a_disconnect_event(is_told_of_loss: bool) -> None:
     async def story() -> None:
         world = World(Chain(TRUNK[:150]))
         peer = world.peer(TRUNK[:150], claim=10**6)
@@ -550,7 +550,7 @@ def test_a_peer_whose_going_nobody_has_told_is_forgotten(is_told_of_loss: bool) 
     run_virtually(story())
 
 
-def test_a_peer_that_says_it_is_just_ahead_does_not_let_a_node_crawl() -> None:
+def test_a_peer_that_claims_to_be_just_ahead_does_not_slow_sync() -> None:
     async def story() -> None:
         chain = Chain(TRUNK[:150])
         world = World(chain)
@@ -660,7 +660,7 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
         await world.sync.stop()
 
 
-def test_who_has_the_newest_blocks_waits_for_nobody_who_says_that_there_are_more() -> None:
+def test_a_node_with_a_recent_head_does_not_wait_for_claimed_blocks() -> None:
     async def story() -> None:
         chain = Chain(TRUNK[:150])
         world = World(chain)
@@ -681,7 +681,7 @@ def test_who_has_the_newest_blocks_waits_for_nobody_who_says_that_there_are_more
 
 
 @pytest.mark.parametrize("part", [unlinked, future, bare])
-def test_a_peer_that_is_never_what_it_says_keeps_no_node_from_its_work(
+def test_a_peer_with_false_claims_does_not_block_mining(
     part: Callable[[int, int], Sequence[bytes]],
 ) -> None:
     async def story() -> None:
@@ -706,7 +706,7 @@ def test_a_peer_that_is_never_what_it_says_keeps_no_node_from_its_work(
     run_virtually(story())
 
 
-def test_a_peer_that_fails_now_and_then_is_believed_as_long_as_it_helps() -> None:
+def test_an_unreliable_peer_counts_as_long_as_it_delivers_blocks() -> None:
     async def story() -> None:
         world = World(Chain(TRUNK[:150]))
         peer = world.peer(TRUNK)
@@ -731,7 +731,7 @@ def test_a_peer_that_fails_now_and_then_is_believed_as_long_as_it_helps() -> Non
     run_virtually(story())
 
 
-def test_who_goes_and_comes_back_is_no_better_than_before() -> None:
+def test_reconnecting_does_not_reset_a_peers_failures() -> None:
     async def story() -> None:
         world = World(Chain(TRUNK[:150]))
         bad = world.peer(TRUNK[:150], claim=10**6)

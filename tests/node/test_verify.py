@@ -64,7 +64,7 @@ def roots(blocks: list[StoredBlock]) -> list[Hash32]:
     return [each.root for each in blocks]
 
 
-def test_the_longest_line_is_verified(store: BlockStore, chain: list[StoredBlock]) -> None:
+def test_the_longest_chain_is_verified(store: BlockStore, chain: list[StoredBlock]) -> None:
     assert roots(list(longest_chain(store, store.not_final()))) == roots(chain)
 
 
@@ -180,17 +180,17 @@ def test_a_lying_certificate_is_named_with_its_block(lying: Path) -> None:
     with pytest.raises(VerificationFailed) as failed:
         verified(lying)
     assert str(failed.value).startswith(
-        f"block {height} (slot {block.header.slot}, 0x{root.hex()}): its certificate is a lie: "
+        f"block {height} (slot {block.header.slot}, 0x{root.hex()}): its certificate is refuted: "
     )
     assert len(str(failed.value).splitlines()) == 1
     # The blocks are otherwise valid, and unrequested certificates are not re-executed.
     assert [each.outcome for each in verified(lying, height=height - 1)] == [None] * (height - 1)
     second, _, _ = first_shown(lying, above=height)
-    with pytest.raises(VerificationFailed, match=f"^block {second} .*: its certificate is a lie: "):
+    with pytest.raises(VerificationFailed, match=f"^block {second} .*: its certificate is refuted: "):
         verified(lying, height=second)
 
 
-def test_one_engine_alone_calls_nothing_a_lie(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_engine_alone_cannot_refute_a_certificate(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     right = PoolRunner.run
 
     async def broken(
@@ -231,11 +231,11 @@ CHANGES: dict[str, tuple[Callable[[Block], bytes], str]] = {
         lambda block: encode_block(
             dataclasses.replace(block, header=dataclasses.replace(block.header, slot=block.header.slot + 1))
         ),
-        "its bytes are another block's, 0x",
+        "its bytes belong to block 0x",
     ),
     "another payload": (
         lambda block: encode_block(dataclasses.replace(block, payload=flipped(block.payload, 100))),
-        "its bytes are another block's, 0x",
+        "its bytes belong to block 0x",
     ),
     "a payload with a transaction that its header does not have": (with_transaction, "PayloadBodyMismatch: "),
     "cut off": (lambda block: encode_block(block)[:-1], "NotCanonical: "),
@@ -258,7 +258,7 @@ def test_the_bytes_of_another_block_are_not_taken(node: Path) -> None:
     _, root, _ = rows(node)[9]
     _, other, block = rows(node)[10]
     change(node, "UPDATE bodies SET block = ? WHERE root = ?", encode_block(block), root)
-    with pytest.raises(VerificationFailed, match=f"^block 10 .* are another block's, 0x{other.hex()}$"):
+    with pytest.raises(VerificationFailed, match=f"^block 10 .* belong to block 0x{other.hex()}$"):
         verified(node)
 
 
@@ -299,7 +299,7 @@ def test_another_block_of_the_final_epoch_is_refused(node: Path) -> None:
     epoch = final_epoch(node)
     change(node, "UPDATE finals SET root = ? WHERE epoch = ?", rows(node)[0][1], epoch)
     with pytest.raises(
-        VerificationFailed, match=f"^epoch {epoch} is final with another block than the store holds$"
+        VerificationFailed, match=f"^epoch {epoch} finalises a different block from the stored one$"
     ):
         verified(node)
 

@@ -173,10 +173,10 @@ class BlockImporter:
         certificate = received.block.certificate
         if certificate is None:
             if received.input is not None:
-                raise WrongInputSent("an input came with a block that has no certificate")
+                raise WrongInputSent("the block has an input but no certificate")
             return
         if received.input is None:
-            raise InputMissing(f"input {certificate.input_id.hex()} did not come with the block")
+            raise InputMissing(f"input {certificate.input_id.hex()} was not sent with the block")
         try:
             check_input(self._rules.parameters, certificate, received.input)
         except WrongInput as error:

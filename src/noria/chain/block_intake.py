@@ -117,7 +117,7 @@ class BlockIntake:
 
     def on_finalised(self) -> None:
         """Drop the queued blocks that are not after the new final block."""
-        self._expire("older than what is final")
+        self._expire("not newer than the final block")
 
     def close(self) -> None:
         """Drop all queued blocks and release their callers."""
@@ -143,7 +143,7 @@ class BlockIntake:
         self._chain.spawn(self._process(received))
 
     async def _process(self, received: ReceivedBlock) -> None:
-        outcome: ValidationOutcome = Ignored("it failed")
+        outcome: ValidationOutcome = Ignored("the import failed")
         try:
             async with self._checks:
                 found = await self._validate(received)
@@ -171,7 +171,7 @@ class BlockIntake:
             return (
                 AlreadyKnown()
                 if self._chain.store.block(root) is not None
-                else Ignored("older than what is final")
+                else Ignored("not newer than the final block")
             )
         for bad in (root, parent):
             if (reason := self._invalid.get(bad)) is not None:
@@ -222,8 +222,8 @@ class BlockIntake:
             return Ignored("too far in the future")
         for dropped in self.queue.add(received, missing, self._now()):
             if dropped is received:
-                return Ignored("too many blocks wait")
-            self._finish(dropped, Ignored("too many blocks wait"))
+                return Ignored("the import queue is full")
+            self._finish(dropped, Ignored("the import queue is full"))
         if missing is Missing.PARENT:
             self._chain.request_missing_block(
                 self.queue.ancestor(received.block.header.parent_root), received.source

@@ -124,7 +124,7 @@ class BlockStore:
         except (OSError, sqlite3.OperationalError) as error:
             raise BlockStoreError(f"{path} cannot be opened: {error}") from error
         except sqlite3.DatabaseError as error:
-            raise BlockStoreForeign(f"{path} is no store of blocks: {error}; use another folder") from error
+            raise BlockStoreForeign(f"{path} is not a block store: {error}; use another folder") from error
         try:
             if read_only:
                 self._check(genesis_root)
@@ -132,7 +132,7 @@ class BlockStore:
                 self._open(genesis_root, durable)
         except sqlite3.DatabaseError as error:
             self._db.close()
-            raise BlockStoreForeign(f"{path} is no store of blocks: {error}; use another folder") from error
+            raise BlockStoreForeign(f"{path} is not a block store: {error}; use another folder") from error
         except BaseException:
             self._db.close()
             raise
@@ -157,7 +157,7 @@ class BlockStore:
             )
         if found.get("genesis") != genesis_root:
             raise BlockStoreForeign(
-                f"{self._path} holds the chain 0x{found.get('genesis', b'').hex()}, asked for is"
+                f"{self._path} holds the chain 0x{found.get('genesis', b'').hex()}, not"
                 f" 0x{genesis_root.hex()}: use its specification or another folder"
             )
 

@@ -253,7 +253,7 @@ class BlockTree:
     def _needed(self, root: Hash32, epoch: int) -> Snapshot:
         snapshot = self.snapshot(root, epoch)
         if snapshot is None:
-            raise UnknownAncestor(f"the snapshot of epoch {epoch} below 0x{root.hex()} is not there")
+            raise UnknownAncestor(f"the snapshot of epoch {epoch} below 0x{root.hex()} is unavailable")
         return snapshot
 
     def _snapshot_payload(self, root: Hash32, epoch: int) -> Hash32 | None:

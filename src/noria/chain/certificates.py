@@ -241,7 +241,7 @@ class CertificateChecker:
                 "engines_disagree",
                 block=check.root.hex(),
                 unit=receipt.unit_id.hex(),
-                advice="this machine or one of its engines computes wrongly: check its memory and software",
+                advice="this machine or one of its engines is faulty: check its memory and software",
             )
             return CheckState.UNDECIDED
         self._verdicts.put_verdict(receipt_id(certificate), False, check.slot)

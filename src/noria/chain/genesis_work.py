@@ -99,7 +99,7 @@ def run_genesis_work(
     if not 0 < limit <= parameters.unit_fuel_max:
         raise UnusableWork(f"a fuel limit of {limit} carries no weight: at most {parameters.unit_fuel_max}")
     if not 0 < len(inputs) <= BATCH_RECEIPTS_MAX:
-        raise UnusableWork(f"{len(inputs)} units are no batch: 1 to {BATCH_RECEIPTS_MAX}")
+        raise UnusableWork(f"a batch must have 1 to {BATCH_RECEIPTS_MAX} units, not {len(inputs)}")
     longest = max(map(len, inputs))
     if longest > parameters.input_bytes_max:
         raise UnusableWork(

@@ -175,7 +175,7 @@ class OperationPool:
         found = self._slasher.vote(AttributedVote(vote.vote, (vote.miner,), vote.signature))
         if found:
             self._report_offences(found)
-            return Ignored(f"0x{vote.miner.hex()} has voted otherwise")
+            return Ignored(f"0x{vote.miner.hex()} has cast a conflicting vote")
         self.votes.add(vote, counts=vote.vote == tally.vote)
         return Accepted()
 
@@ -207,7 +207,7 @@ class OperationPool:
         if self.evidence.has(evidence):
             return AlreadyKnown()
         if not self.evidence.wants(rules.parameters, evidence):
-            return Ignored("there is enough evidence about whom it accuses")
+            return Ignored("the pool has enough evidence against the accused miners")
         view = self._chain.tree.view(self._chain.head.root)
         if view is None:
             return Postponed("HeadUnknown", "the head is changing")
@@ -223,7 +223,7 @@ class OperationPool:
         if self.evidence.has(evidence):
             return AlreadyKnown()
         if not self.evidence.add(rules.parameters, evidence):
-            return Ignored("there is enough evidence about whom it accuses")
+            return Ignored("the pool has enough evidence against the accused miners")
         return Accepted()
 
     def _report_offences(self, found: Sequence[Evidence]) -> None:
@@ -255,7 +255,7 @@ class OperationPool:
             return Ignored(unheard)
         known, view = chain.tree.get(alarm.block_root), chain.tree.view(chain.head.root)
         if known is None or view is None or known.certificate is None:
-            return Ignored("no block with a certificate that may still matter")
+            return Ignored("the block is unknown, pruned or has no certificate")
         epoch = epoch_of(chain.rules.parameters, known.node.slot)
         try:
             snapshot = await chain.importer.thread(snapshot_of, view, epoch)
@@ -281,7 +281,7 @@ class OperationPool:
                 chain.rules.parameters, self._alarm_record, [alarm.miner], self._epoch
             )
             _log.warning("false_alarm", miner="0x" + alarm.miner.hex())
-            return Ignored("the certificate is right")
+            return Ignored("the certificate is correct")
         if state is not CheckState.REFUTED:
             self._alarm_record = record_alarm(self._alarm_record, alarm)
             chain.checker.prioritise(alarm.block_root)

@@ -164,7 +164,7 @@ class SlashingProtection:
                 os.close(folder)
         except OSError as error:
             raise SlashingProtectionError(
-                f"{self._path} cannot be written: {error.strerror}; nothing is signed"
+                f"{self._path} cannot be written: {error.strerror}; the miner will not sign"
             ) from error
         self.record, self.last_vote = record, vote
 

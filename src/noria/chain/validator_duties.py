@@ -48,7 +48,7 @@ from noria.primitives.types import Address, BlsSignature, Hash32
 
 BUILD_SHARE: Final = 0.3
 """Fraction of a slot during which the miner adds transactions to its block."""
-NOT_SYNCED: Final = "what was voted for before is not known until this node has what its peers have"
+NOT_SYNCED: Final = "earlier votes are unknown until this node is in sync with its peers"
 BRANCH_WAIT_EPOCHS: Final = 2
 """Epochs that a miner with a new signing record waits for other branches if justification has stalled."""
 _NO_SIGNATURE: Final = BlsSignature(bytes(96))
@@ -264,7 +264,7 @@ class ValidatorDuties:
         """Return whether the miner is registered with this key. Log the first mismatch."""
         if record.bls_key == self._key.public_key:
             return True
-        self._reason = "the key is not the one with which the miner is registered"
+        self._reason = "the key differs from the miner's registered key"
         if not self._is_warned:
             self._is_warned = True
             _log.error(
@@ -272,7 +272,7 @@ class ValidatorDuties:
                 miner="0x" + self._address.hex(),
                 registered="0x" + record.bls_key.hex(),
                 given="0x" + self._key.public_key.hex(),
-                advice="nothing is signed: give the registered key's file as miner_keystore, and start again",
+                advice="the miner will not sign: set miner_keystore to the registered key's file and restart",
             )
         return False
 
@@ -381,7 +381,7 @@ class ValidatorDuties:
             return None, None
         if self._work is None:
             raise WorkArchiveError(
-                "the draw names credited work, and this node has none: give it the miner's work"
+                "the draw selects credited work, but this node has none: restore the miner's work folder"
             )
         _, name = named
         return self._work.certificate(name.batch_root, name.weight_offset)

@@ -169,7 +169,7 @@ class WorkArchive:
             data = path.read_bytes()
         except OSError as error:
             raise BatchMissing(
-                f"batch {root.hex()} is not in {self._folder}: blocks that must show it are lost"
+                f"batch {root.hex()} is not in {self._folder}: the miner loses the slots that draw it"
             ) from error
         try:
             reader = Reader.open(data, "batch", max_bytes=_FILE_BYTES_MAX)
@@ -179,7 +179,7 @@ class WorkArchive:
         except (InvalidMessage, BatchError, ReceiptError) as error:
             raise BatchDamaged(f"{path} is damaged: {error}") from error
         if batch.commitment.root != root or len(rows) != batch.commitment.count:
-            raise BatchDamaged(f"{path} holds another batch than its name says")
+            raise BatchDamaged(f"{path} does not contain the batch that it is named after")
         return ArchivedBatch(batch, tuple(unit for unit, _ in rows), tuple(pieces for _, pieces in rows))
 
     def _input(self, root: Hash32, unit: ArchivedUnit, pieces: Sequence[tuple[int, int]]) -> bytes:
@@ -189,7 +189,7 @@ class WorkArchive:
                 data = b"".join(os.pread(file.fileno(), end - begin, begin) for begin, end in pieces)
         except OSError as error:
             raise ArchivedInputMissing(
-                f"{path} cannot be read: blocks that must show its inputs are lost"
+                f"{path} cannot be read: the miner loses the slots that draw its inputs"
             ) from error
         if blob_id(data) != unit.input_id:
             raise ArchivedInputMissing(f"{path} does not hold input {unit.input_id.hex()}: it is damaged")

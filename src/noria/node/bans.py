@@ -13,7 +13,7 @@ from noria.primitives.background import BackgroundTasks
 from noria.primitives.line_budget import LineBudget
 from noria.primitives.subscriptions import SubscriptionClosed
 
-_ANOTHER_CHAIN: Final = "compare chain.json with that of the peer: another specification is another chain"
+_ANOTHER_CHAIN: Final = "compare chain.json with the peer's: different specifications define different chains"
 
 _log = structlog.get_logger(__name__)
 

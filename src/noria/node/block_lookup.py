@@ -110,7 +110,7 @@ class BlockLookup:
             return False
         if found != root:
             self._penalties.apply(
-                peer, INVALID_PENALTY, f"it sent block {found.hex()} where {root.hex()} was asked for"
+                peer, INVALID_PENALTY, f"it sent block {found.hex()} instead of {root.hex()}"
             )
             return False
         self._missing.discard(root)

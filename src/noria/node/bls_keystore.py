@@ -72,7 +72,7 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
     from eth_keyfile.keyfile import create_keyfile_json
 
     if not password:
-        raise KeystoreError("a key file needs a password: give one that is not empty")
+        raise KeystoreError("a key file needs a password: pass a non-empty one")
     document = create_keyfile_json(
         key.secret,
         _password(password),
@@ -89,7 +89,7 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
             file.flush()
             os.fsync(file.fileno())
     except FileExistsError:
-        raise KeystoreError(f"key file {path}: is there already; keys are never overwritten") from None
+        raise KeystoreError(f"key file {path}: already exists; keys are never overwritten") from None
     except OSError as error:
         raise KeystoreError(f"key file {path}: cannot be written ({error.strerror})") from None
 
@@ -108,7 +108,7 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
     try:
         found = msgspec.json.decode(data, type=_File)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        raise DamagedKeystore(f"key file {path}: is no EIP-2335 key file") from None
+        raise DamagedKeystore(f"key file {path}: not an EIP-2335 key file") from None
     if found.version != VERSION:
         raise DamagedKeystore(
             f"key file {path}: version {found.version} is not {VERSION}: it holds no BLS key"
@@ -118,7 +118,7 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
         secret = decode_keyfile_json(json.loads(data), _password(password))
         key = BlsSecretKey(secret)
     except InvalidKey:
-        raise DamagedKeystore(f"key file {path}: what is in it is no BLS key") from None
+        raise DamagedKeystore(f"key file {path}: does not contain a valid BLS key") from None
     except ValueError as error:
         if "hecksum" in str(error):
             raise WrongKeystorePassword(f"key file {path}: the password does not open it") from None
@@ -126,7 +126,7 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
     except (KeyError, TypeError, OverflowError):
         raise DamagedKeystore(f"key file {path}: is damaged") from None
     if found.pubkey and found.pubkey.removeprefix("0x").lower() != key.public_key.hex():
-        raise DamagedKeystore(f"key file {path}: its public key is another key's")
+        raise DamagedKeystore(f"key file {path}: its public key does not match its secret key")
     return key
 
 
@@ -167,7 +167,7 @@ def _check_work(path: Path, kdf: _Module) -> None:
     def number(name: str) -> int:
         value = kdf.params.get(name)
         if type(value) is not int or value < 1:
-            raise DamagedKeystore(f"key file {path}: kdf.{name} is no positive number")
+            raise DamagedKeystore(f"key file {path}: kdf.{name} must be a positive integer")
         return value
 
     if kdf.function == "pbkdf2":

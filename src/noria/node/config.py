@@ -132,23 +132,21 @@ class NodeConfig:
             for address in getattr(self, name):
                 if not _is_multiaddress(address):
                     raise InvalidConfiguration(
-                        f"{name}: {address!r:.80} is no address; write it like /ip4/192.0.2.1/tcp/30400"
+                        f"{name}: {address!r:.80} is not an address; use the form /ip4/192.0.2.1/tcp/30400"
                     )
                 if name != "bootstrap" and address.startswith("/dns"):
-                    raise InvalidConfiguration(f"{name}: {address!r:.80} names a machine: write its address")
+                    raise InvalidConfiguration(f"{name}: {address!r:.80} has a host name: use an IP address")
         for name in ("miner_address", "fee_recipient"):
             _check_address(name, getattr(self, name))
         if self.miner_keystore is not None and self.miner_address is None:
             raise InvalidConfiguration(
-                "miner_address: is missing; a miner_keystore needs the account it is for"
+                "miner_address: is missing; miner_keystore requires the miner's account address"
             )
         if self.miner_keystore is not None and self.password_file is None:
-            raise InvalidConfiguration("password_file: is missing; it opens the miner_keystore")
+            raise InvalidConfiguration("password_file: is missing; it is required to decrypt miner_keystore")
         for name in ("miner_address", "password_file", "miner_account_keystore", "fee_recipient"):
             if self.miner_keystore is None and getattr(self, name) is not None:
-                raise InvalidConfiguration(
-                    f"{name}: is of use to a miner alone, and its miner_keystore is missing"
-                )
+                raise InvalidConfiguration(f"{name}: applies only to a miner, but miner_keystore is missing")
 
     @property
     def mines(self) -> bool:
@@ -245,7 +243,7 @@ def _file(path: Path | None) -> dict[str, Any]:
     except OSError as error:
         raise InvalidConfiguration(f"{path}: cannot be read ({error.strerror})") from None
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidConfiguration(f"{path}: is no TOML: {error}") from None
+        raise InvalidConfiguration(f"{path}: invalid TOML: {error}") from None
 
 
 def _check_variables(environment: Mapping[str, str], hints: Mapping[str, Any]) -> None:
@@ -264,7 +262,7 @@ def _check_variables(environment: Mapping[str, str], hints: Mapping[str, Any]) -
 
 def _similar(name: str, known: Mapping[str, Any]) -> str:
     close = get_close_matches(name, known, 1)
-    return f"; did you mean {close[0]!r}?" if close else f"; there are {', '.join(known)}"
+    return f"; did you mean {close[0]!r}?" if close else f"; valid settings: {', '.join(known)}"
 
 
 def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -> Any:
@@ -274,9 +272,9 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
     if kind == tuple[str, ...]:
         items = value.split(",") if text else value
         if not isinstance(items, list | tuple) or not all(isinstance(item, str) for item in items):
-            raise InvalidConfiguration(f"{where}: {value!r:.80} is no list of texts")
+            raise InvalidConfiguration(f"{where}: {value!r:.80} is not a list of strings")
         if len(items) > LIST_MAX:
-            raise InvalidConfiguration(f"{where}: has {len(items)} entries, at most {LIST_MAX} are possible")
+            raise InvalidConfiguration(f"{where}: has {len(items)} entries, at most {LIST_MAX} are allowed")
         return tuple(item.strip() for item in items if item.strip())
     if kind is bool:
         if isinstance(value, bool):
@@ -288,12 +286,12 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
         if text and value.strip().isdecimal():
             return int(value)
         if type(value) is not int:
-            raise InvalidConfiguration(f"{where}: {value!r:.80} is no whole number")
+            raise InvalidConfiguration(f"{where}: {value!r:.80} is not an integer")
         return value
     if isinstance(value, Path):
         return value
     if not isinstance(value, str):
-        raise InvalidConfiguration(f"{where}: {value!r:.80} is no text")
+        raise InvalidConfiguration(f"{where}: {value!r:.80} is not a string")
     if kind in (str, str | None):
         return value
     path = Path(value).expanduser()

@@ -49,7 +49,7 @@ def saved_spec(data_dir: Path) -> ChainSpec | None:
         raise UnusableDataDirectory(_unusable_message(data_dir, error)) from error
     if others:
         raise ForeignDataDirectory(
-            f"{data_dir} is not empty and holds no {SPEC_FILE}: it is no chain's folder; choose another one"
+            f"{data_dir} is not empty and holds no {SPEC_FILE}: choose an empty folder or an existing chain's"
         )
     return None
 
@@ -94,4 +94,4 @@ def _sync_folder(folder: Path) -> None:
 
 
 def _unusable_message(data_dir: Path, error: OSError) -> str:
-    return f"data directory {data_dir} cannot be used: {error.strerror or error}; choose another or mend it"
+    return f"data directory {data_dir} cannot be used: {error.strerror or error}; fix it or choose another"

@@ -64,7 +64,7 @@ class DevConfig:
         """Raise `InvalidConfiguration` if a value is out of bounds."""
         if not 0 <= self.accounts <= MAX_DEV_ACCOUNTS:
             raise InvalidConfiguration(
-                f"{self.accounts} accounts are asked for, 0 to {MAX_DEV_ACCOUNTS} are possible"
+                f"the number of accounts must be 0 to {MAX_DEV_ACCOUNTS}, not {self.accounts}"
             )
         period = self.block_time_seconds
         if period is not None and not 0 < period <= BLOCK_TIME_MAX_SECONDS:
@@ -135,7 +135,7 @@ class DevNode:
             If the store cannot be opened; `StoreLocked` if another process uses it.
         """
         if self._chain is not None:
-            raise RuntimeError("the node is running already")
+            raise RuntimeError("the node is already running")
         try:
             await self._start()
         except BaseException:
@@ -217,12 +217,12 @@ class DevNode:
         ):
             if wanted is not None and wanted != found:
                 raise ChainMismatch(
-                    f"{data_dir} holds a chain with {name} {found}, asked for is {wanted}: "
+                    f"{data_dir} holds a chain with {name} {found}, not {wanted}: "
                     "use its value or another directory"
                 )
         unknown = [account for account in self.accounts if account.address not in spec.alloc]
         if unknown:
             raise ChainMismatch(
                 f"{data_dir} holds a chain without genesis funds for {len(unknown)} of these "
-                f"{len(self.accounts)} accounts: use those of its beginning, or another directory"
+                f"{len(self.accounts)} accounts: use its original accounts or another directory"
             )

@@ -101,7 +101,7 @@ def check_versions() -> CheckResult:
         package = metadata.version("noria")
         found.insert(1, f"noria {package}")
         if package != _core.__version__:
-            return CheckResult("versions", "fail", ", ".join(found), "both must be equal: `make build`")
+            return CheckResult("versions", "fail", ", ".join(found), "versions differ: run `make build`")
     except metadata.PackageNotFoundError:
         missing.append("noria")
     for name in LIBRARIES:
@@ -125,7 +125,7 @@ def check_clock(
     wall_before, monotonic_before = wall(), monotonic()
     if wall_before < RELEASED:
         shown = time.strftime("%Y-%m-%d", time.gmtime(max(0.0, wall_before)))
-        return CheckResult("clock", "fail", f"the clock shows {shown}", "set the clock, best by NTP")
+        return CheckResult("clock", "fail", f"the clock shows {shown}", "set the clock, preferably with NTP")
     sleep(CLOCK_WATCH_SECONDS)
     drift = (wall() - wall_before) - (monotonic() - monotonic_before)
     if abs(drift) > CLOCK_DRIFT_MAX_SECONDS:
@@ -133,7 +133,7 @@ def check_clock(
             "clock",
             "warn",
             f"the wall clock moved {drift:+.3f} s against the monotonic one in {CLOCK_WATCH_SECONDS} s",
-            "something sets the clock in steps: let NTP slew it",
+            "the clock is being stepped: configure NTP to slew it",
         )
     shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_before))
     return CheckResult("clock", "ok", f"{shown}, drift {drift * 1000:+.1f} ms")
@@ -145,7 +145,7 @@ def check_port(host: str, port: int) -> CheckResult:
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     except OSError as error:
-        return CheckResult(name, "fail", f"{host} is no address: {error.strerror}", "check the host's name")
+        return CheckResult(name, "fail", f"cannot resolve {host}: {error.strerror}", "check the host name")
     with socket.socket(family, kind, protocol) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -154,7 +154,7 @@ def check_port(host: str, port: int) -> CheckResult:
             return CheckResult(name, "fail", f"{host}:{port} is not allowed", "use --port with 1024 or more")
         except OSError as error:
             return CheckResult(
-                name, "fail", f"{host}:{port}: {error.strerror}", "stop what listens there, or use --port"
+                name, "fail", f"{host}:{port}: {error.strerror}", "free the port, or use --port"
             )
     return CheckResult(name, "ok", f"{host}:{port} is free")
 
@@ -180,7 +180,7 @@ def check_disk(folder: Path) -> CheckResult:
     if free < DISK_FAIL:
         return CheckResult("disk", "fail", detail, f"free some space: at least {_size(DISK_FAIL)}")
     if free < DISK_WARN:
-        return CheckResult("disk", "warn", detail, f"free some space: {_size(DISK_WARN)} last for a while")
+        return CheckResult("disk", "warn", detail, f"free some space: {_size(DISK_WARN)} is recommended")
     return CheckResult("disk", "ok", detail)
 
 
@@ -197,11 +197,11 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), limit: Path = Path("/sys
     else:
         if left < available:
             available = left
-            detail = f"{_size(left)} left of the {_size(allowed)} that this group of processes may use"
+            detail = f"{_size(left)} left of the {_size(allowed)} that this cgroup may use"
     if available < MEMORY_FAIL:
-        return CheckResult("memory", "fail", detail, f"a node needs {_size(MEMORY_FAIL)} at least")
+        return CheckResult("memory", "fail", detail, f"a node needs at least {_size(MEMORY_FAIL)}")
     if available < MEMORY_WARN:
-        return CheckResult("memory", "warn", detail, f"{_size(MEMORY_WARN)} give it room for large states")
+        return CheckResult("memory", "warn", detail, f"{_size(MEMORY_WARN)} is recommended for large states")
     return CheckResult("memory", "ok", detail)
 
 

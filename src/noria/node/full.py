@@ -248,8 +248,8 @@ class FullNode:
         stack.callback(server.close)
         if missing and not (self.config.bootstrap or self.config.mdns):
             raise ProgramsMissing(
-                f"pinned program {format_data(missing[0])} is not on this machine, and no peer can be asked:"
-                " put its module into a folder and name that with programs, or name peers with bootstrap"
+                f"pinned program {format_data(missing[0])} is not on this machine and no peers are set:"
+                " pass its folder with --programs, or add peers with --bootstrap"
             )
         programs |= await fetch_programs(self.transport, missing, self.folder.programs)
 
@@ -284,7 +284,7 @@ class FullNode:
         if registered != key.public_key:
             raise InvalidConfiguration(
                 f"miner_keystore: {self.config.miner_keystore} is not the key with which"
-                f" {self.config.miner_address} is registered: give its own"
+                f" {self.config.miner_address} is registered: use the registered key's file"
             )
 
     def _miner(self, key: BlsSecretKey, work: WorkArchive | None) -> ValidatorDuties:

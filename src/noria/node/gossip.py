@@ -160,7 +160,7 @@ class Gossip:
 
     def _send(self, topic: str, data: bytes) -> None:
         if len(self._tasks) >= SENDING_MAX:
-            _log.warning("message_not_sent", topic=topic, reason="too many are on their way")
+            _log.warning("message_not_sent", topic=topic, reason="too many messages in flight")
             return
         self._tasks.spawn(self._publish(topic, data))
 

@@ -137,7 +137,7 @@ class NodeAccess:
                 execution.engine.estimate_gas, execution.head.hash, request, gas_cap=GAS_CAP
             )
         except InvalidRequest as error:
-            raise TransactionRefused(f"this node refuses a transaction: {error}") from None
+            raise TransactionRefused(f"this node rejected a transaction: {error}") from None
         if not gas:
             raise _refused(result)
         return int(gas)
@@ -149,12 +149,12 @@ class NodeAccess:
         try:
             (outcome,) = await self._chain.execution.submit([raw])
         except NoriaError as error:
-            raise ChainAccessError(f"this node's chain takes no transactions: {error}") from None
+            raise ChainAccessError(f"this node's chain is not accepting transactions: {error}") from None
         if not isinstance(outcome, RejectedTransaction):
             return Hash32(outcome)
         if outcome.kind == KNOWN:
             return keccak256(raw)
-        raise TransactionRefused(f"a transaction was not taken: {outcome.message}")
+        raise TransactionRefused(f"the transaction was rejected: {outcome.message}")
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
         """Return a transaction's result, or `None` if it is not in the canonical chain."""
@@ -192,7 +192,9 @@ class NodeAccess:
         try:
             found = await self._read(read, first, last, list(addresses), list(topics), LOGS_MAX)
         except InvalidRequest as error:
-            raise ChainAccessError(f"blocks {first} to {last} have too many such events: {error}") from None
+            raise ChainAccessError(
+                f"blocks {first} to {last} have too many matching events: {error}"
+            ) from None
         return [_log(entry) for entry in _LOGS.decode(found)]
 
     # ------------------------------------------------------------ accounts

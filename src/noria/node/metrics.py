@@ -39,35 +39,35 @@ class NodeCollector(Collector):
         yield _gauge("head_height", "Blocks since genesis.", at.head_height)
         yield _gauge("justified_epoch", "Last justified epoch.", at.justified.epoch)
         yield _gauge("finalised_epoch", "Last final epoch.", at.finalised.epoch)
-        yield _gauge("blocks_waiting", "Blocks that cannot be judged yet.", at.waiting)
+        yield _gauge("blocks_waiting", "Blocks in the import queue.", at.waiting)
         is_syncing = sync_progress(self._node) is not None
         yield _gauge("syncing", "1 while the node catches up with its peers.", int(is_syncing))
         yield _gauge("sync_goal_height", "Highest head that a peer has claimed.", sync.goal)
-        yield _gauge("mempool_transactions", "Transactions that wait.", len(chain.execution.mempool))
-        yield _gauge("clock_ahead_seconds", "Against most peers.", sync.clocks.ahead_seconds or 0.0)
+        yield _gauge("mempool_transactions", "Transactions in the mempool.", len(chain.execution.mempool))
+        yield _gauge(
+            "clock_ahead_seconds", "Median clock offset from peers.", sync.clocks.ahead_seconds or 0.0
+        )
         states = GaugeMetricFamily(
             PREFIX + "certificates",
-            "Certificates of recent blocks by what is known of them.",
+            "Certificates of recent blocks by check state.",
             labels=["state"],
         )
         for state, count in chain.checker.counts().items():
             states.add_metric([state.value.replace(" ", "_")], count)
         yield states
-        yield _gauge(
-            "refuted_blocks", "Blocks whose certificates are lies and that are not final.", len(chain.refuted)
-        )
+        yield _gauge("refuted_blocks", "Non-final blocks with a refuted certificate.", len(chain.refuted))
 
     def _peers(self) -> Iterator[Metric]:
         node = self._node
         yield _gauge("peers", "Connected peers.", len(node.transport.peers()))
-        yield _gauge("peers_banned", "Peers that are kept away.", len(node.transport.bans()))
-        transport = GaugeMetricFamily(PREFIX + "transport", "Numbers of the transport.", labels=["name"])
+        yield _gauge("peers_banned", "Banned peers.", len(node.transport.bans()))
+        transport = GaugeMetricFamily(PREFIX + "transport", "Transport statistics.", labels=["name"])
         for name, value in node.transport.statistics().items():
             transport.add_metric([name], value)
         yield transport
         messages = CounterMetricFamily(
             PREFIX + "gossip_messages",
-            "Messages by topic and what was found of them.",
+            "Messages by topic and validation outcome.",
             labels=["topic", "finding"],
         )
         for (topic, outcome), count in sorted(node.gossip.counts.items()):

@@ -91,7 +91,7 @@ class NodeFolder:
             file = (self.path / "lock").open("a+")
         except OSError as error:
             raise UnusableDataDirectory(
-                f"data directory {self.path} cannot be used: {error.strerror}; choose another or mend it"
+                f"data directory {self.path} cannot be used: {error.strerror}; fix it or choose another"
             ) from error
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -133,8 +133,8 @@ class NodeFolder:
             saved = ChainSpec.load(path, is_stored=True)
             if wanted is not None and wanted.to_json() != saved.to_json():
                 raise ChainMismatch(
-                    f"{self.path} holds the chain {saved.name!r} of another specification than {given}: "
-                    "use its own, or another directory"
+                    f"{self.path} holds the chain {saved.name!r}, whose specification differs from {given}: "
+                    "omit --spec or use another directory"
                 )
             return saved
         if wanted is None:
@@ -156,10 +156,10 @@ class NodeFolder:
             seed = path.read_bytes()
         except OSError as error:
             raise UnusableDataDirectory(
-                f"{path}: {error.strerror}; mend it, or remove it for a new name"
+                f"{path}: {error.strerror}; fix it, or remove it for a new peer id"
             ) from error
         if len(seed) != SEED_BYTES:
-            raise UnusableDataDirectory(f"{path}: is damaged; restore it, or remove it for a new name")
+            raise UnusableDataDirectory(f"{path}: is damaged; restore it, or remove it for a new peer id")
         return seed
 
     def write_seed(self, seed: bytes) -> None:

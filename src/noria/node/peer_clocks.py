@@ -55,6 +55,6 @@ class PeerClocks:
             _log.warning(
                 "clock_differs",
                 ahead_seconds=round(ahead, 3),
-                advice="most peers' clocks say otherwise: synchronise this machine's clock (NTP)",
+                advice="this clock differs from most peers' clocks: synchronise this machine's clock (NTP)",
             )
         self.ahead_seconds = ahead

@@ -61,8 +61,8 @@ def pinned_programs(spec: ChainSpec, folders: Iterable[Path]) -> dict[ProgramId,
     found, missing = find_programs(spec, folders)
     if missing:
         raise ProgramsMissing(
-            f"pinned program {format_data(missing[0])} is not on this machine: put its module into a folder"
-            " and name that with programs"
+            f"pinned program {format_data(missing[0])} is not on this machine:"
+            " pass its folder with --programs"
         )
     return found
 
@@ -161,8 +161,8 @@ async def fetch_programs(
             await _Download(transport, program, path, idle_seconds).run()
         except OSError as error:
             raise ProgramsMissing(
-                f"pinned program {format_data(program)} is not on this machine, and cannot be kept in"
-                f" {folder}: {error.strerror}; mend that, or name a folder that has it with programs"
+                f"pinned program {format_data(program)} is not on this machine, and cannot be saved in"
+                f" {folder}: {error.strerror}; fix that folder, or pass the module's folder with --programs"
             ) from error
         found[program] = path
     return found
@@ -202,15 +202,14 @@ class _Download:
                 except (BlobUnavailable, BlobTooLong) as error:
                     reason = str(error)
                 except TimeoutError:
-                    reason = f"nothing came for {self._idle_seconds:g} s"
+                    reason = f"no data received for {self._idle_seconds:g} s"
                 else:
                     _log.info("program_fetched", program=format_data(self._program), file=str(self._path))
                     return
             await asyncio.sleep(min(PAUSE_SECONDS, self._idle_seconds))
         raise ProgramsMissing(
             f"pinned program {format_data(self._program)} is not on this machine, and peers have not sent it"
-            f" ({reason:.300}): put its module into a folder and name that with programs, or name other peers"
-            " with bootstrap"
+            f" ({reason:.300}): pass its folder with --programs, or add other peers with --bootstrap"
         )
 
     def _on_piece(self, pieces: int, count: int) -> None:

@@ -202,7 +202,7 @@ class RangeSync:
         if not tasks:
             if only_peer is not None:
                 self._heads.back_off(only_peer)
-            raise ChunkFailed("nobody can be asked for what follows")
+            raise ChunkFailed("no peer is available for the next range")
         verifier = self._chain.batch_verifier()
         checking = self._spawn(verifier.run())
         try:
@@ -236,7 +236,7 @@ class RangeSync:
         known, stored = self._chain.tree.get(found.root), self._chain.store.block
         at = known.node if known is not None else stored(found.root)
         if at is None or at.height != found.height:
-            reason = f"it sent other blocks than those up to height {found.height}"
+            reason = f"its blocks do not end at height {found.height}"
             self._penalties.apply(peer, UNDELIVERED_PENALTY, reason)
             raise ChunkFailed(reason)
 
@@ -258,9 +258,9 @@ class RangeSync:
             raise ChunkFailed(str(error)) from error
         if not blocks or len(blocks) > count:
             self._penalties.apply(
-                peer, UNDELIVERED_PENALTY, f"{len(blocks)} blocks from height {first}, {count} were asked for"
+                peer, UNDELIVERED_PENALTY, f"{len(blocks)} blocks from height {first}, {count} were requested"
             )
-            raise ChunkFailed("nothing came")
+            raise ChunkFailed("the response has no blocks or too many")
         if first + len(blocks) <= promised and len(answer) <= ANSWER_BYTES:
             self._heads.back_off(peer)
         return blocks
@@ -303,7 +303,7 @@ class RangeSync:
         if header.parent_root not in chain.tree:
             if chain.store.block(received.root) is not None:
                 return
-            raise _Unlinked(f"a block of slot {header.slot} of another branch")
+            raise _Unlinked(f"the block of slot {header.slot} has an unknown parent")
         outcome: ValidationOutcome = await chain.importer.check(received, chain.clock.milliseconds())
         if not isinstance(outcome, Postponed):
             outcome = await chain.import_received(received)

@@ -51,7 +51,7 @@ async def resolved(addresses: Sequence[str]) -> tuple[str, ...]:
             found.append(f"/{'ip4' if family == socket.AF_INET else 'ip6'}/{ip.partition('%')[0]}/{rest}")
     if addresses and not found:
         raise InvalidConfiguration(
-            f"bootstrap: {addresses[0]} cannot be looked up ({reason}): check the name and this machine's"
+            f"bootstrap: {addresses[0]} cannot be resolved ({reason}): check the name and this machine's"
             " network, or give an address like /ip4/192.0.2.1/tcp/30400"
         )
     return tuple(found)

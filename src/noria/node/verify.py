@@ -191,7 +191,7 @@ async def _block(chain: ConsensusChain, stored: StoredBlock, body: BlockBody) ->
     if isinstance(received, Rejected):
         raise VerificationFailed(f"{_name(stored)}: {received.kind}: {received.message}")
     if received.root != stored.root:
-        raise VerificationFailed(f"{_name(stored)}: its bytes are another block's, 0x{received.root.hex()}")
+        raise VerificationFailed(f"{_name(stored)}: its bytes belong to block 0x{received.root.hex()}")
     if received.block.certificate is not None and body.input is None:
         raise VerificationFailed(f"{_name(stored)}: the input of its certificate's unit is missing")
     try:
@@ -218,9 +218,9 @@ async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, bo
     if not confirms(certificate, outcome, again):
         raise EnginesDisagree(
             f"{_name(stored)}: this machine's two engines do not agree about the unit of its certificate,"
-            " so that it cannot be judged here: check the memory and software of this machine"
+            " so it cannot be verified here: check the memory and software of this machine"
         )
-    raise VerificationFailed(f"{_name(stored)}: its certificate is a lie: {refuted}")
+    raise VerificationFailed(f"{_name(stored)}: its certificate is refuted: {refuted}")
 
 
 def _check_finality(recorded: Checkpoint, chain: ConsensusChain) -> None:
@@ -230,7 +230,7 @@ def _check_finality(recorded: Checkpoint, chain: ConsensusChain) -> None:
             f" {chain.tree.final.epoch}"
         )
     if recorded.epoch == chain.tree.final.epoch and recorded != chain.tree.final:
-        raise VerificationFailed(f"epoch {recorded.epoch} is final with another block than the store holds")
+        raise VerificationFailed(f"epoch {recorded.epoch} finalises a different block from the stored one")
 
 
 def longest_chain(store: BlockStore, not_final: Iterable[StoredBlock]) -> Iterable[StoredBlock]:

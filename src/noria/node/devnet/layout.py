@@ -90,7 +90,7 @@ class Network:
             if name in (node.name, node.name.removeprefix("node-")):
                 return node
         known = ", ".join(node.name for node in self.nodes)
-        raise NetworkError(f"{self.folder} has no node {name!r}: there are {known}")
+        raise NetworkError(f"{self.folder} has no node {name!r}: choose one of {known}")
 
     def save(self) -> None:
         """Write the list of nodes atomically. Their files must already exist."""

@@ -81,9 +81,9 @@ class Plan:
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
         if not 1 <= self.nodes <= NODES_MAX:
-            raise NetworkError(f"{self.nodes} nodes are asked for: 1 to {NODES_MAX} are possible")
+            raise NetworkError(f"the number of nodes must be 1 to {NODES_MAX}, not {self.nodes}")
         if not 1 <= self.units <= TILES:
-            raise NetworkError(f"{self.units} units for each miner are asked for: 1 to {TILES} are possible")
+            raise NetworkError(f"the number of units per miner must be 1 to {TILES}, not {self.units}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,7 +260,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
     batch.keep(WorkArchive(folder.work))
     others = [node.multiaddress for node in network.nodes if node != entry]
     lines = [
-        "# Paths are beside this file.",
+        "# Paths are relative to this file.",
         f'data_dir = "{entry.name}"',
         'spec = "chain.json"',
         f'listen = ["/ip4/127.0.0.1/tcp/{entry.p2p_port}"]',
@@ -293,4 +293,6 @@ def _free_ports(count: int) -> list[int]:
             except OSError:
                 continue
         found.append(port)
-    raise NetworkError(f"no {count} free ports between {_PORTS.start} and {_PORTS.stop} on 127.0.0.1")
+    raise NetworkError(
+        f"cannot find {count} free ports between {_PORTS.start} and {_PORTS.stop} on 127.0.0.1"
+    )

@@ -125,7 +125,7 @@ def stop_nodes(
         _send(pids[node], signal.SIGKILL)
     still = _wait(network, late, STOP_SECONDS)
     if still:
-        raise NetworkError(f"{', '.join(node.name for node in still)} cannot be ended: see their processes")
+        raise NetworkError(f"{', '.join(node.name for node in still)} survived SIGKILL: check the processes")
     for node in nodes:
         network.pid_file(node).unlink(missing_ok=True)
     return [node.name for node in late]
@@ -135,7 +135,7 @@ def kill_node(network: Network, node: NodeEntry) -> None:
     """Kill a node with SIGKILL to simulate a crash. Raise `NetworkError` if it is not running."""
     signal_node(network, node, signal.SIGKILL)
     if _wait(network, [node], STOP_SECONDS):
-        raise NetworkError(f"{node.name} is still there {STOP_SECONDS:g} s after it was killed")
+        raise NetworkError(f"{node.name} is still running {STOP_SECONDS:g} s after it was killed")
     network.pid_file(node).unlink(missing_ok=True)
 
 
@@ -143,7 +143,9 @@ def signal_node(network: Network, node: NodeEntry, number: signal.Signals) -> No
     """Send a signal to a node's process. Raise `NetworkError` if it is not running."""
     pid = running(network, node)
     if pid is None:
-        raise NetworkError(f"{node.name} does not run: start it with noria network up --dir {network.folder}")
+        raise NetworkError(
+            f"{node.name} is not running: start it with noria network up --dir {network.folder}"
+        )
     _send(pid, number)
 
 
