@@ -159,7 +159,7 @@ class Kills(NetworkMachine):
                 self._remember(node)
 
     @invariant()
-    def nobody_says_what_costs_its_bond(self) -> None:
+    def no_miner_signs_a_slashable_message(self) -> None:
         assert self.offences == []
         assert not any(len(node.operations.evidence) for node in self.nodes if node.running)
 
@@ -170,7 +170,7 @@ class Kills(NetworkMachine):
         """The chain continues once all nodes are back."""
         await self.all_again()
         await self._pass(GOING_ON_SLOTS)
-        self.nobody_says_what_costs_its_bond()
+        self.no_miner_signs_a_slashable_message()
         self.nothing_final_is_lost_or_twofold()
         assert agree(self.network)
         now = epoch_of(PARAMETERS, self.slot)

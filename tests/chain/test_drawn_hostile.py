@@ -12,7 +12,7 @@ import pytest
 
 from noria._core import trie_root
 from noria.chain import block_intake, import_queue
-from noria.chain.consensus_chain import PROPOSALS_IMPORTED_MAX
+from noria.chain.block_intake import PROPOSALS_IMPORTED_MAX
 from noria.chain.import_queue import (
     BLOCKS_MAX,
     COPIES_MAX,

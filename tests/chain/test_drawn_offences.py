@@ -221,12 +221,12 @@ def test_a_lie_about_work_is_refuted_by_everybody_and_never_becomes_final(tmp_pa
         assert refuted == {"alarm"}
         assert len({node.chain.head.root for node in honest}) == 1
         assert min(node.chain.tree.final.epoch for node in honest) >= 5
-        lies = [
+        false_blocks = [
             block
             for block in chain_of(honest[0])
             if block.header.proposer == address(3) and block.certificate
         ]
-        assert not lies
+        assert not false_blocks
         engines = {engine for engine, _ in network.machine.runs}
         assert engines == {"wasmtime", "pulley"}
         await network.stop()
@@ -337,15 +337,17 @@ def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final
             # A descendant of a refuted block cannot be the observer's head until it is final.
             ancestors = {block.root(observer.chain.rules.genesis_root) for block in chain_of(observer)}
             assert not ancestors & observer.chain.refuted, slot
-        lies = [b for b in chain_of(network.nodes[0]) if b.header.proposer == address(3) and b.certificate]
-        assert lies
+        false_blocks = [
+            b for b in chain_of(network.nodes[0]) if b.header.proposer == address(3) and b.certificate
+        ]
+        assert false_blocks
         assert min(node.chain.tree.final.epoch for node in network.nodes[:4]) >= 5
         # The observer follows finality even though it has refuted an ancestor.
         assert observer.chain.tree.final.epoch >= 5
         assert agree(network)
         final, roots = (
             set(final_roots(observer)),
-            {lie.root(observer.chain.rules.genesis_root) for lie in lies},
+            {block.root(observer.chain.rules.genesis_root) for block in false_blocks},
         )
         assert refuted & roots & final
         assert not observer.chain.refuted & final

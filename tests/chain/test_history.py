@@ -64,7 +64,7 @@ class History:
         fork_hash = engine.canonical_hash(fork)
         assert fork_hash is not None
         if rival.header(fork_hash) is None:
-            return  # mined here and never told
+            return  # the rival does not have this block
         rival.set_head(fork_hash)
         before = self.chain.head.number
         while rival.head.number <= before:

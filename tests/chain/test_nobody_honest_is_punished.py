@@ -451,7 +451,7 @@ class Accusations(NetworkMachine):
     # ------------------------------------------------------------ invariants
 
     @invariant()
-    def nobody_honest_has_lost_anything(self) -> None:
+    def no_honest_miner_is_penalised(self) -> None:
         for node in self.running(HONEST):
             view = node.chain.tree.view(node.chain.head.root)
             assert view is not None
@@ -483,7 +483,7 @@ class Accusations(NetworkMachine):
         for source in (0, 1):
             self.vote_otherwise(HONEST, self.slot // EPOCH, source)
         self.do(self.to_slot(self.slot + 2 * EPOCH))
-        self.nobody_honest_has_lost_anything()
+        self.no_honest_miner_is_penalised()
         self.no_two_things_that_were_signed_convict_the_honest()
         for node in self.running(HONEST):
             guilty = state_of(node).miners[address(ADVERSARY)]

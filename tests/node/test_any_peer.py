@@ -178,7 +178,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, seed=SEEDS, count=st.sampled_from([1, 3, 9]))
     @inside
-    def somebody_gossips_what_is_nearly_right(self, who: int, seed: int, count: int) -> None:
+    def a_stranger_gossips_corrupted_bytes(self, who: int, seed: int, count: int) -> None:
         chance, stranger = random.Random(seed), self.stranger(who)
         for topic in GOSSIP:
             bytes_max = self.network.memory.topics[topic].bytes_max
@@ -191,7 +191,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, seed=SEEDS)
     @inside
-    def somebody_gossips_what_is_right_elsewhere_or_at_another_time(self, who: int, seed: int) -> None:
+    def a_stranger_gossips_foreign_or_mistimed_messages(self, who: int, seed: int) -> None:
         chance, stranger = random.Random(seed), self.stranger(who)
         for topic in GOSSIP:
             for data in self.forge.samples(chance, topic)[-4:]:
@@ -200,7 +200,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, what=KINDS, seed=SEEDS, count=st.sampled_from([8, 40, 140]))
     @inside
-    def somebody_floods_with_blocks(self, who: int, what: list[str], seed: int, count: int) -> None:
+    def a_stranger_floods_with_blocks(self, who: int, what: list[str], seed: int, count: int) -> None:
         chance = random.Random(seed)
         sources = [self.stranger((who + number) % STRANGERS) for number in range(chance.choice((1, 3)))]
         for kind in what:
@@ -213,14 +213,14 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, topic=st.sampled_from(GOSSIP[1:]), seed=SEEDS, count=st.sampled_from([8, 40, 140]))
     @inside
-    def somebody_floods_with_words(self, who: int, topic: str, seed: int, count: int) -> None:
+    def a_stranger_floods_with_words(self, who: int, topic: str, seed: int, count: int) -> None:
         chance = random.Random(seed)
         for _ in range(count):
             self.stranger(who).gossip(topic, self.forge.word(chance, topic))
 
     @rule(who=WHO, seed=SEEDS, count=st.sampled_from([2, 8]))
     @inside
-    def somebody_asks(self, who: int, seed: int, count: int) -> None:
+    def a_stranger_asks(self, who: int, seed: int, count: int) -> None:
         chance, stranger = random.Random(seed), self.stranger(who)
         for protocol in ASKED * count:
             bytes_max = self.network.memory.protocols[protocol].request_bytes_max
@@ -229,7 +229,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, job=st.integers(1, JOBS), seed=SEEDS, count=st.sampled_from([5, 20]))
     @inside
-    def somebody_has_work_done(self, who: int, job: int, seed: int, count: int) -> None:
+    def a_stranger_has_work_done(self, who: int, job: int, seed: int, count: int) -> None:
         chance, stranger = random.Random(seed), self.stranger(who)
         said = [self.forge.work(chance, stranger.name, job) for _ in range(count)]
         half = [data if chance.random() < 0.8 else spoiled(chance, [data], len(data)) for data in said]
@@ -237,7 +237,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @rule(who=WHO, moods=st.lists(st.sampled_from(MOODS), min_size=len(PROTOCOLS), max_size=len(PROTOCOLS)))
     @inside
-    def somebody_answers_in_another_mood(self, who: int, moods: list[str]) -> None:
+    def a_stranger_answers_in_another_mood(self, who: int, moods: list[str]) -> None:
         self.stranger(who).moods.update(zip(PROTOCOLS, moods, strict=True))
 
     @rule(mood=st.sampled_from(MOODS))
@@ -251,7 +251,7 @@ class AnyPeer(RuleBasedStateMachine):
 
     @precondition(lambda self: self.strangers)
     @rule(who=WHO, unnoticed=st.booleans())
-    def somebody_leaves(self, who: int, unnoticed: bool) -> None:
+    def a_stranger_leaves(self, who: int, unnoticed: bool) -> None:
         stranger = self.strangers.get(who)
         if stranger is not None and not stranger.transport.closed:
             self.do(stranger.leave(unnoticed=unnoticed))

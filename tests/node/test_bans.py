@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 
 from structlog.testing import capture_logs
-from tests.node.test_watching import follower, specified
 
 from noria.network.peers import FOREIGN, PeerEventKind, PeerId
 from noria.node.bans import BanLogger
@@ -15,6 +14,7 @@ from noria.node.full import FullNode
 from noria.primitives.line_budget import AT_ONCE
 from tests.network.memory import MemoryNetwork
 from tests.network.settings import config, eventually, transport
+from tests.node.test_monitoring import follower, specified
 from tests.virtual_time import run_virtually
 
 EVENT = "peer_on_another_chain"
@@ -28,13 +28,13 @@ async def test_a_specification_mismatch_is_logged_with_advice(
         with capture_logs() as logged:
             async with FullNode(mine, "noria/0") as node:
 
-                def logged() -> bool:
+                def is_logged() -> bool:
                     # The side that identifies the other first disconnects. If that was the peer, retry.
                     if any(ban.peer == node.transport.peer_id for ban in peer.bans()):
                         peer.unban(node.transport.peer_id)
                     return any(line["event"] == EVENT for line in logged)
 
-                await eventually(logged)
+                await eventually(is_logged)
                 root = node.chain.rules.genesis_root.hex()
     line = next(line for line in logged if line["event"] == EVENT)
     assert (line["log_level"], line["peer"]) == ("warning", peer.peer_id)

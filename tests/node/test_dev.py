@@ -149,7 +149,7 @@ def test_a_half_written_specification_is_ignored(tmp_path: Path) -> None:
     ("fields", "message"),
     [
         ({"accounts": -1}, "the number of accounts must be 0 to 1000, not -1"),
-        ({"accounts": 1_001}, "1001 accounts"),
+        ({"accounts": 1_001}, "accounts must be 0 to 1000, not 1001"),
         ({"block_time_seconds": 0}, "block time 0 s is out of bounds"),
         ({"block_time_seconds": 86_401}, "block time 86401 s is out of bounds"),
     ],

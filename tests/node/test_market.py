@@ -234,9 +234,9 @@ async def check_access(access: NodeAccess, key: PrivateKey) -> None:
 
 
 async def check_view(view: NodeView, price: int, roots: list[bytes]) -> None:
-    logged = view.parameters()
-    assert logged["parameters"]["unit_fuel_max"] == DEVNET.unit_fuel_max
-    assert set(logged["programs"]) == {"python", "pathtracer"}
+    reported = view.parameters()
+    assert reported["parameters"]["unit_fuel_max"] == DEVNET.unit_fuel_max
+    assert set(reported["programs"]) == {"python", "pathtracer"}
     market = view.market()
     assert market is not None
     assert market["askPriceWei"] == str(PRICE)

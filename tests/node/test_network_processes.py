@@ -164,8 +164,8 @@ def check_watching(node: NodeEntry) -> None:
             async with asyncio.timeout(60):
                 return dict(json.loads(await socket.recv())["params"]["result"])
 
-    logged = asyncio.run(subscribe())
-    assert logged["justified"]["epoch"] > logged["finalised"]["epoch"] >= finality["finalised"]["epoch"]
+    reported = asyncio.run(subscribe())
+    assert reported["justified"]["epoch"] > reported["finalised"]["epoch"] >= finality["finalised"]["epoch"]
 
 
 def check_verification(network: Network) -> None:

@@ -34,7 +34,9 @@ def some_vote(node: NetworkedNode, root: bytes = b"\x11" * 32) -> Vote:
     return Vote(tally.source, Checkpoint(tally.target.epoch, Hash32(root)))
 
 
-def logged(logged: list[MutableMapping[str, Any]], event: str = "message_rejected") -> list[dict[str, Any]]:
+def log_lines(
+    logged: list[MutableMapping[str, Any]], event: str = "message_rejected"
+) -> list[dict[str, Any]]:
     return [dict(line) for line in logged if line["event"] == event]
 
 
@@ -79,7 +81,7 @@ def test_a_rejection_is_logged_with_its_kind_sender_and_claimed_signer(tmp_path:
         with capture_logs() as logged:
             await stranger.publish(topic, data)
             await asyncio.sleep(1)
-        (line,) = logged(logged)
+        (line,) = log_lines(logged)
         assert (line["topic"], line["kind"], line["peer"], line["log_level"]) == (
             topic,
             kind,
@@ -103,11 +105,11 @@ def test_a_flood_of_rejections_does_not_flood_the_log(tmp_path: Path) -> None:
             for number in range(50):
                 await stranger.publish(TOPICS.votes, b"\xc0" + bytes([number]))
             await asyncio.sleep(1)
-            assert 0 < len(logged(logged)) <= AT_ONCE
+            assert 0 < len(log_lines(logged)) <= AT_ONCE
             await asyncio.sleep(2 * SECONDS_EACH)
             await stranger.publish(TOPICS.votes, b"\xc1\xc0")
             await asyncio.sleep(1)
-        assert logged(logged)[-1]["left_out"] > 0
+        assert log_lines(logged)[-1]["left_out"] > 0
         await network.stop()
 
     run_virtually(story())
@@ -130,7 +132,7 @@ def test_the_log_names_the_miner_behind_an_offence(tmp_path: Path) -> None:
                     TOPICS.votes, encode_signed_vote(SignedVote(vote, address(guilty), signature))
                 )
                 await asyncio.sleep(1)
-        lines = logged(logged, "offence_noticed")
+        lines = log_lines(logged, "offence_noticed")
         assert lines
         assert {line["kind"] for line in lines} == {"VoteEvidence"}
         assert {miner for line in lines for miner in line["miners"]} == {"0x" + address(guilty).hex()}

@@ -102,7 +102,7 @@ class Chain:
             if height < final:
                 self.stored[root_of(data)] = SimpleNamespace(height=height)
             else:
-                self.add(self.received(data, ""))
+                self.add(self.decode_block(data, ""))
 
     def __contains__(self, root: Hash32) -> bool:
         return root in self.nodes
@@ -111,7 +111,7 @@ class Chain:
         node = self.nodes.get(root)
         return None if node is None else SimpleNamespace(node=node, root=root)
 
-    def received(self, data: bytes, source: str) -> ReceivedBlock:
+    def decode_block(self, data: bytes, source: str) -> ReceivedBlock:
         height, parent, word = data.decode().split(maxsplit=2)
         header = SimpleNamespace(parent_root=Hash32(bytes.fromhex(parent)), slot=int(height), word=word)
         return ReceivedBlock(cast(Any, SimpleNamespace(header=header)), root_of(data), data, None, source)
@@ -134,7 +134,7 @@ class Chain:
     def mine(self) -> None:
         """Make a block on the head."""
         height = self.head.node.height + 1
-        self.add(self.received(made(height, self.head.root, "own"), ""))
+        self.add(self.decode_block(made(height, self.head.root, "own"), ""))
 
     async def idle(self) -> None: ...
 

@@ -85,14 +85,14 @@ SLOTS = 60
 Liars = dict[int, Callable[[int, Outcome], Outcome]] | None
 
 
-def made_chain(folder: Path, *, lies: bool = False) -> Path:
+def made_chain(folder: Path, *, dishonest: bool = False) -> Path:
     """The folder of a node that produced a chain alone, optionally with false certificates."""
 
     async def story() -> Path:
-        liars: Liars = {0: claims_another_output} if lies else None
+        liars: Liars = {0: claims_another_output} if dishonest else None
         network = Network(folder, 1, liars=liars, genesis_seconds=PAST_SECONDS)
         node = await network.add()
-        if lies:
+        if dishonest:
             node.chain.checker.submit = lambda *arguments: None  # type: ignore[method-assign]
         await network.run_to(SLOTS)
         await network.stop()
@@ -111,7 +111,7 @@ def honest(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def lying(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return made_chain(tmp_path_factory.mktemp("lying"), lies=True)
+    return made_chain(tmp_path_factory.mktemp("lying"), dishonest=True)
 
 
 @pytest.fixture
