@@ -1,4 +1,4 @@
-"""A process that works on a blob store and says so: for tests that end it at any moment.
+"""A process that uses a blob store and reports its progress, for tests that kill it.
 
 Usage: ``python -m tests.work.blob_process FOLDER TASK [ARGUMENT...]``; each task prints one line per event.
 """
@@ -15,16 +15,16 @@ from typing import Any, NoReturn
 
 from noria.work.blob_errors import BlobMissing, BlobStoreError
 from noria.work.blob_files import BlobFiles
-from noria.work.blob_index import Change
+from noria.work.blob_index import IndexTransaction
 from noria.work.blobs import BLOCK_BYTES, BlobStore
 
 
-def say(*words: object) -> None:
+def report(*words: object) -> None:
     print(*words, flush=True)
 
 
 def wait_for_the_end(*_: Any) -> NoReturn:
-    say("stopped")
+    report("stopped")
     while True:
         signal.pause()
 
@@ -33,32 +33,32 @@ def write(store: BlobStore, seed: str) -> None:
     """Put blobs for ever."""
     source = random.Random(seed)
     while True:
-        say(store.put(source.randbytes(source.randrange(2_000_000))).hex())
+        report(store.put(source.randbytes(source.randrange(2_000_000))).hex())
 
 
 def stop(store: BlobStore, where: str) -> None:
-    """Stop in the middle of a put."""
+    """Pause in the middle of a put."""
     if where == "written":
         BlobFiles.place = wait_for_the_end  # type: ignore[method-assign, assignment]
     else:
-        Change.add = wait_for_the_end  # type: ignore[method-assign, assignment]
+        IndexTransaction.add = wait_for_the_end  # type: ignore[method-assign, assignment]
     store.put(b"half-way" * 1000)
 
 
 def same(store: BlobStore, count: str) -> None:
     """Put the blobs that all other processes put too."""
-    say("ready")
+    report("ready")
     sys.stdin.readline()
     for number in range(int(count)):
         data = random.Random(number).randbytes(20_000)
         assert store.get(store.put(data)) == data
-    say("done")
+    report("done")
 
 
 def crowd(store: BlobStore, seed: str) -> None:
-    """Put and get blobs for which there is no room."""
+    """Put and get more blobs than the quota allows."""
     source = random.Random(seed)
-    say("ready")
+    report("ready")
     sys.stdin.readline()
     for _ in range(150):
         data = random.Random(source.randrange(40)).randbytes(source.choice([100, 5_000]))
@@ -70,7 +70,7 @@ def crowd(store: BlobStore, seed: str) -> None:
         pinned = store.put(data, holder=seed)
         assert store.get(pinned) == data
         store.release(seed)
-    say("done")
+    report("done")
 
 
 def full(store: BlobStore, file_bytes_max: str) -> None:
@@ -81,8 +81,8 @@ def full(store: BlobStore, file_bytes_max: str) -> None:
     try:
         store.put(bytes(10 * int(file_bytes_max)))
     except BlobStoreError as error:
-        say(type(error).__name__)
-    say(store.get(small).decode())
+        report(type(error).__name__)
+    report(store.get(small).decode())
 
 
 def fork(store: BlobStore) -> None:
@@ -93,13 +93,13 @@ def fork(store: BlobStore) -> None:
         try:
             store.put(b"child")
         except BlobStoreError as error:
-            say(type(error).__name__, store.get(blob).decode())
+            report(type(error).__name__, store.get(blob).decode())
         with BlobStore(store.folder) as own:
             own.put(b"child")
         store.close()
         os._exit(0)
     assert os.waitpid(child, 0)[1] == 0
-    say(store.usage().blobs, store.put(b"child").hex())
+    report(store.usage().blobs, store.put(b"child").hex())
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ MINER = Address(b"\x22" * 20)
 
 
 def word(*parts: object) -> Hash32:
-    """Some hash that differs for different parts."""
+    """A hash derived from `parts`."""
     return blake3(repr(parts).encode())
 
 
@@ -29,7 +29,7 @@ def receipt(
     miner: Address = MINER,
     status: Status = Status.OK,
 ) -> Receipt:
-    """A receipt that weighs its fuel unless told otherwise."""
+    """A receipt whose weight defaults to its fuel."""
     return Receipt(
         genesis_root=genesis_root,
         job=job,
@@ -45,7 +45,7 @@ def receipt(
 
 
 def claims(fuels: Sequence[tuple[int, bool]], first_index: int = 0) -> list[Receipt]:
-    """One receipt for each (fuel, whether it weighs), with consecutive indices."""
+    """One receipt for each (fuel, has weight), with consecutive indices."""
     return [
         receipt(index, fuel, fuel if weighs else 0) for index, (fuel, weighs) in enumerate(fuels, first_index)
     ]
@@ -75,5 +75,5 @@ def receipts(draw: st.DrawFn) -> Receipt:
 fuel_lists = st.lists(
     st.tuples(st.integers(0, 3) | st.integers(0, 2**57), st.booleans()), min_size=1, max_size=67
 )
-"""What `claims` takes: small numbers, so that offsets meet boundaries, and large ones."""
+"""Inputs for `claims`: small numbers, so that offsets hit boundaries, and large ones."""
 first_indices = st.integers(0, 5) | st.integers(0, UINT64_MAX - 67)

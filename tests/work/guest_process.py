@@ -16,7 +16,7 @@ START = "import sys; sys.path.insert(0, sys.argv[1]); from noria_guest.harness i
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """What a run left."""
+    """The result of a finished process."""
 
     status: int
     output: bytes
@@ -37,7 +37,7 @@ class Guest:
         return Finished(done.returncode, done.stdout, done.stderr.decode())
 
     def outcome(self, call: Call) -> Any:
-        """Run one call and return or raise what it returned or raised."""
+        """Run one call and return its result or raise its exception."""
         done = self.run(call.archive)
         assert done.status == 0, done.log
         return decode_result(done.output, call.classes)
@@ -48,7 +48,7 @@ class Guest:
 
 
 def install(folder: Path, interpreter: str = sys.executable) -> Guest:
-    """Copy the guest package to where the interpreter looks for it, under the name that it has there."""
+    """Copy the guest package to the interpreter's path as ``noria_guest``."""
     source = Path(guest.__file__).parent
     shutil.copytree(source, folder / "noria_guest", ignore=shutil.ignore_patterns("__pycache__"))
     return Guest(folder, interpreter)

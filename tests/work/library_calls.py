@@ -1,4 +1,4 @@
-"""What people's functions do with the standard library, above all with its modules in C.
+"""Typical uses of the standard library, especially its C modules.
 
 Each returns plain values that do not depend on the version of Python.
 """

@@ -1,4 +1,4 @@
-"""Small WASI programs, written down in bytes."""
+"""Small WASI programs, assembled as bytes."""
 
 from pathlib import Path
 
@@ -63,7 +63,7 @@ READ = (
 
 
 def write(descriptor: int) -> bytes:
-    """Write what was read."""
+    """Write the input to a descriptor."""
     length = const(4) + const(8) + LOAD + STORE
     return length + const(descriptor) + const(0) + const(1) + const(8) + b"\x10\x01\x1a"
 

@@ -13,8 +13,8 @@ from noria.work.workers import WorkerPool
 from tests.work.modules import ECHO, NOTHING, SPIN, place, turns
 
 
-def say(*words: object) -> None:
-    # In one piece: threads of the pool say something, too.
+def report(*words: object) -> None:
+    # Use one write, because pool threads print too.
     sys.stdout.write(" ".join(map(str, words)) + "\n")
     sys.stdout.flush()
 
@@ -32,9 +32,9 @@ def busy(pool: WorkerPool, folder: Path) -> list[int]:
 
 
 def run(pool: WorkerPool, folder: Path) -> None:
-    """Run until somebody ends this process."""
+    """Run until the test kills this process."""
     pool.submit(place(folder, SPIN), turns(1), 10**9).result(30)
-    say(*busy(pool, folder))
+    report(*busy(pool, folder))
     sys.stdin.read()
 
 
@@ -45,33 +45,33 @@ def forked(pool: WorkerPool, folder: Path) -> None:
     if not child:
         sys.stdin.read()
         os._exit(0)
-    say(*processes, child)
+    report(*processes, child)
     sys.stdin.read()
 
 
 def interrupted(pool: WorkerPool, folder: Path) -> None:
-    """Go on after Ctrl-C in the terminal."""
+    """Continue after Ctrl-C."""
     single, spin = WorkerPool(1, cache=folder / "cache"), place(folder, SPIN)
     single.submit(spin, turns(1), 10**9).result(60)
     unit = single.submit(spin, turns(300_000_000), 2**63)
     try:
-        say(*single.process_ids())
+        report(*single.process_ids())
         sys.stdin.read()
     except KeyboardInterrupt:
-        say("interrupted")
-    say(unit.result(60).status.name, single.stats().retries)
+        report("interrupted")
+    report(unit.result(60).status.name, single.stats().retries)
 
 
 def finishes(pool: WorkerPool, folder: Path) -> None:
-    """End with units that wait."""
+    """Exit with queued units."""
     echo = place(folder, ECHO)
     for number in range(20):
         unit = pool.submit(echo, str(number).encode(), 10**6)
-        unit.add_done_callback(lambda unit: say(unit.result().output.decode()))
+        unit.add_done_callback(lambda unit: report(unit.result().output.decode()))
 
 
 def forgotten(pool: WorkerPool, folder: Path) -> None:
-    """Lose the pool while units wait."""
+    """Drop the last reference to a pool with queued units."""
     other = WorkerPool(1, cache=folder / "cache")
     nothing = place(folder, NOTHING)
     units = [other.submit(nothing, b"", 10**6) for _ in range(20)]
@@ -80,12 +80,12 @@ def forgotten(pool: WorkerPool, folder: Path) -> None:
     gc.collect()
     for thread in threads:
         thread.join(30)
-    say(all(unit.done() for unit in units), any(thread.is_alive() for thread in threads))
+    report(all(unit.done() for unit in units), any(thread.is_alive() for thread in threads))
 
 
 def raises(pool: WorkerPool, folder: Path) -> None:
-    """End with an interrupt that nobody catches."""
-    say(*busy(pool, folder))
+    """Exit with an uncaught interrupt."""
+    report(*busy(pool, folder))
     sys.stdin.read()
 
 

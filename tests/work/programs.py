@@ -23,26 +23,26 @@ class Program:
         )
 
     def line(self) -> str:
-        """Its next line."""
+        """Read the next line of output."""
         assert self.process.stdout is not None
         ready, _, _ = select.select([self.process.stdout], [], [], PATIENCE)
         assert ready, "nothing was said"
         return self.process.stdout.readline().strip()
 
     def finish(self) -> tuple[int, list[str], str]:
-        """Wait for its end: exit code, remaining lines, what it complained about."""
+        """Wait for the exit and return the exit code, remaining lines and standard error."""
         output, complaint = self.process.communicate(timeout=PATIENCE)
         return self.process.returncode, output.splitlines(), complaint
 
     def end(self) -> None:
-        """End it, however it is."""
+        """Kill the program if it is still running."""
         with suppress(ProcessLookupError):
             self.process.kill()
         self.process.communicate()
 
 
 def assert_gone(process: int) -> None:
-    """Wait for the end of a process that is no child."""
+    """Wait for the exit of a process that is not our child."""
     try:
         watched = os.pidfd_open(process)
     except ProcessLookupError:

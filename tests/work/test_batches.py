@@ -1,4 +1,4 @@
-"""Batches: every receipt proves itself by index and by weight, and nothing else is provable."""
+"""Batches: every receipt can be proved by index and by weight, and forged proofs fail."""
 
 import dataclasses
 from collections.abc import Callable
@@ -65,7 +65,7 @@ def full() -> Batch:
     return batch_of(BATCH_RECEIPTS_MAX)
 
 
-# ---------------------------------------------------------------- what holds
+# ---------------------------------------------------------------- valid proofs
 
 
 @given(fuel_lists, first_indices)
@@ -289,7 +289,7 @@ def test_sums_on_a_path_that_overflow_are_refused() -> None:
             verify(batch.commitment, ReceiptProof(proof.receipt, (huge,)))
 
 
-# ---------------------------------------------------------------- what is no batch
+# ---------------------------------------------------------------- invalid batches
 
 
 def test_fuel_up_to_64_bits_is_taken_and_more_refused() -> None:
@@ -365,7 +365,7 @@ def test_the_last_indices_of_all_are_taken() -> None:
     assert isinstance(batch.commitment, BatchCommitment)
 
 
-def test_encodings_that_are_no_batch_are_refused() -> None:
+def test_encodings_that_are_not_a_batch_are_refused() -> None:
     data = batch_of(3).encode()
     for wrong, message in (
         (b"", "a batch has at least 194 bytes, not 0"),
@@ -401,7 +401,7 @@ def test_a_batch_with_any_byte_changed_is_refused_or_has_another_root(
     assert other.commitment.root != batch.commitment.root
 
 
-def test_encodings_that_are_no_proof_are_refused() -> None:
+def test_encodings_that_are_not_a_proof_are_refused() -> None:
     data = batch_of(3).proof(0).encode()
     for wrong in (b"", data[:191], data + bytes(PROOF_BYTES_MAX)):
         with pytest.raises(InvalidProof, match=f"a proof has 192 to 768 bytes, not {len(wrong)}"):
@@ -422,7 +422,7 @@ def test_nodes_that_do_not_fit_are_refused() -> None:
             SumNode(word(), fuel, weight)
 
 
-def test_leaves_that_are_no_tree_are_refused() -> None:
+def test_leaves_that_are_not_a_tree_are_refused() -> None:
     with pytest.raises(WrongLeafCount, match="1 to 4096 leaves, not 0"):
         SumTree.build(b"")
     with pytest.raises(WrongLeafCount, match="1 to 4096 leaves, not 4097"):

@@ -1,4 +1,4 @@
-"""A contract recomputes units, receipts, nodes and whole paths and finds what Python finds."""
+"""A contract computes the same unit ids, receipts, nodes and paths as Python."""
 
 import json
 from dataclasses import astuple
@@ -119,6 +119,6 @@ def test_a_full_path_is_cheap(contract: Contract) -> None:
     batch = build_batch(claims([(1, True)] * BATCH_RECEIPTS_MAX))
     proof = batch.proof(1365)
     result = contract.fold(batch, proof.receipt.encode(), encode_path(proof.siblings))
-    # 21,000 for any transaction and about 15,000 for calldata are in it.
+    # This includes 21,000 base gas and about 15,000 for calldata.
     assert result.status == "success"
     assert result.gas_used < 60_000

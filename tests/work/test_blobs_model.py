@@ -24,7 +24,7 @@ leases = st.none() | st.integers(1, 5)
 
 
 class StoreMachine(RuleBasedStateMachine):
-    """The model: when each blob was last used, who holds what until when, which files are damaged."""
+    """The model tracks last uses, pins with their expiry, and damaged files."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.damaged.discard(blob)
 
     def make_room(self, blocks: int) -> bool:
-        """Forget as few of the least recently used as it takes, or none if that is not enough."""
+        """Evict the fewest least recently used blobs that suffice, or none if that is impossible."""
         free = QUOTA_BLOCKS - sum(BLOCKS[blob] for blob in self.used)
         victims = []
         for blob in sorted(self.used, key=lambda blob: self.used[blob]):
@@ -123,7 +123,7 @@ class StoreMachine(RuleBasedStateMachine):
     def unpin(self, blob: BlobId, holder: str) -> None:
         had = self.store().unpin(blob, holder)
         until = self.pins.pop((blob, holder), 0)
-        # Whether an ended lease is still noted depends on who last made room.
+        # An expired pin may remain in the index until the next eviction.
         assert had or until <= self.now
         assert until or not had
 
@@ -176,7 +176,7 @@ class StoreMachine(RuleBasedStateMachine):
     def reopen(self, which: int, lost: bool) -> None:
         self.stores[which].close()
         if lost and not self.pins:
-            # Without its index a store knows what it did, but for pins.
+            # A store that loses its index loses only its pins.
             self.stores[1 - which].close()
             for path in (self.folder / "store").glob("index.sqlite*"):
                 path.unlink()

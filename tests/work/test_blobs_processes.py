@@ -95,7 +95,7 @@ def test_a_writer_killed_between_two_steps(tmp_path: Path, where: str, visible: 
     check(folder)
     with BlobStore(folder) as store:
         if visible:
-            # It appeared whole; it was only not acknowledged.
+            # The write completed but was not acknowledged.
             assert store.get(blob_id(data)) == data
         else:
             with pytest.raises(BlobMissing):
@@ -129,7 +129,7 @@ def test_processes_that_put_the_same_blobs_store_them_once(tmp_path: Path) -> No
     check(folder)
 
 
-def test_processes_that_fight_for_room_keep_to_the_quota(tmp_path: Path) -> None:
+def test_processes_that_fight_for_space_keep_to_the_quota(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     with ExitStack() as stack:
         processes = [stack.enter_context(working(folder, "crowd", f"p{n}")) for n in range(3)]

@@ -1,4 +1,4 @@
-"""Small modules of every kind: what a function gives in the sandbox is what it gives here."""
+"""Small modules of every kind give the same results in the sandbox as natively."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -67,7 +67,7 @@ def executor() -> Iterator[LocalExecutor]:
 
 
 def check(case: Case, module: ModuleType, away: Call) -> None:
-    """Make the call there and then here, and compare both with what is right."""
+    """Run the call remotely, then natively, and compare both with the expected result."""
     names = vars(module)
     function, positional, named = parts_of(case.call, names)
     there = outcome_of(lambda: away(function, *positional, **named))

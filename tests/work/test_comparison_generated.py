@@ -1,4 +1,4 @@
-"""Random modules give in the sandbox what they give here, or are refused with a reason."""
+"""Random modules give their native results in the sandbox, or are refused with a reason."""
 
 import itertools
 import sys

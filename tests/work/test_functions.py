@@ -314,7 +314,7 @@ def test_a_function_gives_there_what_it_gives_here(
     assert type(there) is type(here)
 
 
-# Lambdas whose place must be told apart by more than their line.
+# Lambdas that a line number alone cannot identify.
 SEVERAL = [lambda x: x + 1, lambda x: x + 2, (lambda k: lambda x: x + k)(3)]  # fmt: skip
 SPREAD = (  # noqa: E731
     lambda x, y=(
@@ -325,7 +325,7 @@ SPREAD = (  # noqa: E731
 
 
 @pytest.mark.parametrize("index", range(3))
-def test_lambdas_on_one_line_are_told_apart(guest: Guest, index: int) -> None:
+def test_lambdas_on_one_line_are_distinguished(guest: Guest, index: int) -> None:
     assert guest.call(SEVERAL[index], 10) == 11 + index
 
 
@@ -400,7 +400,7 @@ def test_print_and_logging_go_to_the_log(guest: Guest) -> None:
 
 
 @pytest.mark.parametrize("x", [-1, 5])
-def test_functions_of_a_test_runner_that_rewrites_assertions_travel(guest: Guest, x: int) -> None:
+def test_functions_of_a_test_runner_that_rewrites_assertions_are_sent(guest: Guest, x: int) -> None:
     def checked(value: int) -> int:
         assert value > 0, "not positive"
         return value
@@ -488,7 +488,7 @@ def notebook(*cells: str) -> dict[str, Any]:
     return vars(module)
 
 
-def test_functions_and_classes_of_notebook_cells_travel(guest: Guest) -> None:
+def test_functions_and_classes_of_notebook_cells_are_sent(guest: Guest) -> None:
     names = notebook(
         "import math\nfrom dataclasses import dataclass\nK = 3\n",
         "@dataclass\nclass Old:\n    a: int\n",

@@ -77,7 +77,7 @@ def test_the_digest_follows_source_and_data() -> None:
     assert len(set(digests)) == 3
 
 
-def test_the_archive_shows_what_travels() -> None:
+def test_the_archive_shows_its_sources() -> None:
     sources = archive.parse(capture(mixture.CUBE).call((2,)).archive).sources()
     assert list(sources.values()) == [
         "def __noria_around__(k):\n    def inner(x: int, options: frozenset[str] = None) -> int:\n"

@@ -1,4 +1,4 @@
-"""What cannot travel: each with a message that says what, why, where and what to do."""
+"""Objects that cannot be sent. Each error gives the object, reason, location and remedy."""
 
 import math
 import socket
@@ -139,31 +139,31 @@ def uses_closures_in_a_set() -> object:
 
 
 CASES: list[tuple[Any, str]] = [
-    (uses_handle, "global 'HANDLE' cannot travel: values of type _io.TextIOWrapper do not travel; read"),
-    (uses_lock, "global 'LOCK' cannot travel: values of type _thread.lock do not travel; units run alone"),
-    (uses_nested, "global 'NESTED'['rows'][2]['handle'] cannot travel: values of type _io.TextIOWrapper"),
-    (uses_generator, "global 'GENERATOR' cannot travel: values of type generator do not travel; turn it"),
-    (uses_instance, "attribute 'handle' of class Owner cannot travel: values of type _io.TextIOWrapper"),
-    (uses_class_of_package, "module msgspec cannot travel: msgspec is a package with compiled modules"),
-    (uses_extension, "module noria._core cannot travel: a call cannot start other calls, nor use anything"),
-    (uses_noria, "module noria.primitives.hashes cannot travel: a call cannot start other calls"),
-    (uses_socket, "module socket cannot travel: socket is a module of the standard library that does not"),
-    (uses_process, "module subprocess cannot travel"),
-    (imports_package, "import of msgspec.json cannot travel: msgspec is a package with compiled modules"),
-    (imports_missing, "import of no_such_package cannot travel: No module named 'no_such_package'"),
-    (imports_multiprocessing, "import of multiprocessing cannot travel"),
-    (module_as_value, "units as a value cannot travel: only what is used of a module travels"),
-    (waits, "async function waits cannot travel: a unit has no event loop; make it a plain function"),
-    (waits_and_yields, "async function waits_and_yields cannot travel"),
-    (MADE["made"], "function made cannot travel: its source is neither in a file"),
-    (MADE["anonymous"], "lambda cannot travel: its source is neither in a file"),
-    (with_open_file(), "variable 'handle' of with_open_file.<locals>.<lambda> cannot travel: values of type"),
-    (with_default, "default of 'handle' of with_default cannot travel: values of type _io.TextIOWrapper"),
-    (msgspec.json.encode, "cannot travel: msgspec is"),
+    (uses_handle, "global 'HANDLE' cannot be sent: values of type _io.TextIOWrapper do not travel; read"),
+    (uses_lock, "global 'LOCK' cannot be sent: values of type _thread.lock do not travel; units run alone"),
+    (uses_nested, "global 'NESTED'['rows'][2]['handle'] cannot be sent: values of type _io.TextIOWrapper"),
+    (uses_generator, "global 'GENERATOR' cannot be sent: values of type generator do not travel; turn it"),
+    (uses_instance, "attribute 'handle' of class Owner cannot be sent: values of type _io.TextIOWrapper"),
+    (uses_class_of_package, "module msgspec cannot be sent: msgspec is a package with compiled modules"),
+    (uses_extension, "module noria._core cannot be sent: a call cannot start other calls, nor use anything"),
+    (uses_noria, "module noria.primitives.hashes cannot be sent: a call cannot start other calls"),
+    (uses_socket, "module socket cannot be sent: socket is a module of the standard library that does not"),
+    (uses_process, "module subprocess cannot be sent"),
+    (imports_package, "import of msgspec.json cannot be sent: msgspec is a package with compiled modules"),
+    (imports_missing, "import of no_such_package cannot be sent: No module named 'no_such_package'"),
+    (imports_multiprocessing, "import of multiprocessing cannot be sent"),
+    (module_as_value, "units as a value cannot be sent: only what is used of a module travels"),
+    (waits, "async function waits cannot be sent: a unit has no event loop; make it a plain function"),
+    (waits_and_yields, "async function waits_and_yields cannot be sent"),
+    (MADE["made"], "function made cannot be sent: its source is neither in a file"),
+    (MADE["anonymous"], "lambda cannot be sent: its source is neither in a file"),
+    (with_open_file(), "variable 'handle' of with_open_file.<locals>.<lambda> cannot be sent: values of type"),
+    (with_default, "default of 'handle' of with_default cannot be sent: values of type _io.TextIOWrapper"),
+    (msgspec.json.encode, "cannot be sent: msgspec is"),
     (Holder(1).get, ""),
     (numbers, ""),
     (uses_closures_in_a_set, "in a set, whose order is not fixed; put it into a list"),
-    (3, "3 cannot travel: it cannot be called; pass a function"),
+    (3, "3 cannot be sent: it cannot be called; pass a function"),
 ]  # fmt: skip
 
 
@@ -195,7 +195,7 @@ def test_what_the_runtime_lacks_is_for_the_runtime_to_say() -> None:
     def uses_math() -> float:
         return math.pi
 
-    with pytest.raises(CannotTravel, match="module math cannot travel"):
+    with pytest.raises(CannotTravel, match="module math cannot be sent"):
         capture(uses_math, GuestModules(missing=frozenset({"math"})))
     assert capture(uses_socket, GuestModules(missing=frozenset())).part
 
@@ -243,12 +243,12 @@ def test_a_module_named_like_one_of_the_standard_library_is_refused(tmp_path: Pa
         ),
         ((1,), {"k": LOCK}, "arguments['k'] cannot be encoded: values of type _thread.lock do not travel"),
         ((Holder(GENERATOR),), {}, "arguments[0].value cannot be encoded: values of type"),
-        ((waits,), {}, "async function waits cannot travel"),
+        ((waits,), {}, "async function waits cannot be sent"),
         ((numbers,), {}, ""),
-        ((with_open_file(),), {}, "variable 'handle' of with_open_file.<locals>.<lambda> cannot travel"),
+        ((with_open_file(),), {}, "variable 'handle' of with_open_file.<locals>.<lambda> cannot be sent"),
     ],
 )
-def test_arguments_that_cannot_travel_say_where(
+def test_arguments_that_cannot_be_sent_are_located(
     positional: tuple[Any, ...], named: dict[str, Any], message: str
 ) -> None:
     captured = capture(len)

@@ -30,7 +30,7 @@ def test_classes_arrive_in_an_order_that_works(guest: Guest, function: Any) -> N
 
 
 @given(st.permutations(["First", "Second", "Third", "Last", "Square", "Suit", "Shape", "WithMeta"]))
-def test_classes_travel_whichever_is_met_first(order: list[str]) -> None:
+def test_classes_are_sent_whichever_is_met_first(order: list[str]) -> None:
     kinds = [getattr(tangled, name) for name in order]
     captured = capture(lambda: kinds)
     assert {f"{tangled.__name__}:{name}" for name in order} <= set(captured.classes)
@@ -157,7 +157,7 @@ def test_source_is_cut_out_precisely(guest: Guest, tmp_path: Path, monkeypatch: 
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="type parameters came with Python 3.12")
-def test_type_parameters_travel(guest: Guest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_type_parameters_are_sent(guest: Guest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = "def f[T](x: T) -> T:\n    return x\n\nclass Box[T]:\n    def __init__(self, x: T): self.x = x\n"
     m = module_of("generic_source", text + "\ndef g(x):\n    return Box(f(x)).x\n", tmp_path, monkeypatch)
     assert guest.call(m.g, 3) == 3

@@ -1,4 +1,4 @@
-"""What the harness answers: values, exceptions with their traceback, and refusals."""
+"""The harness's outputs: values, exceptions with tracebacks, and refusals."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Ids and receipts: what is hashed, what is refused."""
+"""Hashing and validation of ids and receipts."""
 
 import dataclasses
 from typing import Any
@@ -48,7 +48,7 @@ def test_a_fuel_limit_beyond_64_bits_is_refused(fuel_limit: int) -> None:
         unit_id(PROGRAM, INPUT, fuel_limit)
 
 
-def test_a_unit_of_ids_that_are_none_is_refused() -> None:
+def test_a_unit_of_invalid_ids_is_refused() -> None:
     short = Hash32(bytes(31))
     with pytest.raises(InvalidId, match="a program id has 32 bytes, not 31"):
         unit_id(ProgramId(short), INPUT, 1)
@@ -139,7 +139,7 @@ def test_a_weight_is_the_fuel_or_nothing(weight: int) -> None:
     assert receipt(fuel=1000, weight=1000).weight == 1000
 
 
-def test_bytes_that_are_no_receipt_are_named() -> None:
+def test_bytes_that_are_not_a_receipt_are_named() -> None:
     data = receipt().encode()
     for wrong in (b"", data[:-1], data + b"\0"):
         with pytest.raises(InvalidReceipt, match=f"a receipt has 192 bytes, not {len(wrong)}"):

@@ -1,8 +1,8 @@
-"""The committed vectors, against the code and against a second, plain writing of protocol 2 and 3.
+"""Check the committed vectors against the code and a reference implementation of protocol 2 and 3.
 
-The vectors never change: another value is another protocol. The second writing hashes with another library's
-Keccak, writes integers digit by digit, and builds the tree by recursion: left of a node stand as many leaves
-as the largest power of two below their number, which is what promoting odd nodes comes to.
+The vectors never change, because they define the protocol. The reference uses another library's Keccak,
+encodes integers digit by digit, and builds the tree recursively: the left subtree's leaf count is the largest
+power of two below the total, which is equivalent to promoting odd nodes.
 """
 
 import json
@@ -40,7 +40,7 @@ def raw(text: str) -> bytes:
     return bytes.fromhex(text[2:])
 
 
-# ---------------------------------------------------------------- the second writing
+# ---------------------------------------------------------------- reference implementation
 
 
 def big_endian(number: int, size: int) -> bytes:
@@ -109,7 +109,7 @@ def plain_leaves(vector: dict[str, Any], rows: list[dict[str, Any]]) -> list[Nod
 
 
 def derived_rows(count: int) -> list[dict[str, Any]]:
-    """The rows by the rule that stands in the file."""
+    """Generate rows by the rule given in the vector file."""
     return [
         {
             "unit_id": "0x" + blake3(b"unit" + big_endian(i, 8)).hex(),

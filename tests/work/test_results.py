@@ -1,4 +1,4 @@
-"""What comes back beyond plain data, and bytes from elsewhere that claim to be such results."""
+"""Extended results, and malformed encodings of them."""
 
 import ast
 import datetime
@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from noria.work.functions import capture
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
-from noria.work.restored import EXTENDED, decode_any
+from noria.work.result_parts import EXTENDED, decode_any
 from noria.work.results_text import SOURCE, results_text, stripped
 from tests.work.guest_process import Guest, install
 
@@ -121,7 +121,7 @@ REFERENCE = b"\x01R\x00"
         (parts(REFERENCE, ("builtins:ValueError", (), {1: 1})), "attributes by name expected"),
     ],
 )
-def test_bytes_that_are_no_result_are_refused(data: bytes, message: str) -> None:
+def test_bytes_that_are_not_a_result_are_refused(data: bytes, message: str) -> None:
     with pytest.raises(MalformedValue, match=message):
         decode_any(data, lambda name: None)
 

@@ -1,4 +1,4 @@
-"""The Python runtime itself: what functions can do in it, and what they cannot."""
+"""The capabilities and limits of the Python runtime."""
 
 import subprocess
 import sys
@@ -251,7 +251,7 @@ def exits(status: int) -> None:
     os._exit(status)
 
 
-def test_what_is_no_result_has_a_status(runtime: Runtime) -> None:
+def test_a_run_without_a_result_has_a_status(runtime: Runtime) -> None:
     assert outcome(runtime, runs_for_ever, fuel=10**9).status == 2
     assert outcome(runtime, exits, 3).status == 1
     assert program(str(runtime.path)).run(b"no archive", FUEL).status == 1

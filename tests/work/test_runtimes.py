@@ -1,4 +1,4 @@
-"""Pinned runtimes: finding and installing them, and everything that can be in the way."""
+"""Finding and installing pinned runtimes, including failures."""
 
 import errno
 import hashlib
@@ -20,10 +20,10 @@ from noria.work.runtimes import (
     DownloadFailed,
     FolderUnusable,
     InstallBusy,
-    NoRoom,
-    Pinned,
+    InsufficientSpace,
     RuntimeDamaged,
     RuntimeMissing,
+    RuntimePin,
     SnapshotDiffers,
     UnknownRuntime,
     WrongPackage,
@@ -34,12 +34,12 @@ from noria.work.runtimes import (
 from noria.work.runtimes import local as installing
 from noria.work.runtimes.catalogue import guest_hash
 from noria.work.runtimes.download import download
-from noria.work.runtimes.making import build, sha256_of
+from noria.work.runtimes.snapshot import build, sha256_of
 from tests.work.modules import ECHO
 
 PYTHON = pinned("python")
 SMALL = replace(PYTHON, name="python", program_id=program_id(ECHO))
-"""A runtime that is made in no time: a program that repeats its input."""
+"""A tiny stand-in runtime that echoes its input."""
 
 
 @pytest.fixture(autouse=True)
@@ -53,9 +53,9 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def small(monkeypatch: pytest.MonkeyPatch) -> Pinned:
+def small(monkeypatch: pytest.MonkeyPatch) -> RuntimePin:
     monkeypatch.setattr(installing, "pinned", lambda name: SMALL)
-    monkeypatch.setattr(installing, "fetched", lambda *_: ECHO)
+    monkeypatch.setattr(installing, "fetch_and_build", lambda *_: ECHO)
     return SMALL
 
 
@@ -67,7 +67,7 @@ def test_what_is_pinned_was_made_of_these_sources(name: str) -> None:
 
 
 def test_an_unknown_name_is_refused() -> None:
-    with pytest.raises(UnknownRuntime, match=r"no runtime is called 'ruby'; there are: python"):
+    with pytest.raises(UnknownRuntime, match=r"no runtime is called 'ruby'; choose from: python"):
         installed("ruby")
 
 
@@ -78,23 +78,23 @@ def test_a_runtime_that_is_not_there_says_how_to_get_it(folder: Path) -> None:
 
 
 def test_what_is_installed_is_found_compiled_and_not_made_again(
-    small: Pinned, folder: Path, monkeypatch: pytest.MonkeyPatch
+    small: RuntimePin, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told: list[tuple[str, float]] = []
-    runtime = install(progress=lambda stage, part: told.append((stage, part)))
+    reports: list[tuple[str, float]] = []
+    runtime = install(progress=lambda stage, part: reports.append((stage, part)))
     assert installed() == runtime
     assert runtime.path.read_bytes() == ECHO
     assert runtime.path.stat().st_mode & 0o777 == 0o600
-    assert told[-1] == ("compiling", 1.0)
+    assert reports[-1] == ("compiling", 1.0)
     program = Sandbox(compiled_folder()).load_cached(runtime.program_id)
     assert program is not None
     assert program.run(b"hello", 10**9).output == b"hello"
-    monkeypatch.setattr(installing, "fetched", lambda *_: pytest.fail("made again"))
+    monkeypatch.setattr(installing, "fetch_and_build", lambda *_: pytest.fail("made again"))
     assert install() == runtime
     assert sorted(path.name for path in folder.iterdir()) == [runtime.path.name, "python.lock"]
 
 
-def test_a_damaged_file_is_named_and_made_again(small: Pinned) -> None:
+def test_a_damaged_file_is_named_and_made_again(small: RuntimePin) -> None:
     path = install().path
     path.write_bytes(ECHO[:-1])
     with pytest.raises(RuntimeDamaged, match=r"is not the pinned runtime python; run: noria runtime install"):
@@ -103,9 +103,9 @@ def test_a_damaged_file_is_named_and_made_again(small: Pinned) -> None:
 
 
 def test_another_program_than_the_pinned_one_is_not_kept(
-    small: Pinned, folder: Path, monkeypatch: pytest.MonkeyPatch
+    small: RuntimePin, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(installing, "fetched", lambda *_: ECHO + b"\0\2\1x")
+    monkeypatch.setattr(installing, "fetch_and_build", lambda *_: ECHO + b"\0\2\1x")
     with pytest.raises(SnapshotDiffers, match=SMALL.program_id.hex()):
         install()
     assert [path.name for path in folder.iterdir()] == ["python.lock"]
@@ -113,18 +113,18 @@ def test_another_program_than_the_pinned_one_is_not_kept(
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
 def test_a_full_disk_leaves_nothing(
-    small: Pinned, folder: Path, monkeypatch: pytest.MonkeyPatch, number: int
+    small: RuntimePin, folder: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     def full(descriptor: int) -> None:
         raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(NoRoom, match="free 500 MB, or set NORIA_CACHE"):
+    with pytest.raises(InsufficientSpace, match="free 500 MB, or set NORIA_CACHE"):
         install()
     assert [path.name for path in folder.iterdir()] == ["python.lock"]
 
 
-def test_a_folder_that_is_none_is_named(folder: Path, small: Pinned) -> None:
+def test_an_invalid_folder_is_named(folder: Path, small: RuntimePin) -> None:
     folder.parent.mkdir()
     folder.write_bytes(b"")
     with pytest.raises(FolderUnusable, match="cannot be used"):
@@ -133,7 +133,7 @@ def test_a_folder_that_is_none_is_named(folder: Path, small: Pinned) -> None:
         installed()
 
 
-def test_what_a_killed_installation_left_is_removed(small: Pinned, folder: Path) -> None:
+def test_what_a_killed_installation_left_is_removed(small: RuntimePin, folder: Path) -> None:
     left = folder / ".python-abcd"
     left.mkdir(parents=True)
     (left / "half.whl").write_bytes(b"x")
@@ -142,7 +142,7 @@ def test_what_a_killed_installation_left_is_removed(small: Pinned, folder: Path)
     assert sorted(path.name for path in folder.iterdir()) == [runtime.path.name, "python.lock"]
 
 
-def test_a_second_installation_waits_for_the_first(small: Pinned, folder: Path) -> None:
+def test_a_second_installation_waits_for_the_first(small: RuntimePin, folder: Path) -> None:
     waits = threading.Event()
     found: list[object] = []
 
@@ -158,7 +158,9 @@ def test_a_second_installation_waits_for_the_first(small: Pinned, folder: Path) 
     assert found == [installed()]
 
 
-def test_nobody_waits_for_ever(small: Pinned, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_the_lock_times_out(
+    small: RuntimePin, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(installing, "LOCK_SECONDS", 0.0)
     with (
         installing.locked(SMALL, folder, lambda stage, part: None),
@@ -183,7 +185,7 @@ def test_another_package_is_refused(tmp_path: Path) -> None:
 
 
 def test_files_in_the_package_are_checked_one_by_one(tmp_path: Path) -> None:
-    def pin(path: Path) -> Pinned:
+    def pin(path: Path) -> RuntimePin:
         return replace(PYTHON, wheel_sha256=sha256_of(path), module="m", library="l")
 
     empty = wheel(tmp_path / "empty.whl")
@@ -194,7 +196,7 @@ def test_files_in_the_package_are_checked_one_by_one(tmp_path: Path) -> None:
         build(pin(wrong), wrong)
     text = tmp_path / "text.whl"
     text.write_bytes(b"not a zip")
-    with pytest.raises(WrongPackage, match="is no wheel"):
+    with pytest.raises(WrongPackage, match="is not a wheel"):
         build(pin(text), text)
     of_x, of_y = (hashlib.sha256(data).hexdigest() for data in (b"x", b"y"))
     with pytest.raises(SnapshotDiffers, match="cannot be taken: invalid module"):

@@ -1,4 +1,4 @@
-"""Scripts as units: read and never executed here, run whole there, results as JSON."""
+"""Scripts as units: parsed locally, run only in the guest, with JSON results."""
 
 import json
 from contextlib import suppress
@@ -21,7 +21,7 @@ def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
 
 
 def call(guest: Guest, script: Path, function: str = "main", *positional: Any, **named: Any) -> Any:
-    """Read a script, call its function in a plain interpreter, and return what its JSON says."""
+    """Read a script, call its function in a plain interpreter, and decode the JSON result."""
     done = guest.run(read_script(script).function(function).call(positional, named))
     assert done.status == 0, done.log
     return json.loads(decode_result(done.output))
@@ -148,7 +148,7 @@ def test_a_traceback_begins_in_the_script_and_shows_its_lines(guest: Guest, tmp_
     assert "    raise Odd('so', 1)  # here" in lines
 
 
-def test_a_script_that_fails_when_it_is_run_tells_where(guest: Guest, tmp_path: Path) -> None:
+def test_a_script_that_fails_when_it_is_run_reports_the_location(guest: Guest, tmp_path: Path) -> None:
     script = write(tmp_path, script="x = 1 / 0\ndef main(): pass\n")
     with pytest.raises(ZeroDivisionError) as raised:
         call(guest, script)
@@ -206,7 +206,7 @@ def test_the_same_script_gives_the_same_bytes_and_a_change_others(tmp_path: Path
         (b"", "script.py has no function 'main'"),
     ],
 )
-def test_what_is_no_script_is_refused_by_name(tmp_path: Path, text: bytes, words: str) -> None:
+def test_an_invalid_script_is_refused_by_name(tmp_path: Path, text: bytes, words: str) -> None:
     (tmp_path / "script.py").write_bytes(text)
     with pytest.raises(ScriptError, match=words):
         read_script(tmp_path / "script.py").function("main")
@@ -241,7 +241,7 @@ def test_a_file_that_hides_the_standard_library_is_refused(tmp_path: Path) -> No
         read_script(script)
 
 
-def test_a_folder_that_is_no_package_hides_nothing(guest: Guest, tmp_path: Path) -> None:
+def test_a_folder_that_is_not_a_package_hides_nothing(guest: Guest, tmp_path: Path) -> None:
     (tmp_path / "json").mkdir()
     script = write(tmp_path, script="import json\ndef main(): return json.loads('1')\n")
     assert call(guest, script) == 1

@@ -317,14 +317,14 @@ def extra() -> Any:
     ],
     ids=lambda value: value if isinstance(value, str) else type(value).__name__,
 )  # fmt: skip
-def test_what_has_no_encoding_is_named_with_its_place(value: Any, message: str) -> None:
+def test_what_has_no_encoding_is_named_with_its_path(value: Any, message: str) -> None:
     with pytest.raises(UnencodableValue) as caught:
         encode(value, classes=CLASSES)
     assert message in str(caught.value)
     assert len(str(caught.value)) < 2_000
 
 
-def test_a_class_that_does_not_travel_is_named() -> None:
+def test_a_class_that_is_not_sent_is_named() -> None:
     with pytest.raises(UnencodableValue, match=r"value\[0\] cannot be encoded: the class Point is not among"):
         encode([Point(1)], classes=named(Open))
     with pytest.raises(UnencodableValue, match="need the class to travel"):
@@ -373,7 +373,7 @@ def test_what_is_decoded_is_bounded_by_its_length() -> None:
         (b"\x01R\x05", "no object 5"),
     ],
 )  # fmt: skip
-def test_bytes_that_encode_nothing_are_refused_with_place_and_reason(data: bytes, message: str) -> None:
+def test_bytes_that_encode_nothing_are_refused_with_offset_and_reason(data: bytes, message: str) -> None:
     with pytest.raises(MalformedValue) as caught:
         decode(data)
     assert message in str(caught.value)
@@ -467,7 +467,7 @@ def test_colliding_keys_cost_no_more_than_others() -> None:
                 decode(body)
 
     seconds = least_seconds(work, 20_000)
-    # All 20,000 beside one another would be compared 200 million times.
+    # 20,000 colliding keys would need 200 million comparisons.
     assert max(seconds.values()) < 20 * seconds["others"], seconds
 
 

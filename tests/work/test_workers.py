@@ -57,7 +57,7 @@ def single(folder: Path) -> Iterator[WorkerPool]:
 
 
 def until(true: Callable[[], object]) -> None:
-    """Wait for what no future tells."""
+    """Poll for a condition that no future signals."""
     deadline = time.monotonic() + PATIENCE
     while not true():
         assert time.monotonic() < deadline
@@ -149,7 +149,7 @@ def test_higher_priorities_go_first_and_equals_in_order(single: WorkerPool, fold
     assert order == ["high", "first", "low"]
 
 
-def test_a_full_queue_tells_or_waits(single: WorkerPool, folder: Path) -> None:
+def test_a_full_queue_raises_or_waits(single: WorkerPool, folder: Path) -> None:
     blocker = endless(single, folder)
     nothing = place(folder, NOTHING)
     queued = [single.submit(nothing, b"", 10**6) for _ in range(3)]
@@ -303,7 +303,7 @@ def test_the_memory_of_a_worker_is_limited(folder: Path) -> None:
     ("module", "kind"),
     [(b"", "not-webassembly"), (b"#!/bin/sh", "not-webassembly"), (ECHO[:-3], "invalid")],
 )
-def test_what_is_no_program_is_refused(pool: WorkerPool, folder: Path, module: bytes, kind: str) -> None:
+def test_an_invalid_program_is_refused(pool: WorkerPool, folder: Path, module: bytes, kind: str) -> None:
     unit = pool.submit(place(folder, module), b"", 10**6)
     with pytest.raises(InvalidProgram) as refused:
         unit.result(PATIENCE)
@@ -422,12 +422,12 @@ def test_compiling_is_shown_done_once_and_leaves_no_large_process(
 )  # fmt: skip
 def test_settings_that_make_no_sense_are_refused(tmp_path: Path, name: str, value: object) -> None:
     settings = {"workers": 1, "cache": tmp_path} | {name: value}
-    with pytest.raises(ValueError, match=r"must be|is no engine"):
+    with pytest.raises(ValueError, match=r"must be|is not an engine"):
         WorkerPool(**settings)  # type: ignore[arg-type]
     assert not any(tmp_path.iterdir())
 
 
-def test_what_is_no_unit_is_refused(single: WorkerPool, folder: Path) -> None:
+def test_an_invalid_unit_is_refused(single: WorkerPool, folder: Path) -> None:
     echo = place(folder, ECHO)
     for limit in (-1, 2**64):
         with pytest.raises(InvalidFuelLimit):

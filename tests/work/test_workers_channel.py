@@ -1,4 +1,4 @@
-"""Messages between pool and worker: whole, bounded, never waited for without limit."""
+"""Framing, size limits and deadlines of the messages between pool and worker."""
 
 import socket
 import threading
@@ -66,7 +66,7 @@ def test_lengths_beyond_the_bounds_are_refused_before_anything_is_read(pair: Pai
         channel.close()
 
 
-def test_the_end_of_the_other_side_is_told(pair: Pair) -> None:
+def test_the_end_of_the_other_side_is_reported(pair: Pair) -> None:
     pair[0].close()
     with pytest.raises(ChannelClosed):
         pair[1].receive(soon())
@@ -75,7 +75,7 @@ def test_the_end_of_the_other_side_is_told(pair: Pair) -> None:
     pair[0].close()
 
 
-def test_half_a_message_is_none(pair: Pair) -> None:
+def test_half_a_message_is_not_delivered(pair: Pair) -> None:
     left, right = socket.socketpair()
     channel = Channel(right.detach())
     left.sendall(HEADER.pack(1, 0, 0, 0, 0.0, 10, 0, 0) + b"half")

@@ -1,6 +1,8 @@
-"""Useful work: programs, units of work, what proves them, and where their bytes are kept (protocol 2 and 3).
+"""Units of work: their ids, inputs, execution and receipts (protocol 2 and 3).
 
-Each file can be read alone. `noria.work.ids` names programs, inputs, outputs and units; `noria.work.receipts`
-says what a miner claims about one unit, `noria.work.batches` joins receipts under one root with proofs, and
-`noria.work.blobs` keeps content-addressed bytes on disk.
+- `ids` hashes programs, inputs, outputs and units.
+- `receipts` holds a miner's claim about one unit; `batches` commits to many receipts and proves single ones.
+- `blobs` is a content-addressed store on disk.
+- `workers` runs units in a pool of processes.
+- `functions` and `scripts` serialise Python code as the input of a unit; `runtimes` installs its interpreter.
 """

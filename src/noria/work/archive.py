@@ -1,6 +1,6 @@
-"""The input of a Python unit: a function part that a whole map shares, and the arguments of one call.
+"""The input of a Python unit: a function part, shared by all calls of a map, and one call's arguments.
 
-The layout lies in `noria.work.guest.container`, because the runtime reads what the host writes.
+`noria.work.guest.container` defines the layout, because the runtime reads it too.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ __all__ = [
 
 
 class ArchiveTooLarge(ValueError):
-    """A function with its data, or a call with its arguments, exceeds a limit; the message names both."""
+    """A function or call exceeds a size limit. The message gives the size and the limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +43,16 @@ class Archive:
     function: bytes
     """The function part, byte for byte: its hash identifies the function."""
     steps: tuple[Step, ...]
-    """How function and surroundings are built."""
+    """The steps that rebuild the function and its dependencies."""
     entry: bytes
     """Encoded reference to the callable."""
     arguments_steps: tuple[Step, ...]
-    """How functions and classes among the arguments are built."""
+    """The steps that rebuild the functions and classes among the arguments."""
     call: bytes
     """Encoded positional and keyword arguments."""
 
     def sources(self) -> dict[str, str]:
-        """Return the source text in the archive, for people: what travels, by file and line."""
+        """Return the source code in the archive, keyed by ``file:line``, for inspection."""
         found: dict[str, str] = {}
         for step in self.steps + self.arguments_steps:
             if step[0] in (container.FUNCTION, container.CLASS):
@@ -62,45 +62,23 @@ class Archive:
 
 
 def pack_function(steps: tuple[Step, ...], entry: bytes) -> bytes:
-    """Make a function part.
-
-    Parameters
-    ----------
-    steps
-        How to build the function.
-    entry
-        Encoded reference to the callable.
-
-    Returns
-    -------
-    bytes
+    """Pack a function part from its steps and `entry`, the encoded reference to the callable.
 
     Raises
     ------
     ArchiveTooLarge
-        If there are more than `MAX_STEPS` steps, or the part is longer than `MAX_FUNCTION_BYTES`.
+        If there are more than `MAX_STEPS` steps, or the part exceeds `MAX_FUNCTION_BYTES`.
     """
     return _checked(FUNCTION_TAG, steps, entry, MAX_FUNCTION_BYTES, "pass large data as arguments")
 
 
 def pack_arguments(steps: tuple[Step, ...], call: bytes) -> bytes:
-    """Make an arguments part.
-
-    Parameters
-    ----------
-    steps
-        How to build functions and classes among the arguments.
-    call
-        Encoded positional and keyword arguments.
-
-    Returns
-    -------
-    bytes
+    """Pack an arguments part from its steps and `call`, the encoded positional and keyword arguments.
 
     Raises
     ------
     ArchiveTooLarge
-        If there are more than `MAX_STEPS` steps, or the part is longer than an archive.
+        If there are more than `MAX_STEPS` steps, or the part does not fit in an archive.
     """
     return _checked(ARGUMENTS_TAG, steps, call, MAX_ARCHIVE_BYTES - 12, "split the work into smaller units")
 
@@ -108,7 +86,7 @@ def pack_arguments(steps: tuple[Step, ...], call: bytes) -> bytes:
 def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy: str) -> bytes:
     if len(steps) > MAX_STEPS:
         raise ArchiveTooLarge(
-            f"{len(steps)} functions, classes and globals; at most {MAX_STEPS} travel; {remedy}"
+            f"{len(steps)} functions, classes and globals; at most {MAX_STEPS} can be sent; {remedy}"
         )
     size = len(last) + sum(len(field) for step in steps for field in step if isinstance(field, str | bytes))
     if size < limit:
@@ -116,50 +94,32 @@ def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy:
         size = len(part)
         if size <= limit:
             return part
-    raise ArchiveTooLarge(f"{size} bytes of source and data; at most {limit} travel; {remedy}")
+    raise ArchiveTooLarge(f"{size} bytes of source and data; at most {limit} can be sent; {remedy}")
 
 
 def join(function: bytes, arguments: bytes) -> bytes:
-    """Make an archive of a function part and an arguments part.
-
-    Parameters
-    ----------
-    function, arguments
-        What `pack_function` and `pack_arguments` returned.
-
-    Returns
-    -------
-    bytes
+    """Join the results of `pack_function` and `pack_arguments` into an archive.
 
     Raises
     ------
     ArchiveTooLarge
-        If the archive is longer than `MAX_ARCHIVE_BYTES`.
+        If the archive exceeds `MAX_ARCHIVE_BYTES`.
     """
     size = len(function) + len(arguments) + 12
     if size > MAX_ARCHIVE_BYTES:
         raise ArchiveTooLarge(
-            f"an archive of {size} bytes; at most {MAX_ARCHIVE_BYTES} travel; split the work"
+            f"an archive of {size} bytes; at most {MAX_ARCHIVE_BYTES} can be sent; split the work"
         )
     return container.join(function, arguments)
 
 
 def parse(data: bytes) -> Archive:
-    """Parse an archive without running anything of it.
-
-    Parameters
-    ----------
-    data
-        Anything, from anybody.
-
-    Returns
-    -------
-    Archive
+    """Parse an untrusted archive without running its code.
 
     Raises
     ------
     MalformedArchive
-        If `data` is not an archive; the message says which part and why.
+        If `data` is invalid. The message names the part and the reason.
     """
     function, arguments = container.split(data)
     steps, entry = container.parse_part(function, FUNCTION_TAG)

@@ -1,7 +1,7 @@
-"""Receipts of one job, draw and miner under one root, and proofs of single ones (protocol 3).
+"""Batches: an assignment's receipts under one Merkle root, with inclusion proofs (protocol 3).
 
-A miner builds a `Batch` and commits its `BatchCommitment` on chain. Whoever has the commitment checks a
-`ReceiptProof` with `verify`, or with `verify_draw` that it is the one receipt which a weight offset names.
+A miner builds a `Batch` and submits its `BatchCommitment` to the chain. `verify` checks a `ReceiptProof`
+against the commitment. `verify_draw` also checks that a weight offset selects the receipt.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from noria.primitives.sum_tree import (
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, UINT256_MAX, Address, Hash32
 from noria.work.ids import BlobId, UnitId
 from noria.work.receipts import (
-    OWN,
     RECEIPT_BYTES,
+    RECEIPT_PREFIX,
+    RECEIPT_SUFFIX,
     RECEIPT_TAG,
-    SHARED,
     UINT32_MAX,
     Receipt,
     decode_receipt,
@@ -36,7 +36,7 @@ from noria.work.receipts import (
 )
 
 BATCH_RECEIPTS_MAX: Final = LEAVES_MAX
-"""Most receipts of a batch."""
+"""Maximum number of receipts in a batch."""
 BATCH_TAG: Final = b"noria/batch/1"
 
 _HEAD: Final = struct.Struct(">13s32s32sI20sQI")
@@ -44,64 +44,64 @@ _ROW: Final = struct.Struct(">32s32sBQQ")
 _SUMS: Final = struct.Struct(">QQ")
 
 BATCH_BYTES_MAX: Final = _HEAD.size + BATCH_RECEIPTS_MAX * _ROW.size
-"""Longest encoding of a batch."""
+"""Maximum size of an encoded batch."""
 PROOF_BYTES_MAX: Final = RECEIPT_BYTES + PATH_NODES_MAX * NODE_BYTES
-"""Longest encoding of a proof."""
+"""Maximum size of an encoded proof."""
 
 
 class BatchError(ValueError):
-    """Receipts that are no batch, or a proof that does not hold; base of the errors below."""
+    """Base class of errors for invalid batches and proofs."""
 
 
 class InvalidBatch(BatchError):
-    """A count, field or encoding that no batch has."""
+    """A batch's count, field or encoding is invalid."""
 
 
 class MixedBatch(BatchError):
-    """Receipts of different chains, jobs, draws or miners."""
+    """The receipts belong to different chains, jobs, assignments or miners."""
 
 
 class IndexGap(BatchError):
-    """Indices that are not consecutive, or run past 64 bits."""
+    """The indices are not consecutive, or overflow 64 bits."""
 
 
 class InvalidProof(BatchError):
-    """Bytes that are no proof."""
+    """An encoded proof has an invalid length."""
 
 
 class ForeignReceipt(BatchError):
-    """A receipt of another chain, job, draw or miner than the batch, or with an index outside it."""
+    """A receipt's chain, job, assignment, miner or index does not match the batch."""
 
 
 class WrongRoot(BatchError):
-    """Receipt and path that lead to another root or other sums than were committed."""
+    """A proof does not lead to the committed root and sums."""
 
 
 class OffsetElsewhere(BatchError):
-    """A weight offset that names another receipt, or none."""
+    """The weight offset does not select this receipt."""
 
 
 @dataclass(frozen=True, slots=True)
 class BatchCommitment:
-    """What a miner commits to on chain: whose receipts, how many, under which root.
+    """The on-chain commitment to a batch.
 
     Parameters
     ----------
     genesis_root, job, k, miner
-        As in each `Receipt`.
+        The fields common to every `Receipt` in the batch.
     first_index
-        Index of the first receipt: the job's stored ``next_index`` at that time.
+        The index of the first receipt, which equals the contract's ``next_index`` at submission.
     count
-        Receipts in the batch, 1 to `BATCH_RECEIPTS_MAX`.
+        The number of receipts, 1 to `BATCH_RECEIPTS_MAX`.
     root
-        Hash of the root of the sum tree.
+        The root hash of the sum tree.
     fuel, weight
-        Its sums.
+        The totals over all receipts.
 
     Raises
     ------
     InvalidBatch
-        Where a field does not fit.
+        If a field is out of range.
     """
 
     genesis_root: Hash32
@@ -129,7 +129,7 @@ class BatchCommitment:
             ("k", self.k, UINT32_MAX),
             ("first_index", self.first_index, UINT64_MAX - self.count + 1),
             ("fuel", self.fuel, UINT64_MAX),
-            # A receipt weighs its fuel or nothing.
+            # Each receipt's weight is its fuel or 0.
             ("weight", self.weight, self.fuel),
         ):
             if not 0 <= number <= limit:
@@ -138,34 +138,29 @@ class BatchCommitment:
 
 @dataclass(frozen=True, slots=True)
 class ReceiptProof:
-    """A receipt and the path that ties it to its batch's root.
+    """A receipt and its Merkle path.
 
-    Parameters
-    ----------
-    receipt
-        The receipt.
-    siblings
-        Its path, from the leaves upwards. Its position is not part of it: that follows from the index.
+    `siblings` runs from the leaf upwards. The leaf's position follows from the receipt's index.
     """
 
     receipt: Receipt
     siblings: tuple[SumNode, ...]
 
     def encode(self) -> bytes:
-        """Return the receipt's bytes and then the path's, at most `PROOF_BYTES_MAX`."""
+        """Encode the receipt followed by its path, in at most `PROOF_BYTES_MAX` bytes."""
         return self.receipt.encode() + encode_path(self.siblings)
 
 
 @dataclass(frozen=True, slots=True)
-class Located:
-    """Where a proven receipt stands in its batch.
+class ReceiptLocation:
+    """The location of a verified receipt in its batch.
 
     Attributes
     ----------
     position
-        Its place from 0.
+        The zero-based position of its leaf.
     fuel_before, weight_before
-        Sums over the receipts before it.
+        The totals over the preceding receipts.
     """
 
     position: int
@@ -175,63 +170,37 @@ class Located:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Receipts with their tree, made by `build_batch`.
-
-    Attributes
-    ----------
-    receipts
-        In the order of their indices.
-    commitment
-        What goes on chain.
-    """
+    """Receipts in index order, with their sum tree and commitment. Created by `build_batch`."""
 
     receipts: tuple[Receipt, ...]
     commitment: BatchCommitment
     _tree: SumTree = field(repr=False, compare=False)
 
     def proof(self, position: int) -> ReceiptProof:
-        """Prove the receipt at a position.
-
-        Parameters
-        ----------
-        position
-            From 0: its index minus the first one.
-
-        Returns
-        -------
-        ReceiptProof
+        """Prove the receipt at `position`, which is its index minus the batch's first index.
 
         Raises
         ------
         PositionOutOfRange
-            Where there is none.
+            If the batch has no such position.
         """
         siblings = self._tree.path(position)
         return ReceiptProof(self.receipts[position], siblings)
 
     def proof_at_weight(self, weight_offset: int) -> ReceiptProof:
-        """Prove the one receipt that a weight offset names.
-
-        Parameters
-        ----------
-        weight_offset
-            From 0 to the batch's weight, exclusive.
-
-        Returns
-        -------
-        ReceiptProof
+        """Prove the receipt that a weight offset selects.
 
         Raises
         ------
         OffsetOutOfRange
-            Where it is not.
+            If the offset is not in ``[0, commitment.weight)``.
         """
         return self.proof(self._tree.position_at(weight_offset))
 
     def encode(self) -> bytes:
-        """Return the batch for keeping and sending, at most `BATCH_BYTES_MAX` bytes.
+        """Encode the batch for storage or transfer, in at most `BATCH_BYTES_MAX` bytes.
 
-        What all receipts share is written once; nothing that can be recomputed is written.
+        Common fields appear once, and derived values are omitted.
         """
         c = self.commitment
         head = _HEAD.pack(
@@ -242,27 +211,18 @@ class Batch:
 
 
 def build_batch(receipts: Sequence[Receipt]) -> Batch:
-    """Join receipts under one root.
-
-    Parameters
-    ----------
-    receipts
-        1 to `BATCH_RECEIPTS_MAX` of one chain, job, draw and miner, with consecutive indices in order.
-
-    Returns
-    -------
-    Batch
+    """Build a batch from an assignment's consecutive receipts, given in index order.
 
     Raises
     ------
     InvalidBatch
-        Where there are none or too many.
+        If there are no receipts, or more than `BATCH_RECEIPTS_MAX`.
     MixedBatch
-        Where they do not belong together.
+        If they belong to different chains, jobs, assignments or miners.
     IndexGap
-        Where their indices are not consecutive.
+        If their indices are not consecutive.
     SumOverflow
-        Where their fuel adds up to 2^64 or more.
+        If their total fuel is 2^64 or more.
     """
     if not 1 <= len(receipts) <= BATCH_RECEIPTS_MAX:
         raise InvalidBatch(f"a batch has 1 to {BATCH_RECEIPTS_MAX} receipts, not {len(receipts)}")
@@ -283,28 +243,20 @@ def build_batch(receipts: Sequence[Receipt]) -> Batch:
 
 
 def decode_batch(data: bytes) -> Batch:
-    """Read a batch from its encoding and rebuild its tree.
+    """Decode an untrusted batch and rebuild its tree.
 
-    Parameters
-    ----------
-    data
-        Bytes from anywhere.
-
-    Returns
-    -------
-    Batch
-        Its commitment is computed from the receipts; who expects a certain one compares.
+    The commitment is computed from the receipts. The caller must compare it with the expected one.
 
     Raises
     ------
     InvalidBatch
-        Where these are not a batch's bytes.
+        If the tag, count or length is invalid.
     IndexGap
-        Where the indices run past 64 bits.
+        If the indices overflow 64 bits.
     ReceiptError
-        Where a receipt is none.
+        If a receipt is invalid.
     SumOverflow
-        Where the fuel adds up to 2^64 or more.
+        If the total fuel is 2^64 or more.
     """
     if len(data) < _HEAD.size:
         raise InvalidBatch(f"a batch has at least {_HEAD.size + _ROW.size} bytes, not {len(data)}")
@@ -339,52 +291,31 @@ def decode_batch(data: bytes) -> Batch:
 
 
 def decode_proof(data: bytes) -> ReceiptProof:
-    """Read a proof from its encoding; `verify` then says whether it holds.
-
-    Parameters
-    ----------
-    data
-        Bytes from anywhere.
-
-    Returns
-    -------
-    ReceiptProof
+    """Decode an untrusted proof. Use `verify` to check it.
 
     Raises
     ------
     InvalidProof
-        Where it is shorter or longer than any proof.
+        If `data` is too short or too long.
     ReceiptError, SumTreeError
-        Where receipt or path are none.
+        If the receipt or the path is malformed.
     """
     if not RECEIPT_BYTES <= len(data) <= PROOF_BYTES_MAX:
         raise InvalidProof(f"a proof has {RECEIPT_BYTES} to {PROOF_BYTES_MAX} bytes, not {len(data)}")
     return ReceiptProof(decode_receipt(data[:RECEIPT_BYTES]), decode_path(data[RECEIPT_BYTES:]))
 
 
-def verify(commitment: BatchCommitment, proof: ReceiptProof) -> Located:
-    """Check that a batch holds a receipt.
-
-    Parameters
-    ----------
-    commitment
-        From the chain.
-    proof
-        From anywhere.
-
-    Returns
-    -------
-    Located
-        Where in the batch the receipt stands.
+def verify(commitment: BatchCommitment, proof: ReceiptProof) -> ReceiptLocation:
+    """Verify an untrusted proof against an on-chain commitment, and return the receipt's location.
 
     Raises
     ------
     ForeignReceipt
-        Where the receipt cannot be in this batch.
+        If the receipt's fields do not match the batch.
     WrongPathLength, SumOverflow
-        Where the path is none for this position.
+        If the path is invalid for the receipt's position.
     WrongRoot
-        Where it leads elsewhere.
+        If the path leads to a different root or different sums.
     """
     receipt = proof.receipt
     for name in ("genesis_root", "job", "k", "miner"):
@@ -403,32 +334,18 @@ def verify(commitment: BatchCommitment, proof: ReceiptProof) -> Located:
         raise WrongRoot(
             f"receipt and path give root {_node(folded.root)}, but {_node(committed)} was committed"
         )
-    return Located(position, folded.fuel_before, folded.weight_before)
+    return ReceiptLocation(position, folded.fuel_before, folded.weight_before)
 
 
-def verify_draw(commitment: BatchCommitment, proof: ReceiptProof, weight_offset: int) -> Located:
-    """Check that a receipt is the one of its batch that a weight offset names.
-
-    Parameters
-    ----------
-    commitment
-        From the chain.
-    proof
-        From anywhere.
-    weight_offset
-        A number in ``[0, commitment.weight)``.
-
-    Returns
-    -------
-    Located
-        Where in the batch the receipt stands.
+def verify_draw(commitment: BatchCommitment, proof: ReceiptProof, weight_offset: int) -> ReceiptLocation:
+    """Verify a proof, and check that `weight_offset`, in ``[0, commitment.weight)``, selects its receipt.
 
     Raises
     ------
     OffsetElsewhere
-        Where it names another receipt, or none.
+        If the offset does not select this receipt.
     ForeignReceipt, WrongPathLength, SumOverflow, WrongRoot
-        As in `verify`.
+        If `verify` fails.
     """
     located = verify(commitment, proof)
     end = located.weight_before + proof.receipt.weight
@@ -441,15 +358,15 @@ def verify_draw(commitment: BatchCommitment, proof: ReceiptProof, weight_offset:
 
 
 def _leaves(receipts: Sequence[Receipt], first: Receipt) -> Iterator[bytes]:
-    """Encode the leaves as `Receipt.leaf` does, with what they share packed once: half the time."""
+    """Encode the leaves as `Receipt.leaf` does. Packing the common prefix once halves the time."""
     genesis_root, job, k, miner = first.genesis_root, first.job, first.k, first.miner
-    shared = SHARED.pack(RECEIPT_TAG, genesis_root, job.to_bytes(32, "big"), k, miner)
-    own, sums = OWN.pack, _SUMS.pack
+    shared = RECEIPT_PREFIX.pack(RECEIPT_TAG, genesis_root, job.to_bytes(32, "big"), k, miner)
+    own, sums = RECEIPT_SUFFIX.pack, _SUMS.pack
     for index, r in enumerate(receipts, first.index):
         if r.index != index:
-            raise IndexGap(f"index {r.index} stands where {index} was expected; indices are consecutive")
+            raise IndexGap(f"expected index {index}, not {r.index}; indices must be consecutive")
         if r.job != job or r.k != k or r.miner != miner or r.genesis_root != genesis_root:
-            raise MixedBatch(f"receipt {index} is not of the first one's chain, job, draw and miner")
+            raise MixedBatch(f"receipt {index} differs from the first in chain, job, assignment or miner")
         fuel, weight = r.fuel, r.weight
         leaf = keccak256(shared + own(index, r.unit_id, r.output_id, r.status, fuel, weight))
         yield leaf + sums(fuel, weight)

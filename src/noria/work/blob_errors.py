@@ -1,4 +1,4 @@
-"""What a blob store refuses or cannot do, each by its own name."""
+"""Errors of the blob store."""
 
 from __future__ import annotations
 
@@ -10,47 +10,47 @@ _DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class BlobStoreError(Exception):
-    """A blob store cannot do what it was asked for; base of the errors below."""
+    """Base class of blob store errors."""
 
 
 class BlobMissing(BlobStoreError):
-    """The blob is not here."""
+    """The blob is not in the store."""
 
 
 class BlobCorrupt(BlobStoreError):
-    """The file did not hold what its name says. It has been taken out of the store."""
+    """The file did not match its id and has been quarantined."""
 
 
 class BlobTooLarge(BlobStoreError):
-    """More bytes than the store takes in one blob."""
+    """The blob exceeds the store's size limit."""
 
 
 class BlobMismatch(BlobStoreError):
-    """The bytes are not those of the blob that was expected."""
+    """The data does not hash to the expected id."""
 
 
 class BlobPinned(BlobStoreError):
-    """The blob cannot be deleted while somebody holds it."""
+    """A pinned blob cannot be deleted."""
 
 
 class InvalidHolder(BlobStoreError):
-    """A holder's name, or the length of a lease, that is none."""
+    """A holder name or lease duration is invalid."""
 
 
 class QuotaExceeded(BlobStoreError):
-    """There is no room under the quota that is not pinned. Nothing was stored or removed."""
+    """Pinned blobs leave too little of the quota. The store is unchanged."""
 
 
 class DiskFull(BlobStoreError):
-    """The disk, or the user's share of it, has no room left. Nothing was stored."""
+    """The disk is full, or the user's disk quota is exhausted. The blob was not stored."""
 
 
 class StoreUnavailable(BlobStoreError):
-    """The store's folder cannot be made, read or written."""
+    """The store's folder cannot be created, read or written."""
 
 
 class UnsafeFolder(BlobStoreError):
-    """The folder is another user's, open to other users, or holds something else."""
+    """The folder belongs to another user, is accessible to other users, or contains unrelated files."""
 
 
 class StoreBusy(BlobStoreError):
@@ -58,15 +58,15 @@ class StoreBusy(BlobStoreError):
 
 
 class StoreForked(BlobStoreError):
-    """The store was opened before a fork: a child process opens it again."""
+    """The store was opened before a fork. A child process must open it again."""
 
 
 class IndexDamaged(BlobStoreError):
-    """The index is not one, or of another version."""
+    """The index is corrupt or has an unsupported version."""
 
 
 def os_failure(folder: Path, error: OSError) -> BlobStoreError:
-    """Return the named error for one of the operating system."""
+    """Convert an `OSError` to the matching `BlobStoreError`."""
     if error.errno in _DISK_FULL:
-        return DiskFull(f"no room left for blob store {folder} ({error.strerror}); free some space")
+        return DiskFull(f"no space left for blob store {folder} ({error.strerror}); free some space")
     return StoreUnavailable(f"blob store {folder} cannot be used: {error.strerror or error}")

@@ -1,12 +1,12 @@
-"""The files of a blob store: how they appear whole, how they are read, where damaged ones go.
+"""The files of a blob store: atomic writes, verified reads and quarantine.
 
 ::
 
     blobs/ab/cdef…      the blob abcdef…, read-only
-    partial/…           what is being written; locked by its writer as long as that lives
-    quarantine/…        files that did not hold what their name says
+    partial/…           writes in progress, each locked by its writer
+    quarantine/…        files that did not match their ids
     index.sqlite        see `blob_index`
-    users               locked by everybody who has the store open
+    users               share-locked by every process that has the store open
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from typing import Final
 
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.blob_errors import BlobCorrupt, BlobMissing, BlobTooLarge, UnsafeFolder, os_failure
-from noria.work.blob_index import Change
+from noria.work.blob_index import IndexTransaction
 from noria.work.ids import BlobId, InvalidId, blob_id
 
 QUARANTINED_MAX: Final = 8
-"""Damaged files that are kept for a look at them."""
+"""The number of damaged files kept for inspection."""
 INDEX: Final = "index.sqlite"
 
 _INDEX_FILES: Final = {INDEX + suffix for suffix in ("", "-wal", "-shm", "-journal")}
@@ -37,13 +37,13 @@ _OURS: Final = {"blobs", "partial", "quarantine", "users"} | _INDEX_FILES
 _BLOB_NAME: Final = re.compile(r"[0-9a-f]{64}")
 
 
-class Damaged(Exception):
-    """A file that is not the blob it should be. Whoever holds the store's lock puts it aside.
+class DamagedFile(Exception):
+    """A file does not match its blob id. The caller quarantines it under the store's lock.
 
     Attributes
     ----------
     status
-        Of the file that was looked at.
+        The `stat` result that identifies the damaged file.
     """
 
     def __init__(self, status: os.stat_result) -> None:
@@ -52,21 +52,21 @@ class Damaged(Exception):
 
 
 class BlobFiles:
-    """The files in one folder.
+    """The blob files in one folder.
 
     Parameters
     ----------
     folder
-        Made with permissions for its owner alone if it is not there.
+        The store's folder, created with mode 0700 if it is missing.
     durable
-        Whether files survive a power cut once they are placed.
+        Whether to sync files so that they survive a power cut.
 
     Raises
     ------
     UnsafeFolder
-        Where the folder is not for this.
+        If the folder is not private or contains unrelated files.
     OSError
-        Where it cannot be used; so do all methods.
+        If a file operation fails, here or in any method.
     """
 
     def __init__(self, folder: Path, *, durable: bool) -> None:
@@ -82,14 +82,14 @@ class BlobFiles:
         self._users = os.open(folder / "users", flags, 0o600)
 
     def close(self) -> None:
-        """Stop being a user of the folder."""
+        """Release the shared lock on the folder."""
         if self._users >= 0:
             os.close(self._users)
             self._users = -1
 
     @contextmanager
     def entering(self) -> Iterator[bool]:
-        """Become a user; inside, tell whether there is no other. Others who enter wait that long."""
+        """Lock the folder and yield whether this is its only user. If so, new users wait meanwhile."""
         try:
             fcntl.flock(self._users, fcntl.LOCK_EX | fcntl.LOCK_NB)
             alone = True
@@ -99,51 +99,45 @@ class BlobFiles:
         fcntl.flock(self._users, fcntl.LOCK_SH)
 
     def path(self, blob: BlobId) -> Path:
-        """Return where a blob lies.
-
-        Raises
-        ------
-        InvalidId
-            Where the name is none: whatever it is, it never becomes a path.
-        """
+        """Return a blob's path. A malformed id raises `InvalidId` and never becomes a path."""
         if not isinstance(blob, bytes) or len(blob) != HASH_BYTES:
-            raise InvalidId(f"a blob's name has {HASH_BYTES} bytes, unlike {ascii(blob)[:80]}")
+            raise InvalidId(f"a blob id must be {HASH_BYTES} bytes, not {ascii(blob)[:80]}")
         name = blob.hex()
         return self.blobs / name[:2] / name[2:]
 
     def read(self, blob: BlobId, blob_bytes_max: int, now_ns: int) -> tuple[int, bytes]:
-        """Open, read and check a blob and note the use; the caller closes the descriptor.
+        """Read and verify a blob and update its last use. The caller closes the returned descriptor.
 
         Raises
         ------
         BlobMissing
-            Where it is not here.
+            If the file does not exist.
         BlobTooLarge
-            Where it has more bytes than may be read.
-        Damaged
-            Where the file is not that blob.
+            If it exceeds `blob_bytes_max`.
+        DamagedFile
+            If it does not match the id.
         """
         path = self.path(blob)
         try:
-            # A pipe must not block, and a link is not followed.
+            # Do not block on a pipe or follow a symbolic link.
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
         except FileNotFoundError:
             raise BlobMissing(f"blob {blob.hex()} is not in {self.folder}") from None
         except OSError as error:
             if error.errno in (errno.ELOOP, errno.ENXIO):  # A link or a socket.
-                raise Damaged(path.lstat()) from None
+                raise DamagedFile(path.lstat()) from None
             raise
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
-                raise Damaged(status)
+                raise DamagedFile(status)
             if status.st_size > blob_bytes_max:
                 raise BlobTooLarge(
                     f"blob {blob.hex()} has {status.st_size} bytes, at most {blob_bytes_max} are read"
                 )
             data = _read_all(descriptor, status.st_size + 1)
             if blob_id(data) != blob:
-                raise Damaged(status)
+                raise DamagedFile(status)
             used = max(now_ns, status.st_mtime_ns)
             os.utime(descriptor, ns=(used, used))
         except BaseException:
@@ -152,16 +146,16 @@ class BlobFiles:
         return descriptor, data
 
     def holds(self, blob: BlobId, data: bytes, now_ns: int) -> bool:
-        """Tell whether a blob is here undamaged, knowing its bytes; if so, that is a use."""
+        """Return whether the blob's file contains exactly `data`. A match counts as a use."""
         try:
             descriptor, found = self.read(blob, len(data), now_ns)
-        except (BlobMissing, BlobTooLarge, Damaged):
+        except (BlobMissing, BlobTooLarge, DamagedFile):
             return False
         os.close(descriptor)
         return found == data
 
-    def set_aside(self, blob: BlobId, damaged: Damaged, change: Change) -> BlobCorrupt:
-        """Take a damaged file out of the store, unless it has been replaced since; return what to raise."""
+    def move_to_quarantine(self, blob: BlobId, damaged: DamagedFile, change: IndexTransaction) -> BlobCorrupt:
+        """Quarantine a damaged file unless it has been replaced since. Return the error to raise."""
         path = self.path(blob)
         with suppress(FileNotFoundError):
             found = path.lstat()
@@ -175,7 +169,7 @@ class BlobFiles:
 
     @contextmanager
     def partial(self, data: bytes, now_ns: int) -> Iterator[Path]:
-        """Write bytes where nobody looks for blobs; what is still there at the end is removed."""
+        """Write data to a temporary file, which is removed at exit unless it was committed."""
         path, descriptor = self._new_partial()
         try:
             rest = memoryview(data)
@@ -189,8 +183,8 @@ class BlobFiles:
             path.unlink(missing_ok=True)
             os.close(descriptor)
 
-    def place(self, partial: Path, blob: BlobId) -> None:
-        """Give a written file its blob's name, replacing what may be there."""
+    def commit(self, partial: Path, blob: BlobId) -> None:
+        """Rename a partial file to its blob's path, replacing any existing file."""
         path = self.path(blob)
         if not path.parent.is_dir():
             path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -203,18 +197,18 @@ class BlobFiles:
         self.path(blob).unlink(missing_ok=True)
 
     def has(self, blob: BlobId) -> bool:
-        """Tell whether a blob's file is here."""
+        """Return whether a blob's file exists."""
         return self.path(blob).is_file()
 
     def last_use(self, blob: BlobId) -> int | None:
-        """Return when a blob was last used, in nanoseconds since 1970; ``None`` if it is not here."""
+        """Return a blob's last use in Unix nanoseconds, or None if it is missing."""
         try:
             return self.path(blob).lstat().st_mtime_ns
         except FileNotFoundError:
             return None
 
     def sizes(self, first_byte: int) -> dict[BlobId, tuple[int, int]]:
-        """Return (bytes, last use) of the blobs here whose name begins with a byte."""
+        """Return (size in bytes, last use) of each blob whose id starts with `first_byte`."""
         folder = self.blobs / f"{first_byte:02x}"
         found = {}
         with suppress(FileNotFoundError), os.scandir(folder) as entries:
@@ -226,7 +220,7 @@ class BlobFiles:
         return found
 
     def clean_partials(self) -> None:
-        """Remove what killed writers have left."""
+        """Remove the partial files of killed writers."""
         for path in list(self.partials.iterdir()):
             with suppress(FileNotFoundError, BlockingIOError):
                 descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -240,8 +234,8 @@ class BlobFiles:
         while True:
             path = self.partials / secrets.token_hex(16)
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
-            # The lock tells those who clean up that the writer lives, and goes with it. One of them may have
-            # been faster; then the next name is tried.
+            # The lock protects the file from `clean_partials` while its writer lives. If a cleaner got there
+            # first, try another name.
             with suppress(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 if os.fstat(descriptor).st_nlink:
@@ -259,7 +253,7 @@ class BlobFiles:
 
 @contextmanager
 def named_errors(folder: Path) -> Iterator[None]:
-    """Turn errors of the operating system into the store's."""
+    """Convert `OSError` to `BlobStoreError`."""
     try:
         yield
     except OSError as error:
@@ -267,7 +261,7 @@ def named_errors(folder: Path) -> Iterator[None]:
 
 
 def _read_all(descriptor: int, size_max: int) -> bytes:
-    """Read to the end, but no more than so many bytes."""
+    """Read until the end of the file, but at most `size_max` bytes."""
     parts = []
     while size_max > 0 and (part := os.read(descriptor, size_max)):
         parts.append(part)
@@ -276,13 +270,13 @@ def _read_all(descriptor: int, size_max: int) -> bytes:
 
 
 def _make_private(folder: Path) -> None:
-    """Make the folder, or check that it is ours alone."""
+    """Create the folder if necessary, and check that it is private and contains only a store."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     status = folder.stat()
     if status.st_uid != os.geteuid():
         raise UnsafeFolder(f"{folder} belongs to another user; choose another folder")
     if status.st_mode & 0o077:
         raise UnsafeFolder(f"{folder} is open to other users; chmod 700 {folder}")
-    if strangers := {entry.name for entry in folder.iterdir()} - _OURS:
-        name = ascii(min(strangers))[:80]
-        raise UnsafeFolder(f"{folder} holds {name}, which is no part of a blob store; choose another folder")
+    if unrelated := {entry.name for entry in folder.iterdir()} - _OURS:
+        name = ascii(min(unrelated))[:80]
+        raise UnsafeFolder(f"{folder} holds {name}, which is not part of a blob store; choose another folder")

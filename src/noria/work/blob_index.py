@@ -1,9 +1,8 @@
-"""What a blob store knows beside the files themselves: sizes, last uses, and who wants which blob kept.
+"""The index of a blob store: sizes, last uses and pins.
 
-An SQLite database shared by all processes that use the store. Its write lock is the store's lock: whoever
-adds or removes files does it inside `BlobIndex.change`. Files are the truth about what is there. A row
-without a file or a file without a row, left by a process that was killed, only makes the count of bytes wrong
-until that is noticed.
+All processes that use the store share one SQLite database. Its write lock is the store's lock, so files are
+added and removed only inside `BlobIndex.change`. The files are authoritative. A killed process may leave a
+row without a file or a file without a row, which only skews the byte count until the next reconciliation.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ from noria.primitives.types import Hash32
 from noria.work.blob_errors import DiskFull, IndexDamaged, StoreBusy, StoreForked, StoreUnavailable
 from noria.work.ids import BlobId
 
-FOR_EVER: Final = 2**63 - 1
-"""End of a pin without one, in nanoseconds since 1970."""
+NO_EXPIRY: Final = 2**63 - 1
+"""The expiry of a pin without a lease, in Unix nanoseconds."""
 _APPLICATION_ID: Final = 0x4E4F5242
 _SCHEMA_VERSION: Final = 1
 _SCHEMA: Final = """
@@ -41,88 +40,88 @@ CREATE TRIGGER blob_removed AFTER DELETE ON blobs
 """
 
 
-class Change:
-    """One atomic change of the index, while nobody else makes one."""
+class IndexTransaction:
+    """An exclusive transaction on the index."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     def add(self, blob: BlobId, size: int, used_ns: int) -> None:
-        """Note a blob that is now here; one that was noted before stays as it is."""
+        """Record a blob. An existing row stays unchanged."""
         self._connection.execute("INSERT OR IGNORE INTO blobs VALUES (?, ?, ?)", (blob, size, used_ns))
 
     def remove(self, blob: BlobId) -> None:
-        """Forget a blob, but not its pins: they hold it again when it comes back."""
+        """Remove a blob's row. Its pins remain, and apply again if the blob is stored again."""
         self._connection.execute("DELETE FROM blobs WHERE id = ?", (blob,))
 
     def has(self, blob: BlobId) -> bool:
-        """Tell whether a blob is noted."""
+        """Return whether a blob is indexed."""
         return self._connection.execute("SELECT 1 FROM blobs WHERE id = ?", (blob,)).fetchone() is not None
 
     def total(self) -> tuple[int, int]:
-        """Return (bytes, count) of the blobs noted."""
+        """Return (bytes, count) of the indexed blobs."""
         size, count = self._connection.execute("SELECT bytes, count FROM total").fetchone()
         return size, count
 
     def pinned_bytes(self) -> int:
-        """Return the bytes of the blobs that somebody holds."""
+        """Return the total size of the pinned blobs."""
         query = "SELECT coalesce(sum(bytes), 0) FROM blobs WHERE id IN (SELECT id FROM pins)"
         return int(self._connection.execute(query).fetchone()[0])
 
     def starting_with(self, first_byte: int) -> set[BlobId]:
-        """Return the noted blobs whose id begins with a byte."""
+        """Return the indexed blobs whose ids start with `first_byte`."""
         bounds = (bytes([first_byte]), bytes([first_byte]) + b"\xff" * 32)
         rows = self._connection.execute("SELECT id FROM blobs WHERE id BETWEEN ? AND ?", bounds)
         return {BlobId(Hash32(blob)) for (blob,) in rows}
 
     def pin(self, blob: BlobId, holder: str, until_ns: int) -> None:
-        """Note that a holder wants a blob kept until then; a later word of the same holder replaces it."""
+        """Pin a blob until `until_ns`, replacing the holder's earlier pin."""
         self._connection.execute("INSERT OR REPLACE INTO pins VALUES (?, ?, ?)", (blob, holder, until_ns))
 
     def unpin(self, blob: BlobId, holder: str) -> bool:
-        """Take a holder's pin away; tell whether there was one."""
+        """Remove a holder's pin and return whether it existed."""
         query = "DELETE FROM pins WHERE id = ? AND holder = ?"
         return self._connection.execute(query, (blob, holder)).rowcount > 0
 
     def release(self, holder: str) -> int:
-        """Take all pins of a holder away and return how many there were."""
+        """Remove all of a holder's pins and return their number."""
         return self._connection.execute("DELETE FROM pins WHERE holder = ?", (holder,)).rowcount
 
     def expire(self, now_ns: int) -> None:
-        """Take away the pins that have ended."""
+        """Remove expired pins."""
         self._connection.execute("DELETE FROM pins WHERE until <= ?", (now_ns,))
 
     def holders(self, blob: BlobId) -> list[str]:
-        """Return who holds a blob."""
+        """Return the holders of a blob's pins."""
         rows = self._connection.execute("SELECT holder FROM pins WHERE id = ? ORDER BY holder", (blob,))
         return [holder for (holder,) in rows]
 
-    def least_used(self, short: int, last_use: Callable[[BlobId], int | None]) -> tuple[list[BlobId], int]:
-        """Choose unpinned blobs to remove, least recently used first.
+    def least_used(self, needed: int, last_use: Callable[[BlobId], int | None]) -> tuple[list[BlobId], int]:
+        """Choose unpinned blobs to evict, least recently used first.
 
-        Uses are noted late, so a row's time is only a lower bound of the true one, which `last_use` tells;
-        what it told is noted now. The heap keeps the blobs whose true time was looked up.
+        Reads do not update the index, so a row's time is a lower bound. Blobs with a later actual time wait
+        in a heap, and their rows are updated.
 
         Parameters
         ----------
-        short
-            Bytes to be won.
+        needed
+            The number of bytes to free.
         last_use
-            True time of a blob's last use, in nanoseconds; ``None`` where it is not here at all.
+            Returns a blob's actual last use in nanoseconds, or None if its file is missing.
 
         Returns
         -------
         tuple of list and int
-            The blobs, and their bytes: less than `short` where there are no more.
+            The blobs and their total size, which is below `needed` if too few are unpinned.
         """
         chosen: list[BlobId] = []
-        won = 0
+        freed = 0
         looked_up: list[tuple[int, bytes, int]] = []
         query = "SELECT used, id, bytes FROM blobs WHERE id NOT IN (SELECT id FROM pins) ORDER BY used, id"
         with closing(self._connection.cursor()) as rows:
             rows.execute(query)
             row = rows.fetchone()
-            while won < short and (row is not None or looked_up):
+            while freed < needed and (row is not None or looked_up):
                 if looked_up and (row is None or looked_up[0] <= row):
                     _, blob, size = heapq.heappop(looked_up)
                 else:
@@ -133,35 +132,35 @@ class Change:
                         heapq.heappush(looked_up, (true_use, blob, size))
                         continue
                 chosen.append(BlobId(Hash32(blob)))
-                won += size
+                freed += size
         for true_use, blob, _ in looked_up:
             self._connection.execute("UPDATE blobs SET used = ? WHERE id = ?", (true_use, blob))
-        return chosen, won
+        return chosen, freed
 
 
 class BlobIndex:
-    """The index of one store, in this process.
+    """One process's connection to a store's index.
 
     Parameters
     ----------
     path
-        The database file.
+        The database file, created if it is missing.
     durable
-        Whether a change survives a power cut once it has been made. It always survives a killed process.
+        Whether commits survive a power cut. They always survive a killed process.
     lock_seconds
-        How long to wait for another process's change.
+        How long to wait for another process's transaction.
 
     Raises
     ------
     BlobStoreError
-        Where it cannot be opened.
+        If the database cannot be opened.
     """
 
     def __init__(self, path: Path, *, durable: bool, lock_seconds: float) -> None:
         self._path = path
         self._lock = threading.RLock()
         self._process = os.getpid()
-        # SQLite would ask the umask for permissions.
+        # Create the file first, because SQLite would derive its permissions from the umask.
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600))
         with self._named_errors():
             self._connection = open_database(
@@ -174,24 +173,24 @@ class BlobIndex:
                 raise
 
     def close(self) -> None:
-        """Close the database; in a forked child this leaves the parent's alone."""
+        """Close the database. In a forked child, leave the parent's connection alone."""
         if os.getpid() == self._process:
             with self._lock:
                 self._connection.close()
 
     @contextmanager
-    def change(self) -> Iterator[Change]:
-        """Hold the store's lock and make one atomic change; an exception inside undoes it.
+    def change(self) -> Iterator[IndexTransaction]:
+        """Hold the store's lock for one transaction. An exception rolls it back.
 
         Raises
         ------
         BlobStoreError
-            Where the database cannot be read or written.
+            If the database cannot be read or written.
         """
         if os.getpid() != self._process:
             raise StoreForked("the blob store was opened before a fork; open it again in the new process")
         with self._lock, self._named_errors(), transaction(self._connection) as connection:
-            yield Change(connection)
+            yield IndexTransaction(connection)
 
     def _prepare(self) -> None:
         with transaction(self._connection) as connection:
@@ -213,7 +212,7 @@ class BlobIndex:
             name = getattr(error, "sqlite_errorname", "")
             folder = self._path.parent
             if name == "SQLITE_FULL":
-                raise DiskFull(f"no room left for blob store {folder}; free some space") from error
+                raise DiskFull(f"no space left for blob store {folder}; free some space") from error
             if is_busy(error):
                 raise StoreBusy(
                     f"another process holds the lock of blob store {folder}; try again"

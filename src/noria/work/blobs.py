@@ -1,8 +1,8 @@
-"""Bytes on disk under the hash of what they are: programs, inputs, outputs, batches.
+"""A content-addressed store on disk for programs, inputs, outputs and batches.
 
-A blob appears whole or not at all, however the writer ends, and every read is checked against its name. Any
-number of processes of one user may use the same folder at once. The store keeps to a quota by removing what
-was not used for the longest time, except what somebody has pinned.
+Writes are atomic even if the writer is killed, and every read is verified against the blob's id. Any number
+of one user's processes may share a folder. To stay within its quota, the store evicts the least recently used
+unpinned blobs.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from noria.work.blob_errors import (
     InvalidHolder,
     QuotaExceeded,
 )
-from noria.work.blob_files import INDEX, BlobFiles, Damaged, named_errors
-from noria.work.blob_index import FOR_EVER, BlobIndex, Change
+from noria.work.blob_files import INDEX, BlobFiles, DamagedFile, named_errors
+from noria.work.blob_index import NO_EXPIRY, BlobIndex, IndexTransaction
 from noria.work.ids import BlobId, blob_id
 
 DEFAULT_QUOTA_BYTES: Final = 8 << 30
 DEFAULT_BLOB_BYTES_MAX: Final = 64 << 20
-"""The longest output that a unit may have (protocol 9)."""
+"""The maximum size of a unit's output (protocol 9)."""
 BLOCK_BYTES: Final = 4096
-"""A blob counts in whole blocks, at least one: tiny ones take room too, and so their number is bounded."""
+"""Sizes are rounded up to at least one whole block, so the quota also bounds the number of blobs."""
 LOCK_SECONDS: Final = 60.0
 
 _HOLDER: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}")
@@ -41,15 +41,7 @@ LEASE_SECONDS_MAX: Final = 10**9
 
 @dataclass(frozen=True, slots=True)
 class BlobUsage:
-    """How full a store is. Bytes are counted in blocks of `BLOCK_BYTES`.
-
-    Attributes
-    ----------
-    blobs
-        Number of blobs.
-    stored_bytes, pinned_bytes, quota_bytes
-        Of all blobs; of those that somebody holds; at most.
-    """
+    """A store's blob count and its stored, pinned and permitted bytes, counted in blocks of `BLOCK_BYTES`."""
 
     blobs: int
     stored_bytes: int
@@ -60,26 +52,26 @@ class BlobUsage:
 class BlobStore:
     """A folder of blobs.
 
-    Methods may be called from any thread, and block while they read, write and wait for other processes: an
-    event loop calls them in a thread. A child process opens the store itself.
+    Methods are thread-safe. They block on disk access and on other processes, so an event loop must call them
+    in a thread. A child process must open the store itself.
 
     Parameters
     ----------
     folder
-        Made with permissions for its owner alone if it is not there.
+        The store's folder, created with mode 0700 if it is missing.
     quota_bytes
-        Most bytes of all blobs together, in blocks of `BLOCK_BYTES`.
+        Maximum total size in bytes, counted in blocks of `BLOCK_BYTES`.
     blob_bytes_max
-        Most bytes of one blob.
+        Maximum size of one blob, in bytes.
     durable
-        Whether what was put survives a power cut. It always survives a killed process.
+        Whether stored blobs survive a power cut. They always survive a killed process.
     now_ns
-        Clock of leases and last uses, nanoseconds since 1970.
+        The clock for leases and last uses, in Unix nanoseconds.
 
     Raises
     ------
     BlobStoreError
-        Where the folder cannot be used; a subclass says why.
+        If the folder cannot be used.
 
     Examples
     --------
@@ -120,7 +112,7 @@ class BlobStore:
             raise
 
     def close(self) -> None:
-        """Close the store; what was put stays."""
+        """Close the store. The blobs stay on disk."""
         self._index.close()
         self._files.close()
 
@@ -142,105 +134,71 @@ class BlobStore:
         holder: str | None = None,
         lease_seconds: float | None = None,
     ) -> BlobId:
-        """Store bytes. If they are here already, they count as used now.
+        """Store data and return its id. Storing an existing blob counts as a use.
 
         Parameters
         ----------
         data
             At most `blob_bytes_max` bytes.
         expected
-            The name that they should have, where somebody else sent them.
+            The id that the data must have, for data from an untrusted source.
         holder, lease_seconds
-            Pin them at once, as `pin` does.
-
-        Returns
-        -------
-        BlobId
+            If given, pin the blob in the same transaction. See `pin`.
 
         Raises
         ------
         BlobTooLarge, BlobMismatch, InvalidHolder
-            Where the arguments are wrong.
+            If an argument is invalid.
         QuotaExceeded
-            Where too much is pinned; nothing was removed for it.
+            If pinned blobs leave too little space. No blob is evicted.
         DiskFull
-            Where the disk is; nothing is left of the attempt.
+            If the disk is full. No partial file remains.
         BlobStoreError
-            Where the folder cannot be used.
+            If the folder cannot be used.
         """
         if len(data) > self.blob_bytes_max:
             raise BlobTooLarge(f"{len(data)} bytes are too many for one blob: at most {self.blob_bytes_max}")
-        until = FOR_EVER if holder is None else self._end(holder, lease_seconds)
+        until = NO_EXPIRY if holder is None else self._expiry(holder, lease_seconds)
         blob = blob_id(data)
         if expected is not None and blob != expected:
             raise BlobMismatch(f"these {len(data)} bytes are blob {blob.hex()}, not {expected.hex()}")
         with named_errors(self.folder):
             if not self._renew(blob, data, holder, until):
                 with self._files.partial(data, self._now_ns()) as partial:
-                    self._place(partial, blob, data, holder, until)
+                    self._commit(partial, blob, data, holder, until)
         return blob
 
     def get(self, blob: BlobId) -> bytes:
-        """Return a blob's bytes, checked against its name.
-
-        Parameters
-        ----------
-        blob
-            Its name.
-
-        Returns
-        -------
-        bytes
+        """Return a blob's data, verified against its id.
 
         Raises
         ------
         InvalidId
-            Where the name is none.
+            If the id is malformed.
         BlobMissing
-            Where it is not here.
+            If the blob is not in the store.
         BlobCorrupt
-            Where the file was damaged: it is gone now, and the blob may be put again.
+            If the file was damaged. It is now quarantined, and the blob can be stored again.
         BlobTooLarge
-            Where it is longer than this store's limit.
+            If the blob exceeds this store's limit.
         BlobStoreError
-            Where it cannot be read.
+            If the file cannot be read.
         """
         descriptor, data = self._read(blob)
         os.close(descriptor)
         return data
 
     def open(self, blob: BlobId) -> BinaryIO:
-        """Open a blob as a file; its bytes have been checked when this returns.
+        """Verify a blob and open it as a file. Errors are the same as for `get`.
 
-        It stays readable after the blob has been removed from the store.
-
-        Parameters
-        ----------
-        blob
-            Its name.
-
-        Returns
-        -------
-        BinaryIO
-            Whose ``fileno`` can be handed to a worker process.
-
-        Raises
-        ------
-        InvalidId, BlobMissing, BlobCorrupt, BlobTooLarge, BlobStoreError
-            As in `get`.
+        The file stays readable if the blob is evicted, and its descriptor can be passed to a worker process.
         """
         descriptor, _ = self._read(blob)
         os.lseek(descriptor, 0, os.SEEK_SET)
         return os.fdopen(descriptor, "rb")
 
     def has(self, blob: BlobId) -> bool:
-        """Tell whether a blob is here, without reading it.
-
-        Raises
-        ------
-        InvalidId
-            Where the name is none.
-        """
+        """Return whether a blob exists, without reading it. A malformed id raises `InvalidId`."""
         with named_errors(self.folder):
             return self._files.has(blob)
 
@@ -250,9 +208,9 @@ class BlobStore:
         Raises
         ------
         InvalidId, BlobMissing
-            Where the name is none, or the blob not here.
+            If the id is malformed, or the blob is not in the store.
         BlobPinned
-            Where somebody holds it.
+            If the blob is pinned.
         """
         with named_errors(self.folder), self._index.change() as change:
             change.expire(self._now_ns())
@@ -264,49 +222,49 @@ class BlobStore:
     # ------------------------------------------------------------ pins
 
     def pin(self, blob: BlobId, holder: str, *, lease_seconds: float | None = None) -> None:
-        """Keep a blob until its holder, and all others, let go of it.
+        """Protect a blob from eviction until all its holders release it.
 
-        A holder has one pin per blob: saying it twice, for example after a crash, changes only the lease. A
-        pin outlasts damage: when the blob is put again, it is held again.
+        A holder has one pin per blob, so pinning again, for example after a crash, only changes the lease. A
+        pin survives damage to the file and applies again when the blob is restored.
 
         Parameters
         ----------
         blob
-            Its name.
+            The id of a stored blob.
         holder
-            Who wants it: at most 128 letters, digits and ``._:/-``.
+            The pin's owner: at most 128 letters, digits and ``._:/-``.
         lease_seconds
-            How long, from now; without it, until `unpin` or `release`.
+            Seconds until the pin expires. By default it lasts until `unpin` or `release`.
 
         Raises
         ------
         InvalidId, InvalidHolder
-            Where a name or the lease is none.
+            If the id, holder or lease is invalid.
         BlobMissing
-            Where it is not here.
+            If the blob is not in the store.
         """
-        until = self._end(holder, lease_seconds)
+        until = self._expiry(holder, lease_seconds)
         with named_errors(self.folder), self._index.change() as change:
             self._require(blob)
             change.pin(blob, holder, until)
 
     def unpin(self, blob: BlobId, holder: str) -> bool:
-        """Let go of a blob; tell whether the holder had it."""
+        """Remove a holder's pin and return whether it existed."""
         with self._index.change() as change:
             return change.unpin(blob, holder)
 
     def release(self, holder: str) -> int:
-        """Let go of everything that a holder has, and return how many blobs that were."""
+        """Remove all of a holder's pins and return their number."""
         with self._index.change() as change:
             return change.release(holder)
 
     def holders(self, blob: BlobId) -> list[str]:
-        """Return who holds a blob now."""
+        """Return the holders of a blob's unexpired pins."""
         with self._index.change() as change:
             change.expire(self._now_ns())
             return change.holders(blob)
 
-    # ------------------------------------------------------------ room
+    # ------------------------------------------------------------ quota
 
     def usage(self) -> BlobUsage:
         """Return how full the store is."""
@@ -316,17 +274,9 @@ class BlobStore:
             return BlobUsage(blobs, stored, change.pinned_bytes(), self.quota_bytes)
 
     def collect(self, stored_bytes_max: int | None = None) -> int:
-        """Clean up: what killed processes left, then the least recently used blobs above a bound.
+        """Clean up after killed processes, then evict blobs down to `stored_bytes_max` (default: the quota).
 
-        Parameters
-        ----------
-        stored_bytes_max
-            The bound; the quota if absent. Pinned blobs stay all the same.
-
-        Returns
-        -------
-        int
-            Bytes won by removing blobs, in blocks.
+        Pinned blobs always stay. Return the bytes freed by eviction, counted in whole blocks.
         """
         bound = self.quota_bytes if stored_bytes_max is None else stored_bytes_max
         with named_errors(self.folder):
@@ -338,23 +288,23 @@ class BlobStore:
                 self._evict(change, change.least_used(before - bound, self._files.last_use)[0])
                 return before - change.total()[0]
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
     def _read(self, blob: BlobId) -> tuple[int, bytes]:
-        """Open, read and check; the caller closes the descriptor."""
+        """Read and verify a blob. The caller closes the descriptor."""
         with named_errors(self.folder):
             try:
                 return self._files.read(blob, self.blob_bytes_max, self._now_ns())
-            except Damaged as damaged:
+            except DamagedFile as damaged:
                 with self._index.change() as change:
-                    corrupt = self._files.set_aside(blob, damaged, change)
+                    corrupt = self._files.move_to_quarantine(blob, damaged, change)
             raise corrupt
 
     def _renew(self, blob: BlobId, data: bytes, holder: str | None, until: int) -> bool:
-        """Pin a blob if it is here undamaged; tell whether it is."""
+        """Pin the blob if an intact copy is already stored, and return whether it was."""
         if self._files.holds(blob, data, self._now_ns()):
             with self._index.change() as change:
-                if self._files.has(blob):  # Nobody has removed it before the lock was ours.
+                if self._files.has(blob):  # It may have been evicted before we took the lock.
                     change.add(blob, _counted(len(data)), self._now_ns())
                     _pin(change, blob, holder, until)
                     return True
@@ -364,71 +314,71 @@ class BlobStore:
         if not self._files.has(blob):
             raise BlobMissing(f"blob {blob.hex()} is not in {self.folder}")
 
-    def _place(self, partial: Path, blob: BlobId, data: bytes, holder: str | None, until: int) -> None:
-        """Make room and give the file its name, or change nothing."""
-        placing = False
+    def _commit(self, partial: Path, blob: BlobId, data: bytes, holder: str | None, until: int) -> None:
+        """Evict blobs as necessary and commit the partial file. On failure the blob is not stored."""
+        committing = False
         try:
             with self._index.change() as change:
-                if not self._files.holds(blob, data, self._now_ns()):  # Or another writer was faster.
+                if not self._files.holds(blob, data, self._now_ns()):  # Another writer may have stored it.
                     if not change.has(blob):
-                        self._make_room(change, _counted(len(data)))
-                    placing = True
-                    self._files.place(partial, blob)
+                        self._free_space(change, _counted(len(data)))
+                    committing = True
+                    self._files.commit(partial, blob)
                 change.add(blob, _counted(len(data)), self._now_ns())
                 _pin(change, blob, holder, until)
         except BaseException:
-            if placing:
+            if committing:
                 self._files.remove(blob)
             raise
 
-    def _make_room(self, change: Change, size: int) -> None:
+    def _free_space(self, change: IndexTransaction, size: int) -> None:
         change.expire(self._now_ns())
-        short = change.total()[0] + size - self.quota_bytes
-        victims, won = change.least_used(short, self._files.last_use)
-        if won < short:
+        needed = change.total()[0] + size - self.quota_bytes
+        victims, freed = change.least_used(needed, self._files.last_use)
+        if freed < needed:
             raise QuotaExceeded(
                 f"{size} bytes do not fit: of a quota of {self.quota_bytes} bytes {change.pinned_bytes()} "
                 "are pinned; release some or raise the quota"
             )
         self._evict(change, victims)
 
-    def _evict(self, change: Change, blobs: list[BlobId]) -> None:
+    def _evict(self, change: IndexTransaction, blobs: list[BlobId]) -> None:
         for blob in blobs:
             self._files.remove(blob)
             change.remove(blob)
 
-    def _end(self, holder: str, lease_seconds: float | None) -> int:
+    def _expiry(self, holder: str, lease_seconds: float | None) -> int:
         if not _HOLDER.fullmatch(holder):
             raise InvalidHolder(
-                "a holder is a letter or digit and up to 127 letters, digits and ._:/- after it, "
-                f"unlike {ascii(holder)[:80]}"
+                "a holder must be a letter or digit followed by up to 127 letters, digits and ._:/-, "
+                f"not {ascii(holder)[:80]}"
             )
         if lease_seconds is None:
-            return FOR_EVER
+            return NO_EXPIRY
         if not 0 < lease_seconds <= LEASE_SECONDS_MAX:
             raise InvalidHolder(f"a lease lasts up to {LEASE_SECONDS_MAX} seconds, not {lease_seconds}")
         return self._now_ns() + int(lease_seconds * 1e9)
 
     def _enter(self) -> None:
-        """Count what is here if nobody else uses the store; those who do have counted."""
+        """Reconcile the index, unless another user has the store open and has already done so."""
         with self._files.entering() as alone:
             if alone:
                 with self._index.change() as change:
                     self._reconcile(change)
         self._files.clean_partials()
 
-    def _reconcile(self, change: Change) -> None:
-        """Bring the index up to what the files say."""
+    def _reconcile(self, change: IndexTransaction) -> None:
+        """Update the index to match the files."""
         for first_byte in range(256):
-            noted, here = change.starting_with(first_byte), self._files.sizes(first_byte)
-            for blob in here.keys() - noted:
+            indexed, here = change.starting_with(first_byte), self._files.sizes(first_byte)
+            for blob in here.keys() - indexed:
                 size, used_ns = here[blob]
                 change.add(blob, _counted(size), used_ns)
-            for blob in noted - here.keys():
+            for blob in indexed - here.keys():
                 change.remove(blob)
 
 
-def _pin(change: Change, blob: BlobId, holder: str | None, until: int) -> None:
+def _pin(change: IndexTransaction, blob: BlobId, holder: str | None, until: int) -> None:
     if holder is not None:
         change.pin(blob, holder, until)
 

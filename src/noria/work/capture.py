@@ -1,8 +1,16 @@
-"""Follows a function to everything that it needs, and writes down the steps that build it elsewhere.
+"""Walk a function's dependencies and record the steps that rebuild it in the sandbox.
 
-The walk is the same in every process: names are taken in order, never as a set happens to hold them.
-Functions and classes are built first and filled afterwards, so that they may need one another in every
-direction.
+cloudpickle solves a similar problem. This module differs in four ways:
+
+- It sends source, not bytecode, because the sandbox's Python version may differ from the user's.
+- Its output is deterministic, because a unit's id hashes it: the walk visits names in order, sorts sets, and
+  records no local paths or random class ids.
+- It sends the used parts of the user's modules and of pure Python packages by value. cloudpickle refers to
+  importable modules by name, but a miner has only the standard library.
+- It writes a bounded list of steps that a receiver can parse without running code, and it refuses
+  dependencies that the sandbox lacks before any work is paid for.
+
+Functions and classes are created first and filled in later, so they may refer to each other in cycles.
 """
 
 from __future__ import annotations
@@ -18,9 +26,9 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.work import extend_guest, recipes
-from noria.work.capture_classes import reach_class
-from noria.work.capture_functions import PLAIN_MODULES, bind, reach_function
-from noria.work.copying import DataWriter, Seen, SharingWriter
+from noria.work.capture_classes import visit_class
+from noria.work.capture_functions import PLAIN_MODULES, bind, visit_function
+from noria.work.data_writer import DataWriter, Seen, SharingWriter
 from noria.work.guest import container
 from noria.work.guest.container import Step
 from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
@@ -31,20 +39,31 @@ from noria.work.origins import (
     check_origin,
     find_import,
     is_compiled,
-    is_written,
+    is_sent_as_source,
     origin_of,
 )
-from noria.work.recipes import Made, Recipe
+from noria.work.recipes import Recipe, StepRef
 from noria.work.results_text import results_text
 
-GROWING: Final = (
-    *("steps", "numbers", "kept", "homes", "bound", "classes", "names", "abstract", "registered", "spaces"),
-    *("values", "addresses", "unsent", "later"),
+APPEND_ONLY: Final = (
+    *(
+        "steps",
+        "numbers",
+        "kept",
+        "module_steps",
+        "bound",
+        "classes",
+        "names",
+        "abstract",
+        "registered",
+        "namespaces",
+    ),
+    *("module_values", "locations", "unsent", "deferred"),
 )
-"""What a walk only ever adds to."""
-PLACE: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
-"""What the codec says of a place in a call that makes something."""
-EXTEND: Final = recipes.guests_function(extend_guest.extend)
+"""The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
+CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
+"""The start of the codec's error path within an encoded call."""
+EXTEND: Final = recipes.guest_function(extend_guest.extend)
 ABSENT: Final = """class Absent:
     def __init__(self, why):
         self.__dict__["why"] = why
@@ -56,105 +75,110 @@ ABSENT: Final = """class Absent:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
-    """What must be known before a walk begins; an earlier one has found it out."""
+class WalkHints:
+    """Facts that a walk needs from its start, discovered by an earlier walk."""
 
     shared: dict[int, object] = field(default_factory=dict)
-    """Changeable objects that several names lead to, by identity."""
-    looks: frozenset[str] = frozenset()
-    """What the code finds out about functions and classes: see `source.LOOKS`."""
+    """Objects with more than one reference, by `id`."""
+    introspection: frozenset[str] = frozenset()
+    """The metadata that the code reads: values of `source_uses.INTROSPECTION`."""
 
 
 class FunctionCapture:
-    """What has been reached so far, as steps.
+    """The state of one walk: the objects visited so far, and the steps that rebuild them.
+
+    Most methods take `needed_by`, which names the code that uses an object, for error messages.
 
     Parameters
     ----------
     guest
-        What the runtime offers.
-    known
-        What earlier walks have found out.
+        The modules that the runtime provides.
+    hints
+        The findings of earlier walks over the same function.
     """
 
-    def __init__(self, guest: GuestModules, known: Known) -> None:
+    def __init__(self, guest: GuestModules, hints: WalkHints) -> None:
         self.guest = guest
-        self.known = known
-        self.seen = Seen(known.shared)
-        self.looks: set[str] = set()
+        self.hints = hints
+        self.seen = Seen(hints.shared)
+        self.introspection: set[str] = set()
         self.steps: list[Step] = []
         self.first = 0
-        """Number of the first of `steps`."""
+        """The step number of ``steps[0]``. Steps for arguments continue after those of the function."""
         self.numbers: dict[int, int] = {}
         self.kept: list[object] = []
-        """Keeps alive what `numbers` knows by identity."""
-        self.homes: dict[str, int] = {}
+        """Keeps visited objects alive, so that their ids in `numbers` are not reused."""
+        self.module_steps: dict[str, int] = {}
         self.bound: dict[tuple[str, str], None] = {}
         self.classes: dict[str, type] = {}
-        """Classes of which instances can come back, by name."""
+        """The classes whose instances may appear in results, by name."""
         self.names: dict[int, str] = {}
-        """Names by which data refers to classes, by identity: two classes may be called the same."""
+        """Each class's unique name in encoded data, by `id`. Qualified names can collide."""
         self.abstract: list[type] = []
-        """Classes with which others may be registered."""
+        """Abstract base classes, which may have virtual subclasses."""
         self.registered: dict[tuple[int, int], None] = {}
-        self.returns_more = False
-        """Whether something may come back that the runtime's own codec does not carry."""
-        self.names_errno = False
-        self.spaces: dict[str, dict[str, Any]] = {}
-        """Globals for which modules stand."""
-        self.values: list[tuple[ModuleType, str]] = []
-        """The user's modules that the code handles as values, and what does so."""
-        self.addresses: dict[int, tuple[object, int, str]] = {}
-        """Values of globals and attributes: object, step of the holder, name. An argument may be one of
-        them."""
-        self.named: set[str] = set()
-        """All names in the code so far, attributes too."""
+        self.needs_extended_results = False
+        """Whether a result may need `results_guest`, because the runtime's codec cannot encode it."""
+        self.uses_errno = False
+        self.namespaces: dict[str, dict[str, Any]] = {}
+        """The globals behind each module name in the archive."""
+        self.module_values: list[tuple[ModuleType, str]] = []
+        """The user's modules that are used as values, each with the code that uses it."""
+        self.locations: dict[int, tuple[object, int, str]] = {}
+        """Globals and class attributes by `id`, as (object, owner's step, name). Arguments may alias them."""
+        self.used_names: set[str] = set()
+        """Every name in the code visited so far, including attribute names."""
         self.unsent: list[tuple[str, CannotTravel]] = []
-        """Attributes of classes that cannot be sent, which matters if something names them."""
-        self.making: list[type] = []
+        """Class attributes that cannot be sent. The capture fails only if the code names one."""
+        self.building: list[type] = []
         self.may_lock = False
-        """Whether a lock is made anew: in attributes of classes. Who passes one to calls wants them to
-        wait."""
-        self.later: list[tuple[bool, Callable[[], object]]] = []
-        """What was put off, with `forgiving` as it was then."""
+        """Whether to recreate locks. True only in class attributes: other locks suggest that calls are meant
+        to synchronise, which they cannot.
+        """
+        self.deferred: list[tuple[bool, Callable[[], object]]] = []
+        """Deferred actions, each with its value of `lenient`."""
         self.done = 0
-        """How much of `later` has been done."""
-        self.forgiving = True
-        """Whether what cannot be sent is left out. A library that wraps the user's function brings much
-        that such a call never touches; the user's own code gets all that it names."""
+        """The number of deferred actions that have started."""
+        self.lenient = True
+        """Whether to omit objects that cannot be sent. A library that wraps the user's function refers to
+        much code that the call never runs. Dependencies of the user's own code are never omitted.
+        """
         self.cells: dict[str, str] = {}
 
     def expect_globals(self) -> None:
-        """Have an argument that is also a global or an attribute found again."""
-        self.seen.met.update((key, value) for key, (value, _, _) in self.addresses.items())
+        """Mark globals and class attributes as seen, so that an argument that aliases one is detected."""
+        self.seen.met.update((key, value) for key, (value, _, _) in self.locations.items())
 
-    def news(self) -> Known | None:
-        """Return what another walk must know from its beginning, if anything."""
-        if not self.seen.again and self.looks <= self.known.looks:
+    def next_hints(self) -> WalkHints | None:
+        """Return the hints for another walk, or None if this walk is final."""
+        if not self.seen.again and self.introspection <= self.hints.introspection:
             return None
-        return Known({**self.known.shared, **self.seen.again}, self.known.looks | self.looks)
+        return WalkHints(
+            {**self.hints.shared, **self.seen.again}, self.hints.introspection | self.introspection
+        )
 
-    def fork(self, known: Known) -> FunctionCapture:
-        """Return a graph that goes on where this one stands, with steps of its own."""
-        graph = FunctionCapture(self.guest, known)
+    def fork(self, hints: WalkHints) -> FunctionCapture:
+        """Return a capture that continues from this one with its own list of steps."""
+        graph = FunctionCapture(self.guest, hints)
         graph.first = self.first + len(self.steps)
         graph.numbers, graph.kept = dict(self.numbers), list(self.kept)
-        graph.homes, graph.bound = dict(self.homes), dict(self.bound)
+        graph.module_steps, graph.bound = dict(self.module_steps), dict(self.bound)
         graph.classes, graph.names = dict(self.classes), dict(self.names)
         graph.abstract, graph.registered = list(self.abstract), dict(self.registered)
         graph.cells = dict(self.cells)
-        graph.addresses = dict(self.addresses)
-        graph.named, graph.unsent = set(self.named), list(self.unsent)
-        graph.values, graph.spaces = list(self.values), dict(self.spaces)
+        graph.locations = dict(self.locations)
+        graph.used_names, graph.unsent = set(self.used_names), list(self.unsent)
+        graph.module_values, graph.namespaces = list(self.module_values), dict(self.namespaces)
         return graph
 
     def mark(self) -> tuple[int, ...]:
-        """Return where the walk stands, for `back`."""
-        return (self.done, *(len(getattr(self, name)) for name in GROWING))
+        """Return the current position of the walk, for `roll_back`."""
+        return (self.done, *(len(getattr(self, name)) for name in APPEND_ONLY))
 
-    def back(self, mark: tuple[int, ...]) -> None:
-        """Forget what has been reached since a mark, so that nothing half made is ever found."""
+    def roll_back(self, mark: tuple[int, ...]) -> None:
+        """Discard all objects visited since `mark`, so that no step refers to an incomplete object."""
         self.done, *sizes = mark
-        for name, size in zip(GROWING, sizes, strict=True):
+        for name, size in zip(APPEND_ONLY, sizes, strict=True):
             held: Any = getattr(self, name)
             if isinstance(held, list):
                 del held[size:]
@@ -162,60 +186,60 @@ class FunctionCapture:
                 while len(held) > size:
                     held.popitem()
 
-    def set_context(self) -> None:
-        """Have `decimal` calculate there as it does here."""
+    def send_decimal_context(self) -> None:
+        """Send the current `decimal` context if it differs from the default."""
         decimal = sys.modules.get("decimal")
         if decimal is not None:
             context = decimal.getcontext().copy()
             context.clear_flags()
             if repr(context) != repr(decimal.Context()):
-                self.do("the context of decimal", "", decimal.setcontext, context)
+                self.add_call("the context of decimal", "", decimal.setcontext, context)
 
     def finish(self) -> None:
-        """Do everything that was put off, and register classes with the abstract ones that know them."""
+        """Run the deferred actions and register virtual subclasses."""
         self.drain()
         self.complete_modules()
         for name, error in self.unsent:
-            if name in self.named:
+            if name in self.used_names:
                 raise error
-        if self.returns_more and id(EXTEND) not in self.numbers:
-            self.do("results", "", EXTEND, results_text(), self.names_errno)
+        if self.needs_extended_results and id(EXTEND) not in self.numbers:
+            self.add_call("results", "", EXTEND, results_text(), self.uses_errno)
         for kind in self.abstract:
-            known = [found for reference in abc._get_dump(kind)[0] if (found := reference()) is not None]  # type: ignore[attr-defined]
-            for one in sorted(known, key=lambda one: f"{one.__module__}:{one.__qualname__}"):
+            virtual = [found for reference in abc._get_dump(kind)[0] if (found := reference()) is not None]  # type: ignore[attr-defined]
+            for one in sorted(virtual, key=lambda one: f"{one.__module__}:{one.__qualname__}"):
                 is_there = id(one) in self.numbers or origin_of(one.__module__, self.guest) is Origin.RUNTIME
                 if is_there and (id(kind), id(one)) not in self.registered:
                     self.registered[(id(kind), id(one))] = None
-                    self.do(f"class {kind.__qualname__}", "", abc.ABCMeta.register, kind, one)
+                    self.add_call(f"class {kind.__qualname__}", "", abc.ABCMeta.register, kind, one)
 
-    def encode(self, value: object, path: str, user: str) -> bytes:
-        """Encode data that may hold functions and classes, which are reached on the way."""
+    def encode(self, value: object, path: str, needed_by: str) -> bytes:
+        """Encode a value, visiting the functions and classes in it."""
         try:
-            return self.encode_plainly(value, path, user)
+            return self.encode_raw(value, path, needed_by)
         except CannotTravel:
             raise
         except UnencodableValue as error:
-            raise CannotTravel(error.path, error.reason, error.remedy or "leave it out", user) from None
+            raise CannotTravel(error.path, error.reason, error.remedy or "leave it out", needed_by) from None
 
-    def encode_plainly(self, value: object, path: str, user: str) -> bytes:
-        """Encode like `encode`, with the codec's own errors."""
+    def encode_raw(self, value: object, path: str, needed_by: str) -> bytes:
+        """Encode like `encode`, but do not convert the codec's errors to `CannotTravel`."""
         writer = (SharingWriter if self.seen.shared else DataWriter)(
-            class_name=lambda kind: self.class_name(kind, user),
-            reference=lambda item: self.reach(item, user),
+            class_name=lambda kind: self.class_name(kind, needed_by),
+            reference=lambda item: self.visit(item, needed_by),
             seen=self.seen,
-            complete=lambda kind: self.complete(kind, user),
+            complete=lambda kind: self.complete(kind, needed_by),
         )
         return writer.encode(value, path)
 
-    def class_name(self, kind: type, user: str) -> str:
-        """Return the name of a class whose instances are sent, after reaching it."""
+    def class_name(self, kind: type, needed_by: str) -> str:
+        """Visit a class and return its name in encoded data."""
         if id(kind) not in self.names:
-            self.reach(kind, user)
+            self.visit(kind, needed_by)
         return self.names[id(kind)]
 
-    def complete(self, kind: type, user: str) -> None:
-        """Finish all that waits, because the next step runs the user's own code."""
-        self.reach(kind, user)
+    def complete(self, kind: type, needed_by: str) -> None:
+        """Visit a class and run the deferred actions, because the next step calls the user's code."""
+        self.visit(kind, needed_by)
         self.drain()
 
     def add(self, step: Step, made: object = None) -> int:
@@ -223,37 +247,34 @@ class FunctionCapture:
         number = self.first + len(self.steps)
         self.steps.append(step)
         if step[0] == container.IMPORT and step[1].partition(".")[0] not in PLAIN_MODULES:
-            self.returns_more = True
+            self.needs_extended_results = True
         if made is not None:
             self.numbers[id(made)] = number
             self.kept.append(made)
         return number
 
-    def reach(self, value: Any, user: str, *, name: str = "") -> int | None:
-        """Return the number of an object that travels as code, after adding the steps that build it.
+    def visit(self, value: Any, needed_by: str, *, name: str = "") -> int | None:
+        """Add the steps that rebuild an object and return its step number.
 
-        Returns
-        -------
-        int or None
-            None if the object is nothing that could travel as code.
+        Return None if no steps can rebuild it.
         """
         number = self.numbers.get(id(value))
         if number is not None:
             return number
-        if type(value) is Made:
+        if type(value) is StepRef:
             return value.number
-        if id(value) in self.addresses and self.addresses[id(value)][1] < self.first:
-            _, holder, attribute = self.addresses[id(value)]
+        if id(value) in self.locations and self.locations[id(value)][1] < self.first:
+            _, holder, attribute = self.locations[id(value)]
             return self.add((container.ATTRIBUTE, holder, attribute), value)
         if isinstance(value, ModuleType):
-            return self.module(value, user)
+            return self.module(value, needed_by)
         if isinstance(value, FunctionType):
-            return reach_function(self, value, user)
+            return visit_function(self, value, needed_by)
         if isinstance(value, type):
-            return reach_class(self, value, user)
-        made_by = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)
-        if made_by is not None:
-            return self.call(value, made_by, user)
+            return visit_class(self, value, needed_by)
+        recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)
+        if recipe is not None:
+            return self.call(value, recipe, needed_by)
         found = find_import(value, name, self.guest)
         if found is not None:
             return self.add((container.IMPORT, *found), value)
@@ -263,123 +284,126 @@ class FunctionCapture:
             if origin_of(module, self.guest) is not Origin.RUNTIME:
                 what = f"{package}.{getattr(value, '__name__', type(value).__name__)}"
                 raise CannotTravel(
-                    what, f"{package} is {Origin.EXTENSION.value}", "use plain Python instead", user
+                    what, f"{package} is {Origin.EXTENSION.value}", "use plain Python instead", needed_by
                 )
         kind = type(value)
         if not kind.__flags__ & HEAP_TYPE and origin_of(kind.__module__, self.guest) is not Origin.RUNTIME:
             return None
         if self.first and kind.__name__ in ("PosixPath", "WindowsPath"):
-            # An argument that names a file wants its content there, and there are no files.
+            # A path argument suggests that the call reads the file, but the sandbox has no files.
             return None
-        made_by = recipes.taken_apart(value)
-        return None if made_by is None else self.call(value, made_by, user)
+        recipe = recipes.reduce_object(value)
+        return None if recipe is None else self.call(value, recipe, needed_by)
 
-    def call(self, value: object, made_by: Recipe, user: str) -> int:
-        """Reach an object that is made by calls; what it is filled with may lead back to it."""
+    def call(self, value: object, recipe: Recipe, needed_by: str) -> int:
+        """Add the steps of an object's recipe. The object's contents may refer back to it."""
         what = type(value).__qualname__
-        if made_by.otherwise is not None:
+        if recipe.fallback is not None:
             mark = self.mark()
             try:
-                return self.call(value, replace(made_by, otherwise=None), user)
+                return self.call(value, replace(recipe, fallback=None), needed_by)
             except CannotTravel:
-                self.back(mark)
-                made_by = made_by.otherwise
-        if made_by.runs_users_code:
-            self.complete(type(value), user)
-        number = self.add((container.CALL, self.call_data(made_by, what, user)), value)
-        if made_by.attributes:
-            held = Made(self.do(what, user, vars, value))
-            self.do(what, user, dict.update, held, made_by.attributes)
-        for callee, *arguments in made_by.after:
-            self.do(what, user, callee, value, *arguments)
+                self.roll_back(mark)
+                recipe = recipe.fallback
+        if recipe.runs_users_code:
+            self.complete(type(value), needed_by)
+        number = self.add((container.CALL, self.call_data(recipe, what, needed_by)), value)
+        if recipe.attributes:
+            held = StepRef(self.add_call(what, needed_by, vars, value))
+            self.add_call(what, needed_by, dict.update, held, recipe.attributes)
+        for callee, *arguments in recipe.after:
+            self.add_call(what, needed_by, callee, value, *arguments)
         return number
 
-    def call_data(self, made_by: Recipe, what: str, user: str) -> bytes:
-        """Encode a call; parts of it that are calls themselves come first."""
+    def call_data(self, recipe: Recipe, what: str, needed_by: str) -> bytes:
+        """Encode a recipe's call, after adding steps for the recipes nested in it."""
 
         def part(value: object) -> object:
             if type(value) is Recipe:
-                return Made(self.add((container.CALL, self.call_data(value, what, user))))
+                return StepRef(self.add((container.CALL, self.call_data(value, what, needed_by))))
             if type(value) is dict and any(type(one) is Recipe for one in value.values()):
                 return {key: part(one) for key, one in value.items()}
             return value
 
-        positional = tuple(part(one) for one in made_by.positional)
-        return self.encode_call(part(made_by.callee), positional, made_by.named, what, user)
+        positional = tuple(part(one) for one in recipe.positional)
+        return self.encode_call(part(recipe.callee), positional, recipe.named, what, needed_by)
 
-    def do(self, what: str, user: str, callee: object, *arguments: object) -> int:
+    def add_call(self, what: str, needed_by: str, callee: object, *arguments: object) -> int:
         """Add a call and return the number of its result."""
-        return self.add((container.CALL, self.encode_call(callee, arguments, {}, what, user)))
+        return self.add((container.CALL, self.encode_call(callee, arguments, {}, what, needed_by)))
 
     def encode_call(
-        self, callee: object, positional: tuple[object, ...], named: dict[str, Any], what: str, user: str
+        self, callee: object, positional: tuple[object, ...], named: dict[str, Any], what: str, needed_by: str
     ) -> bytes:
-        """Encode a call. Errors name `what` instead of a place among its arguments."""
+        """Encode a call. Errors name `what` instead of an argument position."""
         try:
-            return self.encode_plainly((callee, positional, named), "", user)
+            return self.encode_raw((callee, positional, named), "", needed_by)
         except UnencodableValue as error:
-            error.path = PLACE.sub(what, error.path)
+            error.path = CALL_PATH.sub(what, error.path)
             if isinstance(error, CannotTravel):
                 raise
-            raise CannotTravel(error.path, error.reason, error.remedy or "leave it out", user) from None
+            raise CannotTravel(error.path, error.reason, error.remedy or "leave it out", needed_by) from None
 
-    def module(self, module: ModuleType, user: str) -> int:
-        """Reach a module of the runtime."""
+    def module(self, module: ModuleType, needed_by: str) -> int:
+        """Return the step of a module that is used as a value."""
         name = "os.path" if module.__name__ in ("posixpath", "ntpath") else module.__name__
-        check_origin(f"module {name}", name, self.guest, user)
-        if is_written(name, self.guest):
-            self.values.append((module, user))
-            return self.home(name, user)
+        check_origin(f"module {name}", name, self.guest, needed_by)
+        if is_sent_as_source(name, self.guest):
+            self.module_values.append((module, needed_by))
+            return self.user_module(name, needed_by)
         return self.add((container.IMPORT, name, ""), module)
 
     def complete_modules(self) -> None:
-        """Bind what the code may find in modules that it handles as values: all that it names anywhere."""
+        """For modules used as values, bind every attribute whose name occurs anywhere in the code."""
         count = -1
         while count < len(self.steps):
             count = len(self.steps)
-            for module, user in self.values:
-                for name in sorted(self.named & vars(module).keys()):
-                    bind(self, vars(module), module.__name__, name, user)
+            for module, needed_by in self.module_values:
+                for name in sorted(self.used_names & vars(module).keys()):
+                    bind(self, vars(module), module.__name__, name, needed_by)
             self.drain()
 
-    def home_of(self, names: dict[str, Any], user: str) -> str:
-        """Return the name of the module for functions with these globals: two may be called the same."""
+    def module_name_for(self, names: dict[str, Any], needed_by: str) -> str:
+        """Return a unique module name for these globals. Different namespaces can share a ``__name__``."""
         name, count = str(names.get("__name__")), 1
-        called = name
-        if name not in self.spaces and name in sys.modules:
-            self.spaces[name] = vars(sys.modules[name])
-        while self.spaces.setdefault(called, names) is not names:
+        unique_name = name
+        if name not in self.namespaces and name in sys.modules:
+            self.namespaces[name] = vars(sys.modules[name])
+        while self.namespaces.setdefault(unique_name, names) is not names:
             count += 1
-            called = f"{name} {count}"
-        number = self.home(called, user)
-        if count > 1 and (called, "__name__") not in self.bound:
-            self.bound[(called, "__name__")] = None
-            self.add((container.GLOBAL, number, "__name__", self.encode(name, name, user)))
-        return called
+            unique_name = f"{name} {count}"
+        number = self.user_module(unique_name, needed_by)
+        if count > 1 and (unique_name, "__name__") not in self.bound:
+            self.bound[(unique_name, "__name__")] = None
+            self.add((container.GLOBAL, number, "__name__", self.encode(name, name, needed_by)))
+        return unique_name
 
-    def home(self, name: str, user: str) -> int:
-        """Reach the module, empty at first, in which the user's functions and classes live."""
-        number = self.homes.get(name)
+    def user_module(self, name: str, needed_by: str) -> int:
+        """Return the step of one of the user's modules, adding it as an empty module if necessary."""
+        number = self.module_steps.get(name)
         if number is not None:
             return number
         if name.partition(".")[0] in sys.stdlib_module_names:
             raise CannotTravel(
-                f"module {name}", "a module of the standard library has its name", "rename the file", user
+                f"module {name}",
+                "a module of the standard library has its name",
+                "rename the file",
+                needed_by,
             )
         parent = name.rpartition(".")[0]
         if parent:
-            self.home(parent, user)
+            self.user_module(parent, needed_by)
         number = self.add((container.MODULE, name, self.file_name(name)), sys.modules.get(name))
-        self.homes[name] = number
+        self.module_steps[name] = number
         package = getattr(sys.modules.get(name), "__package__", None)
         if name == "__main__" and package:
-            # Run with `python -m`: imports within functions begin there.
-            self.home(package, user)
-            self.add((container.GLOBAL, number, "__package__", self.encode(package, name, user)))
+            # Under `python -m`, relative imports in functions start from this package.
+            self.user_module(package, needed_by)
+            self.add((container.GLOBAL, number, "__package__", self.encode(package, name, needed_by)))
         return number
 
     def file_name(self, module: str, code_file: str = "") -> str:
-        """Return how tracebacks call a file: never where it lies on this machine."""
+        """Return the file name for tracebacks. It never reveals a local path."""
         file = getattr(sys.modules.get(module), "__file__", None) or ""
         if not code_file or code_file == file:
             if module != "__main__" and module in sys.modules:
@@ -390,54 +414,54 @@ class FunctionCapture:
         return Path(code_file).name
 
     def drain(self) -> None:
-        """Do everything that was put off."""
-        before = self.forgiving, self.may_lock
+        """Run the deferred actions, including any that they add."""
+        before = self.lenient, self.may_lock
         try:
             self.may_lock = False
-            while self.done < len(self.later):
-                self.forgiving, action = self.later[self.done]
+            while self.done < len(self.deferred):
+                self.lenient, action = self.deferred[self.done]
                 self.done += 1
                 action()
         finally:
-            self.forgiving, self.may_lock = before
+            self.lenient, self.may_lock = before
 
-    def soon(self, module: str, action: Callable[[], object]) -> None:
-        """Do something for code of a module when what is under way has a place."""
-        forgiving = self.forgiving and origin_of(module, self.guest) is Origin.INSTALLED
-        self.later.append((forgiving, action))
+    def defer(self, module: str, action: Callable[[], object]) -> None:
+        """Defer an action for code in `module` until the object being built has its step."""
+        lenient = self.lenient and origin_of(module, self.guest) is Origin.INSTALLED
+        self.deferred.append((lenient, action))
 
     @contextmanager
-    def excused(self) -> Iterator[None]:
-        """Leave out what cannot be sent where that is allowed: see `forgiving`."""
+    def omit_if_lenient(self) -> Iterator[None]:
+        """Roll back and suppress `CannotTravel` if the walk is `lenient`."""
         mark = self.mark()
         try:
             yield
         except CannotTravel:
-            if not self.forgiving:
+            if not self.lenient:
                 raise
-            self.back(mark)
+            self.roll_back(mark)
 
-    def encode_or_excuse(self, value: object, what: str, user: str) -> bytes:
-        """Encode a value or, where that is allowed, what raises when it is used in its place."""
+    def encode_or_omit(self, value: object, what: str, needed_by: str) -> bytes:
+        """Encode a value. A `lenient` walk substitutes a placeholder if the value cannot be sent."""
         mark = self.mark()
         try:
-            return self.encode(value, what, user)
+            return self.encode(value, what, needed_by)
         except CannotTravel as error:
-            if not self.forgiving:
+            if not self.lenient:
                 raise
-            self.back(mark)
-            return self.encode(self.absent(error, user), what, user)
+            self.roll_back(mark)
+            return self.encode(self.placeholder(error, needed_by), what, needed_by)
 
-    def absent(self, error: CannotTravel, user: str) -> Made:
-        """Return what stands for something that was not sent, and raises when it is used."""
+    def placeholder(self, error: CannotTravel, needed_by: str) -> StepRef:
+        """Return a placeholder for an omitted object. It raises `ImportError` when used."""
         if id(ABSENT) not in self.numbers:
-            home = self.home("noria_calls", user)
+            home = self.user_module("noria_calls", needed_by)
             self.add((container.CLASS, home, "Absent", "<noria>", 1, ABSENT), ABSENT)
         text = f"{error.what} was not sent: {error.reason}"
-        return Made(self.do("", user, Made(self.numbers[id(ABSENT)]), text))
+        return StepRef(self.add_call("", needed_by, StepRef(self.numbers[id(ABSENT)]), text))
 
-    def known_as(self, kind: type, name: str) -> None:
-        """Note the name by which data refers to a class, and by which its instances come back."""
+    def register_class(self, kind: type, name: str) -> None:
+        """Record the name that identifies a class in encoded arguments and results."""
         self.names[id(kind)] = name
         self.kept.append(kind)
         self.classes.setdefault(name, kind)

@@ -1,14 +1,14 @@
-"""Makes enumerations inside the Python runtime.
+"""Rebuild enumerations inside the Python runtime.
 
-Only the text of each function travels, with every function that uses an enumeration: so they are short,
-import for themselves, and are described here.
+Units carry each function's source, line number and file name, so changing any of them changes unit ids.
+The functions are short, do their own imports, and are documented here instead of in docstrings.
 
-`enumeration` makes an enumeration whose members have the values given, whatever its constructors would make
-of them. It takes `meta`, `name`, `bases` and `names` as `type` does; `data` is the type of which members
-hold a value, or `object`; each of `members` is a name, a value and the arguments that make the value of the
-data type. Aliases have an earlier member's value.
+`enumeration` creates members with exactly the given values, bypassing their constructors. It takes `meta`,
+`name`, `bases` and `names` as `type` does. `data` is the mixed-in type, or `object`. Each entry of `members`
+is a name, a value and the arguments that construct the mixed-in value. An alias has the value of an earlier
+member.
 
-`annotate` gives members their further attributes.
+`annotate` sets the members' other attributes.
 """
 
 from typing import Any

@@ -1,9 +1,9 @@
-"""Puts `results_guest` into the harness of the Python runtime.
+"""Install `results_guest` in the harness of the Python runtime.
 
-Only the text of `extend` travels, with every unit whose results may need it: it has no docstring of its
-own. Its argument is the compressed source of what the harness turns to for values that its own codec
-refuses. That is compiled when it is needed first: most units never do. Its frames belong to the harness's
-package, which tracebacks leave out.
+Units whose results may need it carry the source, line number and file name of `extend`, so changing any of
+them changes unit ids. `source` is the compressed fallback for values that the harness's codec refuses. It is
+compiled at first use, because most units never need it. Its frames count as part of the harness's package,
+which tracebacks omit.
 """
 
 from typing import Any

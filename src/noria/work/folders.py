@@ -1,4 +1,4 @@
-"""Where a user's programs, runtimes and compiled code are kept: one place, shared by all processes."""
+"""The user's cache folders for programs, runtimes and compiled code, shared by all processes."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Final
 
 CACHE_VARIABLE: Final = "NORIA_CACHE"
-"""Environment variable that names another folder."""
+"""The environment variable that overrides the cache folder."""
 
 
 def cache_folder() -> Path:
-    """Return the user's cache folder, which need not exist yet; all in it can be made again.
+    """Return ``NORIA_CACHE``, or the platform's cache folder (``~/.cache/noria`` on Linux).
 
-    ``NORIA_CACHE`` if it is set, otherwise the platform's own place (``~/.cache/noria`` on Linux).
+    The folder may not exist yet. All its contents can be rebuilt.
     """
     named = os.environ.get(CACHE_VARIABLE)
     if named:
@@ -24,7 +24,7 @@ def cache_folder() -> Path:
 
 
 def compiled_folder() -> Path:
-    """Return the folder of compiled code, as `noria._core.Sandbox` takes it."""
+    """Return the folder in which `noria._core.Sandbox` caches compiled code."""
     return cache_folder() / "compiled"
 
 

@@ -1,13 +1,13 @@
-"""Python functions as data: captured here, called inside the Python runtime.
+"""Serialise Python functions and their arguments for the Python runtime.
 
-A function travels as source text and copied data, never as pickled code::
+A function is sent as source text and copied data, never as pickled code::
 
     captured = capture(simulate)
     call = captured.call((3, grid), {"steps": 100})
     output = run_somewhere(call.archive)
     decode_result(output, call.classes)
 
-`docs/functions.md` says what travels and how.
+`docs/functions.md` describes how each kind of object is sent.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from typing import Any, Final
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work import archive
-from noria.work.capture import FunctionCapture, Known
-from noria.work.copying import Cycle, shared_within
+from noria.work.capture import FunctionCapture, WalkHints
+from noria.work.data_writer import CyclicValue, shared_within
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.origins import CannotTravel, GuestModules
@@ -49,20 +49,20 @@ class Call:
     archive: bytes
     """Input of the unit."""
     classes: Mapping[str, type]
-    """What `decode_result` needs to make instances of the user's classes."""
+    """The classes that `decode_result` may instantiate, by name."""
 
 
 class CapturedFunction:
-    """A function as it was when it was captured; made by `capture`.
+    """A snapshot of a function and its dependencies, returned by `capture`.
 
     Attributes
     ----------
     name
-        Qualified name, for people.
+        The function's qualified name, for messages.
     part
-        The function part of the archive: the same for every call, in every process.
+        The function part of the archive. It is identical for every call and in every process.
     classes
-        Classes that travel with it, by name.
+        The classes sent with the function, by name.
     """
 
     __slots__ = ("__weakref__", "_graph", "classes", "name", "part")
@@ -79,37 +79,28 @@ class CapturedFunction:
         return blake3(b"noria/function/1" + self.part)
 
     def call(self, positional: Sequence[object] = (), named: Mapping[str, object] | None = None) -> Call:
-        """Encode the arguments of one call.
-
-        Parameters
-        ----------
-        positional, named
-            The arguments. Functions and instances of the user's classes may be among them.
-
-        Returns
-        -------
-        Call
+        """Encode the arguments of one call. They may include functions and instances of the user's classes.
 
         Raises
         ------
         UnencodableValue
-            If an argument has no encoding; the message says which part of which one.
+            If an argument has no encoding. The message gives the path to the value.
         CannotTravel
             If a function or class among the arguments cannot be sent.
         ArchiveTooLarge
-            If all together are too long.
+            If the function and its arguments exceed the archive's size limit.
         """
-        user = f"the arguments of {self.name}"
+        needed_by = f"the arguments of {self.name}"
 
-        def walk(known: Known) -> tuple[FunctionCapture, bytes]:
-            graph = self._graph.fork(known)
+        def walk(hints: WalkHints) -> tuple[FunctionCapture, bytes]:
+            graph = self._graph.fork(hints)
             graph.expect_globals()
-            data = graph.encode_plainly((tuple(positional), dict(named or {})), "", user)
+            data = graph.encode_raw((tuple(positional), dict(named or {})), "", needed_by)
             graph.finish()
             return graph, data
 
         try:
-            graph, data = _followed(walk, Known(looks=self._graph.known.looks))
+            graph, data = _walk_until_stable(walk, WalkHints(introspection=self._graph.hints.introspection))
         except UnencodableValue as error:
             if error.path.startswith(("[0][", "[1][")):
                 error.path = "arguments" + error.path[3:]
@@ -122,27 +113,23 @@ class CapturedFunction:
 
 
 def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> CapturedFunction:
-    """Copy a function and everything that it uses.
+    """Serialise a function and its dependencies.
+
+    The same source and data give the same bytes in every process. Data is copied now, so later changes on
+    either side do not affect the other.
 
     Parameters
     ----------
     function
-        A function, lambda, method, `functools.partial`, cached function, class or builtin. Its closure,
-        defaults, the globals that it uses, and helper functions and classes of the user's own modules come
-        along. Data is copied now: what changes later, here or there, stays where it changed.
+        A function, lambda, method, `functools.partial`, cached function, class or builtin. The capture
+        includes its closure, its defaults, and the globals, helpers and classes that it uses.
     guest
-        Which modules the runtime offers.
-
-    Returns
-    -------
-    CapturedFunction
-        With the same bytes in every process, as long as source and data are the same.
+        The modules that the runtime provides.
 
     Raises
     ------
     CannotTravel
-        If the function or something that it uses cannot be sent; the message says what, where, and what to
-        do.
+        If the function or a dependency cannot be sent. The message names the object and a remedy.
 
     Examples
     --------
@@ -153,32 +140,34 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
     name = str(getattr(function, "__qualname__", None) or type(function).__qualname__)
 
-    def walk(known: Known) -> tuple[FunctionCapture, bytes]:
-        graph = FunctionCapture(guest, known)
-        graph.set_context()
+    def walk(hints: WalkHints) -> tuple[FunctionCapture, bytes]:
+        graph = FunctionCapture(guest, hints)
+        graph.send_decimal_context()
         entry = graph.encode(function, name if is_data(function) else "", "")
         graph.finish()
         return graph, entry
 
     try:
-        graph, entry = _followed(walk, Known())
+        graph, entry = _walk_until_stable(walk, WalkHints())
     except RecursionError:
-        raise CannotTravel(name, "what it uses is nested too deeply", "flatten its closures", "") from None
+        raise CannotTravel(
+            name, "its dependencies are nested too deeply", "flatten its closures", ""
+        ) from None
     part = archive.pack_function(tuple(graph.steps), entry)
     return CapturedFunction(name, part, graph)
 
 
-def _followed(
-    walk: Callable[[Known], tuple[FunctionCapture, bytes]], known: Known
+def _walk_until_stable(
+    walk: Callable[[WalkHints], tuple[FunctionCapture, bytes]], hints: WalkHints
 ) -> tuple[FunctionCapture, bytes]:
-    """Walk until nothing new comes to light that the walk had to know from its beginning."""
+    """Repeat the walk until it discovers no further shared objects or introspection."""
     while True:
         try:
-            graph, data = walk(known)
-        except Cycle as cycle:
-            known = Known({**known.shared, **shared_within(cycle.args[0])}, known.looks)
+            graph, data = walk(hints)
+        except CyclicValue as cycle:
+            hints = WalkHints({**hints.shared, **shared_within(cycle.args[0])}, hints.introspection)
             continue
-        news = graph.news()
-        if news is None:
+        next_hints = graph.next_hints()
+        if next_hints is None:
             return graph, data
-        known = news
+        hints = next_hints

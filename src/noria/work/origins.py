@@ -1,7 +1,7 @@
-"""Where an object comes from, and so whether it can travel.
+"""Classify modules by origin, which determines how their objects are sent.
 
-What the runtime has is imported there by name; what is the user's own travels as source; the rest cannot
-travel.
+The sandbox imports the runtime's modules by name. Other pure Python code is sent as source. The capture
+refuses the rest.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ MISSING: Final = frozenset(
         "resource", "rlcompleter", "select", "selectors", "smtplib", "socket", "socketserver", "ssl",
         "subprocess", "syslog", "termios", "tkinter", "tty", "turtle", "turtledemo", "urllib.request",
         "venv", "webbrowser", "winreg", "winsound", "wsgiref", "xmlrpc",
-        # Sources and tools to look at them.
+        # Tools that need source files.
         "antigravity", "bdb", "cProfile", "code", "compileall", "dbm", "doctest", "idlelib", "modulefinder",
         "pdb", "profile", "pstats", "py_compile", "pyclbr", "pydoc", "pydoc_data", "runpy", "site",
         "tabnanny", "this", "trace", "zipapp",
-        # Gone from newer versions of the language.
+        # Removed from newer Python versions.
         "aifc", "asynchat", "asyncore", "audioop", "cgi", "cgitb", "chunk", "crypt", "distutils", "imghdr",
         "imp", "lib2to3", "mailcap", "msilib", "nis", "nntplib", "ossaudiodev", "pipes", "smtpd", "sndhdr",
         "spwd", "sre_compile", "sre_constants", "sre_parse", "sunau", "telnetlib", "uu", "xdrlib",
@@ -45,18 +45,18 @@ MISSING: Final = frozenset(
 
 
 class CannotTravel(UnencodableValue):
-    """A function, or something that it uses, cannot be sent; the message says what, why and what to do.
+    """A function or one of its dependencies cannot be sent.
 
     Parameters
     ----------
     what
         The object, such as ``global 'handle'``.
     reason
-        Why it cannot travel.
+        Why it cannot be sent.
     remedy
-        What to do.
+        How the user can avoid the error.
     user
-        What uses it, with file and line; nothing if it was given itself.
+        The code that uses the object, with file and line. Empty if the caller passed the object directly.
     """
 
     def __init__(self, what: str, reason: str, remedy: str, user: str) -> None:
@@ -66,10 +66,10 @@ class CannotTravel(UnencodableValue):
         self.user = user
 
     def __str__(self) -> str:
-        """Say what, why, what to do and where."""
+        """Name the object, the reason, the remedy and the code that needs the object."""
         place = f" (in {self.path})" if self.path else ""
         needed = f" [needed by {self.user}]" if self.user else ""
-        return f"{self.what} cannot travel{place}: {self.reason}; {self.remedy}{needed}"
+        return f"{self.what} cannot be sent{place}: {self.reason}; {self.remedy}{needed}"
 
 
 class Origin(Enum):
@@ -80,20 +80,20 @@ class Origin(Enum):
     INSTALLED = "plain Python of an installed package"
     NORIA = "a call cannot start other calls, nor use anything else of noria"
     EXTENSION = "a compiled extension module"
-    PARTLY = "a package with compiled modules, which the runtime does not have"
+    PARTLY_COMPILED = "a package with compiled modules, which the runtime does not have"
     MISSING = "a module of the standard library that does not work in the sandbox"
 
 
 @dataclass(frozen=True, slots=True)
 class GuestModules:
-    """Which modules a Python runtime offers.
+    """The modules that a Python runtime provides.
 
     Parameters
     ----------
     packages
-        Top-level packages that it has beside the standard library, such as ``numpy``.
+        Top-level packages in addition to the standard library, such as ``numpy``.
     missing
-        Modules of the standard library, with all below them, that it cannot offer.
+        Standard library modules that are unavailable, with their submodules.
     """
 
     packages: frozenset[str] = frozenset()
@@ -106,31 +106,19 @@ class GuestModules:
 
 
 def origin_of(name: str, guest: GuestModules) -> Origin:
-    """Say where the module called `name` comes from.
-
-    Parameters
-    ----------
-    name
-        Full name of a module that has been imported.
-    guest
-        What the runtime offers.
-
-    Returns
-    -------
-    Origin
-    """
+    """Return the origin of an imported module, given its full name."""
     root = name.partition(".")[0]
     if root in guest.packages:
         return Origin.RUNTIME
     if root == "noria":
         return Origin.NORIA
     file = _file_of(sys.modules.get(name))
-    if root in sys.stdlib_module_names and (file is None or _within(file, _standard_places())):
+    if root in sys.stdlib_module_names and (file is None or _within(file, _standard_folders())):
         return Origin.MISSING if guest.lacks(name) else Origin.RUNTIME
     if file is not None and file.endswith(tuple(EXTENSION_SUFFIXES)):
         return Origin.EXTENSION
-    if file is not None and _within(file, _installed_places()):
-        return Origin.PARTLY if _has_compiled_parts(root, len(sys.modules)) else Origin.INSTALLED
+    if file is not None and _within(file, _installed_folders()):
+        return Origin.PARTLY_COMPILED if _has_compiled_parts(root, len(sys.modules)) else Origin.INSTALLED
     if file is None and name != "__main__" and getattr(sys.modules.get(name), "__spec__", None) is not None:
         spec = sys.modules[name].__spec__
         if spec is not None and spec.origin in ("built-in", "frozen"):
@@ -138,78 +126,55 @@ def origin_of(name: str, guest: GuestModules) -> Origin:
     return Origin.PROJECT
 
 
-def is_written(name: str, guest: GuestModules) -> bool:
-    """Whether code of the module called `name` is sent as source: plain Python that the runtime lacks."""
+def is_sent_as_source(name: str, guest: GuestModules) -> bool:
+    """Whether a module is sent as source: it is pure Python and the runtime lacks it."""
     return origin_of(name, guest) in (Origin.PROJECT, Origin.INSTALLED)
 
 
 def is_compiled(value: object) -> bool:
-    """Whether a function, or the class of another object, was written in another language than Python."""
+    """Whether a function, or an object's class, is implemented in native code."""
     if isinstance(value, types.BuiltinFunctionType):
         return True
     return not type(value).__flags__ & HEAP_TYPE or "__module__" not in vars(type(value))
 
 
-def check_origin(what: str, name: str, guest: GuestModules, user: str) -> None:
-    """Refuse what belongs to a module that the runtime lacks and that is not plain Python.
-
-    Parameters
-    ----------
-    what
-        What would be refused, for the message.
-    name
-        Full name of its module.
-    guest
-        What the runtime offers.
-    user
-        What uses it.
+def check_origin(what: str, name: str, guest: GuestModules, needed_by: str) -> None:
+    """Check that objects of the module `name` can be imported in the sandbox or sent as source.
 
     Raises
     ------
     CannotTravel
-        If the module is neither the runtime's nor plain Python.
+        If neither is possible. `what` and `needed_by` describe the object in the message.
     """
     origin = origin_of(name, guest)
     root = name.partition(".")[0]
-    if origin in (Origin.EXTENSION, Origin.PARTLY):
-        raise CannotTravel(what, f"{root} is {origin.value}", "use plain Python instead", user)
+    if origin in (Origin.EXTENSION, Origin.PARTLY_COMPILED):
+        raise CannotTravel(what, f"{root} is {origin.value}", "use plain Python instead", needed_by)
     if origin is Origin.NORIA:
-        raise CannotTravel(what, origin.value, "do that outside, and pass the data", user)
+        raise CannotTravel(what, origin.value, "do that outside, and pass the data", needed_by)
     if origin is Origin.MISSING:
-        raise CannotTravel(what, f"{name} is {origin.value}", "do that part outside the unit", user)
+        raise CannotTravel(what, f"{name} is {origin.value}", "do that part outside the unit", needed_by)
 
 
 def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str] | None:
-    """Find module and attribute under which the runtime has an object.
+    """Return the module and dotted attribute under which the runtime has `value`, or None.
 
-    Parameters
-    ----------
-    value
-        A function, class or other object.
-    name
-        What the user's code calls it.
-    guest
-        What the runtime offers.
-
-    Returns
-    -------
-    tuple or None
-        Module name and dotted attribute.
+    `name` is the object's name in the user's code, which is tried as an attribute name.
     """
     module = getattr(value, "__module__", None)
     path = getattr(value, "__qualname__", None) or getattr(value, "__name__", None) or name
     if isinstance(module, str) and isinstance(path, str):
         for candidate in dict.fromkeys((module.lstrip("_"), module)):
-            if _holds(candidate, path, value, guest):
+            if runtime_has(candidate, path, value, guest):
                 return candidate, path
     home = sys.modules.get(type(value).__module__)
     if not hasattr(value, "__qualname__") and home is not None and home is not sys.modules["builtins"]:
-        # A constant of its class's module, such as `dataclasses.MISSING`: only that one will do.
+        # A singleton in its class's module, such as `dataclasses.MISSING`, must keep its identity.
         constant = next((one for one, held in vars(home).items() if held is value), None)
-        if constant is not None and _holds(home.__name__, constant, value, guest):
+        if constant is not None and runtime_has(home.__name__, constant, value, guest):
             return home.__name__, constant
     if isinstance(value, type) and module == "builtins":
-        # Types without a name of their own there, such as that of functions.
+        # Types that `builtins` does not export, such as the type of functions.
         known = next((one for one, held in vars(types).items() if held is value), None)
         return ("types", known) if known else None
     wanted = [
@@ -219,19 +184,15 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
     ]
     for candidate in _standard_modules(len(sys.modules)) if wanted else ():
         for attribute in wanted:
-            if vars(sys.modules.get(candidate, types)).get(attribute) is value and _holds(
+            if vars(sys.modules.get(candidate, types)).get(attribute) is value and runtime_has(
                 candidate, attribute, value, guest
             ):
                 return candidate, attribute
     return None
 
 
-def is_at(module: str, path: str, value: object, guest: GuestModules) -> bool:
+def runtime_has(module: str, path: str, value: object, guest: GuestModules) -> bool:
     """Whether the runtime has `value` as attribute `path` of `module`."""
-    return _holds(module, path, value, guest)
-
-
-def _holds(module: str, path: str, value: object, guest: GuestModules) -> bool:
     root = module.partition(".")[0]
     if root not in sys.stdlib_module_names and root not in guest.packages:
         return False
@@ -275,21 +236,21 @@ def _resolved(file: str) -> str:
 
 
 @lru_cache(maxsize=1)
-def _installed_places() -> tuple[str, ...]:
+def _installed_folders() -> tuple[str, ...]:
     paths = sysconfig.get_paths()
-    places = [paths["purelib"], paths["platlib"], *getattr(site, "getsitepackages", list)()]
+    folders = [paths["purelib"], paths["platlib"], *getattr(site, "getsitepackages", list)()]
     if site.ENABLE_USER_SITE:
-        places.append(site.getusersitepackages())
-    return tuple(str(Path(place).resolve()) + os.sep for place in places)
+        folders.append(site.getusersitepackages())
+    return tuple(str(Path(folder).resolve()) + os.sep for folder in folders)
 
 
 @lru_cache(maxsize=1)
-def _standard_places() -> tuple[str, ...]:
+def _standard_folders() -> tuple[str, ...]:
     paths = sysconfig.get_paths()
     return tuple(str(Path(paths[key]).resolve()) + os.sep for key in ("stdlib", "platstdlib"))
 
 
-def _within(file: str, places: tuple[str, ...]) -> bool:
+def _within(file: str, folders: tuple[str, ...]) -> bool:
     if f"{os.sep}site-packages{os.sep}" in file or f"{os.sep}dist-packages{os.sep}" in file:
-        return places is _installed_places()
-    return file.startswith(places)
+        return folders is _installed_folders()
+    return file.startswith(folders)

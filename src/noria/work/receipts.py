@@ -1,8 +1,7 @@
-"""What a miner claims about one unit that it ran (protocol 3), and the checks of a claim on its own.
+"""Receipts: a miner's claim about one unit, and the stateless checks on it (protocol 3).
 
-A receipt's encoding is what is hashed: ``leaf = K(encoding)``, 192 bytes with every integer in a fixed width,
-so that a contract hashes them as they come and slices the fields out. The byte table is in
-``docs/receipts.md``.
+A receipt's leaf is ``K(encoding)``. The encoding has 192 bytes and fixed-width integers, so a contract can
+hash it and slice out fields directly. ``docs/receipts.md`` gives the layout.
 """
 
 from __future__ import annotations
@@ -29,14 +28,14 @@ RECEIPT_TAG: Final = b"noria/receipt/1"
 RECEIPT_BYTES: Final = 192
 UINT32_MAX: Final = 2**32 - 1
 
-SHARED: Final = struct.Struct(">15s32s32sI20s")
-"""What the receipts of one job, draw and miner share: tag ‖ genesis_root ‖ job ‖ k ‖ miner."""
-OWN: Final = struct.Struct(">Q32s32sBQQ")
-"""What follows: index ‖ unit_id ‖ output_id ‖ status ‖ fuel ‖ weight."""
+RECEIPT_PREFIX: Final = struct.Struct(">15s32s32sI20s")
+"""The prefix common to an assignment's receipts: tag ‖ genesis_root ‖ job ‖ k ‖ miner."""
+RECEIPT_SUFFIX: Final = struct.Struct(">Q32s32sBQQ")
+"""The remaining fields: index ‖ unit_id ‖ output_id ‖ status ‖ fuel ‖ weight."""
 
 
 class Status(IntEnum):
-    """How a unit ended (protocol 2). Every one of them is a result, the same on every machine."""
+    """How a unit ended (protocol 2). Every status is a valid result, identical on all machines."""
 
     OK = 0
     FAILED = 1
@@ -49,62 +48,62 @@ class Status(IntEnum):
 
 
 class ReceiptError(ValueError):
-    """Something that is no receipt, or one that claims what may not be claimed; base of the errors below."""
+    """Base class of errors for malformed receipts and invalid claims."""
 
 
 class InvalidReceipt(ReceiptError):
-    """A field that does not fit, a status that is none, or bytes that are not a receipt's."""
+    """A field is out of range, the status is unknown, or the encoding is malformed."""
 
 
 class WrongWeight(ReceiptError):
-    """A weight that is neither the fuel nor 0."""
+    """The weight is neither the fuel nor 0."""
 
 
 class WrongUnit(ReceiptError):
-    """Program, input and fuel limit that give another unit than the receipt's."""
+    """The program, input and fuel limit do not hash to the receipt's unit id."""
 
 
 class FuelMismatch(ReceiptError):
-    """Fuel above the unit's limit, or a unit out of fuel that did not burn exactly its limit."""
+    """The fuel exceeds the unit's limit, or differs from it although the unit ran out of fuel."""
 
 
 class WeightNotAllowed(ReceiptError):
-    """Weight claimed for a unit that carries none."""
+    """The receipt claims weight for a unit that is not eligible."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """A miner's claim: this unit gave this status and output and burned this fuel.
+    """A miner's claim about a unit's status, output and fuel.
 
     Parameters
     ----------
     genesis_root
-        The chain on which the job was opened.
+        Identifies the chain on which the job was opened.
     job
-        Number of the job, 256 bits.
+        The job number, 256 bits.
     k
-        Which of the job's draws chose the miner, 32 bits.
+        The assignment index within the job, 32 bits.
     miner
-        The miner's address.
+        The address of the miner that ran the unit.
     index
-        Place among the receipts of this job, draw and miner, 64 bits.
+        The receipt's sequence number within the assignment, 64 bits.
     unit_id
-        What ran.
+        The hash of the program, input and fuel limit.
     output_id
-        What came out.
+        The blob id of the output.
     status
-        How it ended.
+        How the unit ended.
     fuel
-        Fuel burned, 64 bits.
+        The fuel burned, 64 bits.
     weight
-        `fuel`, or 0.
+        The consensus weight claimed: `fuel` or 0.
 
     Raises
     ------
     InvalidReceipt
-        Where a field does not fit.
+        If a field is out of range.
     WrongWeight
-        Where `weight` is neither `fuel` nor 0.
+        If `weight` is neither `fuel` nor 0.
     """
 
     genesis_root: Hash32
@@ -119,7 +118,7 @@ class Receipt:
     weight: int
 
     def __post_init__(self) -> None:
-        # One test of all fields for the many that are right; the slow words are for the one that is not.
+        # Check all fields at once for speed, and identify the invalid one only on failure.
         if not (
             len(self.genesis_root) == len(self.unit_id) == len(self.output_id) == HASH_BYTES
             and len(self.miner) == ADDRESS_BYTES
@@ -129,15 +128,15 @@ class Receipt:
             and 0 <= self.status <= Status.OUTPUT_LIMIT
             and 0 <= self.fuel <= UINT64_MAX
         ):
-            raise InvalidReceipt(_complaint(self))
+            raise InvalidReceipt(_describe_invalid_field(self))
         if self.weight != self.fuel and self.weight != 0:
-            raise WrongWeight(f"a receipt of {self.fuel} fuel weighs that or 0, not {self.weight}")
+            raise WrongWeight(f"a receipt of {self.fuel} fuel must have that weight or 0, not {self.weight}")
 
     def encode(self) -> bytes:
         """Return the receipt's `RECEIPT_BYTES` bytes, the preimage of its leaf."""
-        return SHARED.pack(
+        return RECEIPT_PREFIX.pack(
             RECEIPT_TAG, self.genesis_root, self.job.to_bytes(32, "big"), self.k, self.miner
-        ) + OWN.pack(self.index, self.unit_id, self.output_id, self.status, self.fuel, self.weight)
+        ) + RECEIPT_SUFFIX.pack(self.index, self.unit_id, self.output_id, self.status, self.fuel, self.weight)
 
     def leaf(self) -> SumNode:
         """Return the receipt's leaf in the sum tree of its batch."""
@@ -145,31 +144,21 @@ class Receipt:
 
 
 def decode_receipt(data: bytes) -> Receipt:
-    """Read a receipt from its encoding.
-
-    Parameters
-    ----------
-    data
-        Bytes from anywhere.
-
-    Returns
-    -------
-    Receipt
-        One whose encoding is exactly `data`.
+    """Decode an untrusted receipt. The result encodes to exactly `data`.
 
     Raises
     ------
     InvalidReceipt
-        Where these are not a receipt's bytes.
+        If the length, tag or status is invalid.
     WrongWeight
-        Where the weight is neither the fuel nor 0.
+        If the weight is neither the fuel nor 0.
     """
     if len(data) != RECEIPT_BYTES:
         raise InvalidReceipt(f"a receipt has {RECEIPT_BYTES} bytes, not {len(data)}")
-    tag, genesis_root, job, k, miner = SHARED.unpack_from(data)
+    tag, genesis_root, job, k, miner = RECEIPT_PREFIX.unpack_from(data)
     if tag != RECEIPT_TAG:
         raise InvalidReceipt(f"a receipt begins with {RECEIPT_TAG!r}, not {tag!r}")
-    index, unit, output, status, fuel, weight = OWN.unpack_from(data, SHARED.size)
+    index, unit, output, status, fuel, weight = RECEIPT_SUFFIX.unpack_from(data, RECEIPT_PREFIX.size)
     return Receipt(
         genesis_root=Hash32(genesis_root),
         job=int.from_bytes(job, "big"),
@@ -185,13 +174,7 @@ def decode_receipt(data: bytes) -> Receipt:
 
 
 def status_of(value: int) -> Status:
-    """Return the status with a number.
-
-    Raises
-    ------
-    InvalidReceipt
-        Where there is none.
-    """
+    """Convert a number to a `Status`, or raise `InvalidReceipt` if it is unknown."""
     try:
         return Status(value)
     except ValueError:
@@ -214,22 +197,18 @@ class WeightRules:
     input_bytes_max: int
 
     def carries_weight(self, *, fuel_limit: int, input_bytes: int, pinned: bool, public: bool) -> bool:
-        """Tell whether a unit's receipt may weigh its fuel.
+        """Return whether a unit's receipt may claim its fuel as weight.
 
         Parameters
         ----------
         fuel_limit
-            The unit's.
+            The unit's fuel limit.
         input_bytes
-            Length of its input.
+            The size of its input, in bytes.
         pinned
             Whether the chain's specification pins its program.
         public
             Whether its job is public.
-
-        Returns
-        -------
-        bool
         """
         return (
             pinned
@@ -240,45 +219,31 @@ class WeightRules:
 
 
 def check_unit(receipt: Receipt, program: ProgramId, input_id: BlobId, fuel_limit: int) -> None:
-    """Check a receipt against what its unit is said to be.
-
-    Parameters
-    ----------
-    receipt
-        The claim.
-    program, input_id, fuel_limit
-        What is said to be behind its `unit_id`.
+    """Check a receipt against the claimed program, input and fuel limit of its unit.
 
     Raises
     ------
     WrongUnit
-        Where these give another unit.
+        If they do not hash to the receipt's unit id.
     FuelMismatch
-        Where the fuel is above the limit, or the unit ran out of fuel and the two differ.
+        If `check_fuel` fails.
     """
     found = unit_id(program, input_id, fuel_limit)
     if found != receipt.unit_id:
         raise WrongUnit(
-            f"the receipt is of unit {receipt.unit_id.hex()}, but program {program.hex()}, input "
+            f"the receipt is for unit {receipt.unit_id.hex()}, but program {program.hex()}, input "
             f"{input_id.hex()} and fuel limit {fuel_limit} are unit {found.hex()}"
         )
     check_fuel(receipt, fuel_limit)
 
 
 def check_fuel(receipt: Receipt, fuel_limit: int) -> None:
-    """Check a receipt's fuel against its unit's limit.
-
-    Parameters
-    ----------
-    receipt
-        The claim.
-    fuel_limit
-        The unit's; beyond `FUEL_MAX` it counts as that.
+    """Check a receipt's fuel against its unit's limit, which is capped at `FUEL_MAX`.
 
     Raises
     ------
     FuelMismatch
-        Where the fuel is above the limit, or the unit ran out of fuel and the two differ.
+        If the fuel exceeds the limit, or differs from it although the unit ran out of fuel.
     """
     most = min(fuel_limit, FUEL_MAX)
     if receipt.fuel > most:
@@ -290,21 +255,14 @@ def check_fuel(receipt: Receipt, fuel_limit: int) -> None:
 def check_weight(
     receipt: Receipt, rules: WeightRules, *, fuel_limit: int, input_bytes: int, pinned: bool, public: bool
 ) -> None:
-    """Check that a receipt claims no weight which its unit may not carry.
+    """Check that a receipt claims weight only if its unit is eligible.
 
-    Parameters
-    ----------
-    receipt
-        The claim, its unit checked.
-    rules
-        The chain's bounds.
-    fuel_limit, input_bytes, pinned, public
-        As in `WeightRules.carries_weight`.
+    Call `check_unit` first. The keyword arguments are those of `WeightRules.carries_weight`.
 
     Raises
     ------
     WeightNotAllowed
-        Where it does.
+        If the receipt has weight and the unit is not eligible.
     """
     if receipt.weight and not rules.carries_weight(
         fuel_limit=fuel_limit, input_bytes=input_bytes, pinned=pinned, public=public
@@ -317,7 +275,7 @@ def check_weight(
         )
 
 
-def _complaint(receipt: Receipt) -> str:
+def _describe_invalid_field(receipt: Receipt) -> str:
     for name, size in (
         ("genesis_root", HASH_BYTES),
         ("miner", ADDRESS_BYTES),

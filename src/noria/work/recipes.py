@@ -1,6 +1,6 @@
-"""Objects that travel as the calls that make them: partials, patterns, loggers, time zones, descriptors.
+"""Recipes: calls that rebuild objects such as partials, patterns, loggers, time zones and descriptors.
 
-What has no entry here is taken apart as `copy` does it: by `__reduce_ex__`.
+Types without a recipe of their own are reduced with `__reduce_ex__`, as `copy` does.
 """
 
 from __future__ import annotations
@@ -33,29 +33,29 @@ from typing import Any, Final
 from noria.work.guest.kinds import HEAP_TYPE
 
 INSTANCE_OF: Final = copyreg.__newobj__  # type: ignore[attr-defined]
-"""``INSTANCE_OF(kind, *arguments)`` makes an instance without running its constructor."""
+"""``INSTANCE_OF(kind, *arguments)`` creates an instance without running ``__init__``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """A call: who is called, with what; then what is done with the new object."""
+    """A call that creates an object, followed by the calls that fill it in."""
 
     callee: object
     """An importable object, or the recipe of one."""
     positional: tuple[Any, ...] = ()
     named: dict[str, Any] = field(default_factory=dict)
     attributes: dict[str, Any] = field(default_factory=dict)
-    """Further entries of the object's ``__dict__``. They and what follows may lead back to the object."""
+    """Entries to add to the object's ``__dict__``. These and `after` may refer back to the object."""
     after: tuple[tuple[object, ...], ...] = ()
-    """Calls whose first argument is the object: callee, further arguments."""
+    """Calls that take the object as first argument, each as (callee, further arguments...)."""
     runs_users_code: bool = False
-    """Whether code of the user's runs when the object is made, which then must be complete."""
-    otherwise: Recipe | None = None
-    """What to do if this call cannot be sent."""
+    """Whether the call runs the user's code, whose dependencies must then be complete."""
+    fallback: Recipe | None = None
+    """The fallback if this recipe cannot be sent."""
 
 
-class Made:
-    """Stands for what an earlier step has built."""
+class StepRef:
+    """A reference to the result of an earlier step."""
 
     # Not a dataclass: the encoder would write its fields instead of asking for its number.
     __slots__ = ("number",)
@@ -88,7 +88,7 @@ def _getter(value: Any) -> Recipe:
 
 def _method(value: Any) -> Recipe | None:
     if value.__self__ is vars(random)["_inst"]:
-        # `random.randint` and its like belong to the module, not to a generator of the user's.
+        # Functions like `random.randint` are imported from the module, not copied with its generator.
         return None
     name = getattr(value.__func__, "__name__", "")
     if getattr(value.__self__, name, None) == value:
@@ -114,12 +114,12 @@ def _property(value: Any) -> Recipe:
 
 
 def _counter(value: Any) -> Recipe:
-    # Python 3.14 has taken the other ways to ask it where it stands.
+    # Since Python 3.14, only `repr` exposes the state of a counter.
     return Recipe(itertools.count, ast.literal_eval(f"({repr(value).partition('(')[2][:-1]},)"))
 
 
 def _cycle(value: Any) -> Recipe | None:
-    """Begin the circle where it stands."""
+    """Restart the cycle at its current position."""
     try:
         _, (ahead,), (seen, is_again) = value.__reduce__()
         left = list(copy.copy(ahead))
@@ -140,7 +140,7 @@ def _dispatching_method(value: Any) -> Recipe:
 
 
 def _hash(value: Any) -> Recipe | None:
-    """Make a hash anew that nothing has been added to: what went into it cannot be asked for."""
+    """Recreate an empty hash object. The state of a used one is not accessible."""
     if value.digest() != hashlib.new(value.name).digest():
         return None
     return Recipe(Recipe(getattr, (hashlib, "new")), (value.name,))
@@ -205,9 +205,9 @@ _RECIPES: dict[type, Callable[[Any], Recipe | None]] = {
 
 
 def lock_recipe(value: Any) -> Recipe | None:
-    """Return the call that makes a lock like one that nothing holds, or None for anything else.
+    """Return the recipe of an unheld lock, an unset event or a condition, otherwise None.
 
-    For attributes of classes only: who passes a lock to calls wants them to wait for one another.
+    Only class attributes use this: see `FunctionCapture.may_lock`.
     """
     if type(value) in _LOCKS and value.acquire(blocking=False):
         value.release()
@@ -223,10 +223,10 @@ _LOCKS: Final[dict[type, Any]] = {
 }
 
 
-def guests_function(function: Any) -> FunctionType:
-    """Give a function of this package a module of its own, which exists nowhere but in the runtime.
+def guest_function(function: Any) -> FunctionType:
+    """Return a copy of a helper function in the module ``noria_calls``, which exists only in the sandbox.
 
-    Code of this package does not travel; such functions do, with nothing but their own text.
+    The capture refuses Noria's own code. The copy can be sent, but has no globals.
     """
     return FunctionType(function.__code__, _GUESTS, function.__name__)
 
@@ -235,13 +235,13 @@ _GUESTS: Final[dict[str, Any]] = {"__name__": "noria_calls", "__builtins__": bui
 
 
 def recipe_of(value: object) -> Recipe | None:
-    """Return the call that makes an object of its kind, or None for a kind that has none."""
+    """Return an object's recipe, or None if its type has none."""
     find = _RECIPES.get(type(value))
     if find is not None:
         return find(value)
     for base in (property, staticmethod, classmethod):
         if isinstance(value, base):
-            # The user's own kind of them, made without its constructor.
+            # A user's subclass, created without its constructor.
             plain = _RECIPES[base](value)
             assert plain is not None
             content = (base.__init__, *plain.positional)
@@ -256,7 +256,7 @@ def recipe_of(value: object) -> Recipe | None:
         return Recipe(zoneinfo.ZoneInfo, (value.key,)) if value.key else None  # type: ignore[attr-defined]
     datetime = sys.modules.get("datetime")
     if datetime is not None and type(value) in (datetime.datetime, datetime.time):
-        # Only those with a time zone of which the codec knows nothing come here.
+        # Only values whose time zone the codec does not support get here.
         names = ("year", "month", "day", "hour", "minute", "second", "microsecond", "tzinfo", "fold")
         return Recipe(type(value), (), {name: getattr(value, name) for name in names if hasattr(value, name)})
     return None
@@ -272,32 +272,29 @@ def dispatch_of(value: FunctionType) -> list[tuple[type, Any]] | None:
 _DISPATCHING: Final = functools.singledispatch(lambda value: None).__code__  # type: ignore[attr-defined]
 
 
-def taken_apart(value: Any) -> Recipe | None:
-    """Take an object apart: the user's own by what they hold, the others as `copy` does it.
+def reduce_object(value: Any) -> Recipe | None:
+    """Derive a recipe from the state of a user's instance, or from the copy protocol for other objects.
 
-    Returns
-    -------
-    Recipe or None
-        None if it cannot be taken apart, or is something that the user should send in another form.
+    Return None if the object cannot be reduced, or should be sent in another form.
     """
     kind = type(value)
     if kind in _CONTAINERS:
         return Recipe(kind, (), after=((_CONTAINERS[kind], kind(value)),))
     if isinstance(value, BaseException):
         return _exception(value)
-    copied = _copied(value)
+    copied = _from_reduce(value)
     if is_standard(kind) or _base_of(kind) is None:
         return copied
     own = (vars(base) for base in kind.__mro__ if not is_standard(base))
-    return _held(value, copied if any(name in held for held in own for name in _PICKLING) else None)
+    return _from_state(value, copied if any(name in held for held in own for name in _PICKLING) else None)
 
 
 _PICKLING: Final = ("__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__", "__reduce__")
-"""Methods by which the user's classes may say how they are copied."""
+"""Methods with which a class can customise copying."""
 
 
 def _base_of(kind: type) -> Any:
-    """Return the builtin type whose content instances of the user's class have; None for any other type."""
+    """Return the builtin type that stores an instance's content, or None if the class has another base."""
     base: Any = object
     for one in kind.__mro__:
         if one in _CONTAINERS or one in _PLAIN:
@@ -311,8 +308,8 @@ _WITHOUT_CONTENT: Final = frozenset({"abc", "typing", "collections.abc"})
 """Modules whose classes add nothing to an instance."""
 
 
-def _held(value: Any, otherwise: Recipe | None) -> Recipe:
-    """Make an instance of the user's class with what it holds: no method of the class has a say."""
+def _from_state(value: Any, fallback: Recipe | None) -> Recipe:
+    """Rebuild an instance from its content, slots and attributes, without calling the user's methods."""
     kind = type(value)
     base = _base_of(kind)
     after: list[tuple[object, ...]] = []
@@ -321,17 +318,17 @@ def _held(value: Any, otherwise: Recipe | None) -> Recipe:
             (_CONTAINERS[base], base(base.__iter__(value) if base is not dict else dict.items(value)))
         )
     for owner in kind.__mro__:
-        for name, place in vars(owner).items():
-            if isinstance(place, types.MemberDescriptorType):
+        for name, slot in vars(owner).items():
+            if isinstance(slot, types.MemberDescriptorType):
                 with suppress(AttributeError):
-                    after.append((object.__setattr__, name, place.__get__(value)))
+                    after.append((object.__setattr__, name, slot.__get__(value)))
     content = (_PLAIN[base](value),) if base in _PLAIN else ()
     attributes = dict(getattr(value, "__dict__", {}))
-    return Recipe(base.__new__, (kind, *content), {}, attributes, tuple(after), otherwise=otherwise)
+    return Recipe(base.__new__, (kind, *content), {}, attributes, tuple(after), fallback=fallback)
 
 
-def _copied(value: Any) -> Recipe | None:
-    """Follow `copy`: an object's own word on how it is made."""
+def _from_reduce(value: Any) -> Recipe | None:
+    """Build a recipe from `__reduce_ex__`, as `copy` does."""
     kind = type(value)
     try:
         made = value.__reduce_ex__(2)
@@ -345,7 +342,7 @@ def _copied(value: Any) -> Recipe | None:
     if any(one is not None for one in rest) or (kind.__module__ == "itertools" and state is not None):
         return None
     after: list[tuple[object, ...]] = []
-    # What a subclass does when something is added to it has been done already.
+    # Bypass the subclass's overrides: they already ran when the items were added.
     if items is not None:
         after.append((_inherited(kind, "extend"), list(items)))
     if entries is not None:
@@ -373,7 +370,7 @@ _CONTAINERS: Final[dict[type, object]] = {
     set: set.update,
     bytearray: bytearray.extend,
 }
-"""How the basic containers are filled."""
+"""The method that fills each builtin container."""
 
 _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
     int: int.__pos__,
@@ -384,7 +381,7 @@ _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
     tuple: lambda value: tuple.__getitem__(value, slice(None)),
     frozenset: lambda value: frozenset(frozenset.__iter__(value)),
 }
-"""How the plain value is taken out of an instance of a subclass."""
+"""Functions that extract the builtin value from an instance of a subclass."""
 
 
 def plain_value(base: type, value: Any) -> Any:
@@ -398,12 +395,12 @@ def is_standard(value: Any) -> bool:
 
 
 def _inherited(kind: type, name: str) -> object:
-    """Return a method as the standard library has it, whatever the user's class makes of it."""
+    """Return the standard library's version of a method, ignoring the user's overrides."""
     return next(vars(base)[name] for base in kind.__mro__ if is_standard(base) and name in vars(base))
 
 
 def _exception(value: BaseException) -> Recipe:
-    """Make an exception without its constructor, which may take other arguments than it hands on."""
+    """Rebuild an exception without its constructor, whose parameters may differ from ``args``."""
     base: Any = next(kind for kind in type(value).__mro__ if not kind.__flags__ & HEAP_TYPE)
     _, positional, *state = base.__reduce__(value)
     after: list[tuple[object, ...]] = [(base.__init__, *positional)]

@@ -1,4 +1,4 @@
-"""What comes back from a Python unit: a value, or an exception with its remote traceback."""
+"""Decode the output of a Python unit: a value, or an exception with its remote traceback."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.restored import bare, decode_any, give
+from noria.work.result_parts import decode_any, new_instance, set_attributes
 
 __all__ = ["MalformedResult", "RemoteError", "RemoteTraceback", "decode_result"]
 
@@ -22,11 +22,11 @@ NONE: Final[Mapping[str, type]] = {}
 
 
 class MalformedResult(ValueError):
-    """The output of a unit is not that of a Python function; the message says why."""
+    """A unit's output is not a valid result of a Python function."""
 
 
 class RemoteTraceback(Exception):
-    """Cause of every exception that comes back: where it was raised, as text."""
+    """The sandbox's traceback as text. It is the ``__cause__`` of every remote exception."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -37,14 +37,14 @@ class RemoteTraceback(Exception):
 
 
 class RemoteError(Exception):
-    """An exception that cannot be made again here: its class is unknown, or it would end the process.
+    """Replaces a remote exception whose class is unknown or that would exit the process.
 
     Attributes
     ----------
     kind
-        Module and qualified name of its class there, such as ``builtins:SystemExit``.
+        Module and qualified name of the original class, such as ``builtins:SystemExit``.
     message
-        Its text.
+        The text of the original exception.
     """
 
     def __init__(self, kind: str, message: str) -> None:
@@ -58,51 +58,36 @@ class RemoteError(Exception):
 
 
 def printable(text: str) -> str:
-    r"""Return text from elsewhere without what would steer a terminal.
-
-    Parameters
-    ----------
-    text
-        Anything.
-
-    Returns
-    -------
-    str
-        With every control character but tabs and line ends written out, as ``\x1b``.
-    """
+    r"""Escape control characters (``\x1b``), except tab and newline, so that text is safe to print."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c in "\n\t" else repr(c)[1:-1] for c in text)
 
 
 def decode_result(output: bytes, classes: Mapping[str, type] = NONE, *, limit: int = MAX_BYTES) -> Any:
-    """Return what the function returned, or raise what it raised.
+    """Return the function's result, or raise its exception.
 
     Parameters
     ----------
     output
-        The unit's output, status 0.
+        The output of a unit with status 0.
     classes
-        `Call.classes`: the only classes of which instances are made.
+        `Call.classes`: the only classes of the user that the decoder instantiates.
     limit
-        Longest output, in bytes.
-
-    Returns
-    -------
-    object
+        Maximum size of the output, in bytes.
 
     Raises
     ------
     Exception
-        The exception that the function raised, of the same type where that is a builtin, of the standard
-        library or in `classes`; otherwise `RemoteError`. Its cause is a `RemoteTraceback`.
+        The function's exception, with a `RemoteTraceback` as its cause. It keeps its type if the type is in
+        the standard library or in `classes`, and otherwise becomes `RemoteError`.
     MalformedResult
-        If `output` is something else.
+        If `output` is not a valid result.
     """
     kind, body = output[8:9], output[9:]
     if output[:8] != OUTPUT_MAGIC or kind not in (b"V", b"X"):
         raise MalformedResult(
-            "malformed result: its first bytes are others; did the function write to descriptor 1?"
+            "malformed result: the header is wrong; did the function write to descriptor 1?"
         )
     try:
         if kind == b"V":
@@ -121,7 +106,7 @@ def decode_result(output: bytes, classes: Mapping[str, type] = NONE, *, limit: i
 
 
 def _exception(raised: Raised, classes: Mapping[str, type]) -> Exception:
-    """Make the exception again; without its class or arguments, something that says what it was."""
+    """Rebuild an exception, or return `RemoteError` if its class or arguments are unavailable."""
     unknown = RemoteError(raised.kind, raised.message)
     kind = _exception_class(raised.kind, classes)
     if kind is None or raised.arguments is None:
@@ -134,30 +119,30 @@ def _exception(raised: Raised, classes: Mapping[str, type]) -> Exception:
         if raised.kind == "noria:UnencodableValue":
             return UnencodableValue(*arguments)
         if "errno name" in attributes:
-            arguments = _of_this_system(arguments, attributes.pop("errno name"))
+            arguments = _local_errno(arguments, attributes.pop("errno name"))
             if kind.__module__ == "builtins":
-                # Python chooses the class by the number, as it does for every error of the system.
+                # `OSError` selects the subclass from the error number.
                 kind = type(OSError(*arguments))
-        error = bare(kind, arguments)
-        give(error, attributes)
+        error = new_instance(kind, arguments)
+        set_attributes(error, attributes)
     except Exception:
         return unknown
     return error if type(error) is kind else unknown
 
 
-def _of_this_system(arguments: tuple[Any, ...], name: str | None) -> tuple[Any, ...]:
-    """Return the arguments of an `OSError` with this system's number and words for it."""
+def _local_errno(arguments: tuple[Any, ...], name: str | None) -> tuple[Any, ...]:
+    """Translate the arguments of an `OSError` to the local error number and message."""
     if type(name) is not str:
         return arguments
-    # Numbers that this system lacks say that nothing there can be reached.
-    name = "EPIPE" if name == "ESHUTDOWN" else name  # one number over there
+    # Errors that exist only in WASI mean that a path is inaccessible, so they become ENOENT.
+    name = "EPIPE" if name == "ESHUTDOWN" else name  # The sandbox has one number for both.
     number: int = getattr(errno, name) if name in errno.errorcode.values() else errno.ENOENT
     text = os.strerror(number) if arguments[1] is None else arguments[1]
     return (number, text, *arguments[2:])
 
 
 def _plain_names(attributes: object) -> bool:
-    """Whether these are attributes that do not change how Python treats an exception."""
+    """Whether `attributes` is a dictionary without special names, which could alter exception handling."""
     return type(attributes) is dict and all(
         type(name) is str and not name.startswith("__") for name in attributes
     )

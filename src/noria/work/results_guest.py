@@ -1,8 +1,8 @@
-"""Lets more come back from the Python runtime than its own codec carries. Only the text of this file travels.
+"""Encode results that the Python runtime's codec refuses. Units carry this file's code.
 
-The harness encodes most results by itself. What it refuses is taken apart here: exceptions as values,
-instances with slots or of a builtin type's subclass, classes, times in a named zone. `noria.work.restored`
-reads it, and `noria.work.results_text` packs it after a change.
+It handles exceptions as values, instances with slots, subclasses of builtin types, classes, and times in a
+named zone. `noria.work.result_parts` decodes them. After a change to the code, which changes unit ids, run
+`noria.work.results_text`. Comments and docstrings are not sent.
 """
 
 from __future__ import annotations
@@ -15,21 +15,20 @@ from noria_guest.kinds import SLOTS, UnencodableValue  # type: ignore[import-not
 
 plainly: Any = None
 described: Any = None
-"""The harness's own `encode` and `describe`, which are given."""
+"""The harness's original `encode` and `describe`, set by `extend`."""
 
 names_errno = False
-"""Whether the user's code names errors of the system by `errno`, which is given: its numbers are those of
-here."""
+"""Whether the user's code uses `errno`, and so the sandbox's error numbers. Set by `extend`."""
 
 EXTENDED = b"\x02"
 """First byte of an encoding with parts."""
 
 PLAIN = {"int": "__pos__", "float": "__pos__", "complex": "__pos__", "str": "__str__"}
-"""Methods that give the plain value of a builtin type's subclass; the others are copied."""
+"""Methods that extract the builtin value from an instance of a subclass. Other types are copied."""
 
 
 def encode(value: Any, path: str = "value", class_name: Any = None, limit: int = 64 << 20) -> bytes:
-    """Encode a value together with the parts that the codec has no form for."""
+    """Encode a value, with each object that the codec refuses as a separate part."""
     numbers: dict[int, int] = {}
     parts: list[Any] = []
     kept: list[Any] = []
@@ -57,7 +56,7 @@ def encode(value: Any, path: str = "value", class_name: Any = None, limit: int =
 
 
 def apart(item: Any, class_name: Any) -> tuple[str, tuple[Any, ...], dict[str, Any]] | None:
-    """Take an object apart: what it is, what makes it, and its attributes."""
+    """Reduce an object to (type name, content, attributes)."""
     kind: Any = type(item)
     if isinstance(item, type):
         return "type", (named(item, class_name),), {}
@@ -103,13 +102,13 @@ def apart(item: Any, class_name: Any) -> tuple[str, tuple[Any, ...], dict[str, A
 
 
 def named(kind: Any, class_name: Any) -> str:
-    """Return the name of a class that the other side has as well."""
+    """Return the name under which the host knows a class."""
     name = f"{kind.__module__}:{kind.__qualname__}"
     return name if kind.__module__.partition(".")[0] in harness.sys.stdlib_module_names else class_name(kind)
 
 
 def describe(error: BaseException, program: Any) -> Any:
-    """Take an exception apart for the way back, each attribute by itself."""
+    """Serialise an exception, omitting only the attributes that cannot be encoded."""
     raised = described(error, program)
     if isinstance(error, UnencodableValue):
         return raised
@@ -127,7 +126,7 @@ def describe(error: BaseException, program: Any) -> Any:
         is_systems = text == os.strerror(number)
         state["errno name"] = None
         if is_systems or names_errno:
-            # Numbers differ between systems, and so may the system's own words for them.
+            # Error numbers and their messages differ between systems.
             state["errno name"] = errno.errorcode.get(number, "")
             content = (number, None if is_systems else text, *files)
     sent = {}

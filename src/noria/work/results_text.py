@@ -1,8 +1,8 @@
-"""The text of `results_guest` as it travels: without comments, compressed, the same bytes everywhere.
+"""The source of `results_guest` as units carry it: stripped and compressed.
+
+The compressed file is committed, so every machine sends the same bytes. After a change, regenerate it::
 
     python -m noria.work.results_text
-
-writes it anew after a change of that file.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def results_text() -> bytes:
 
 
 def stripped(text: str) -> ast.Module:
-    """Parse source and leave out what does nothing: docstrings, annotations of functions."""
+    """Parse source and remove docstrings and function annotations."""
     tree = ast.parse(text)
     for node in ast.walk(tree):
         if isinstance(node, ast.Module | ast.FunctionDef):

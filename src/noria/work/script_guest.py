@@ -1,4 +1,4 @@
-"""Runs a whole script inside the Python runtime. Only the text of `call` travels: it imports for itself."""
+"""Run a script inside the Python runtime. Unit ids depend on the text and line number of `call`."""
 
 from typing import Any
 

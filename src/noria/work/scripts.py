@@ -1,8 +1,7 @@
-"""A Python script as the input of units: sent as whole source text, never executed here.
+"""Send a Python script as the input of units, without executing it locally.
 
-Where `noria.work.functions` follows a function that this process has loaded, this reads a file that it has
-not. The script and the modules beside it that it imports are run inside the runtime, once for each call; the
-result comes back as JSON text.
+`noria.work.functions` captures a loaded function; this module reads a file instead. For each call, the
+runtime runs the script and the sibling modules that it imports, and returns the result as JSON text.
 """
 
 from __future__ import annotations
@@ -20,34 +19,34 @@ from typing import Final
 from noria.work import archive, script_guest
 from noria.work.guest import container
 from noria.work.guest.encoder import Encoder
-from noria.work.recipes import Made
+from noria.work.recipes import StepRef
 
 SOURCE_BYTES_MAX: Final = 8 << 20
-"""Longest script with its modules."""
+"""Maximum total size of a script and its modules."""
 MODULES_MAX: Final = 1000
-"""Most modules of a script, itself included."""
+"""Maximum number of modules, including the script."""
 
 _HOME: Final = "noria_script"
 
 
 class ScriptError(ValueError):
-    """A script that cannot be sent; the message says where and what to do."""
+    """A script cannot be sent. The message gives the location and a remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """A script that has been read; made by `read_script`.
+    """A parsed script, returned by `read_script`.
 
     Attributes
     ----------
     file
-        Name of its file, as tracebacks show it.
+        The file name shown in tracebacks.
     module
-        Its name as a module: ``__name__`` is never ``"__main__"``.
+        The script's ``__name__``, which is never ``"__main__"``.
     sources
-        (File, text) of itself and of the modules beside it, by full name.
+        (File name, text) of the script and its sibling modules, by full module name.
     names
-        What its top level binds, as far as can be seen without running it.
+        The top-level names that static analysis finds.
     """
 
     file: str
@@ -56,16 +55,7 @@ class Script:
     names: frozenset[str]
 
     def function(self, name: str) -> ScriptFunction:
-        """Choose the function that units call.
-
-        Parameters
-        ----------
-        name
-            Of a function at the script's top level.
-
-        Returns
-        -------
-        ScriptFunction
+        """Select the top-level function that units call.
 
         Raises
         ------
@@ -82,10 +72,10 @@ class Script:
         steps: tuple[container.Step, ...] = (
             (container.IMPORT, "functools", "partial"),
             (container.MODULE, _HOME, "<noria>"),
-            _written(1),
-            (container.CALL, _encode((Made(0), (Made(2), dict(self.sources), self.module, name), {}))),
+            _runner_step(1),
+            (container.CALL, _encode((StepRef(0), (StepRef(2), dict(self.sources), self.module, name), {}))),
         )
-        return ScriptFunction(name, archive.pack_function(steps, _encode(Made(3))))
+        return ScriptFunction(name, archive.pack_function(steps, _encode(StepRef(3))))
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,41 +87,32 @@ class ScriptFunction:
     """The function part of every archive."""
 
     def call(self, positional: Sequence[object], named: Mapping[str, object]) -> bytes:
-        """Return the input of the unit that calls it; `decode_result` gives the result as JSON text.
+        """Return the unit input for one call. `decode_result` decodes the unit's output to JSON text.
 
         Raises
         ------
         UnencodableValue
             If an argument has no encoding.
         ArchiveTooLarge
-            If all together are too long.
+            If the script and its arguments exceed the archive's size limit.
         """
         call = _encode(((list(positional), dict(named)), {}))
         return archive.join(self.part, archive.pack_arguments((), call))
 
 
 def read_script(path: Path) -> Script:
-    """Read a script and the modules beside it that it imports, without executing them.
-
-    Parameters
-    ----------
-    path
-        A file of Python source.
-
-    Returns
-    -------
-    Script
+    """Read a script and the sibling modules that it imports, without executing them.
 
     Raises
     ------
     ScriptError
-        If it is too long, is not Python, or uses modules that cannot be sent.
+        If the script is too long, is not valid Python, or uses modules that cannot be sent.
     OSError
-        If it cannot be read.
+        If a file cannot be read.
     """
     module = path.stem
     if not module.isidentifier() or module in sys.stdlib_module_names or module == _HOME:
-        # Only a name within the unit; tracebacks show the file's.
+        # This name is internal to the unit. Tracebacks still show the file name.
         module = "script"
     text, tree = _parse(path, path.name, SOURCE_BYTES_MAX)
     names = frozenset(_bound(tree.body))
@@ -140,7 +121,7 @@ def read_script(path: Path) -> Script:
     waiting = _imports(tree, "")
     while waiting:
         name = waiting.pop()
-        file = _beside(path.parent, name)
+        file = _find_sibling(path.parent, name)
         if file is None or name in sources:
             continue
         shown = file.relative_to(path.parent).as_posix()
@@ -149,7 +130,7 @@ def read_script(path: Path) -> Script:
         if len(sources) == MODULES_MAX:
             raise ScriptError(f"{path.name} imports more than {MODULES_MAX} modules beside it: use fewer")
         if file.is_dir():
-            # A folder without __init__.py; an empty package does the same.
+            # An empty package stands in for a namespace package.
             sources[name] = f"{shown}/__init__.py", ""
         else:
             text, tree = _parse(file, shown, left)
@@ -162,7 +143,7 @@ def read_script(path: Path) -> Script:
 
 
 def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:
-    """Read a file of source and parse it."""
+    """Read and parse a source file of at most `limit` bytes."""
     with file.open("rb") as stream:
         data = stream.read(limit + 1)
     if len(data) > limit:
@@ -176,29 +157,29 @@ def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:
             f"{shown} is in an unknown encoding: save it as UTF-8, or name its encoding"
         ) from None
     try:
-        # Doubtful escapes and the like are told where the script runs.
+        # The sandbox reports syntax warnings, such as invalid escapes, when it runs the script.
         with warnings.catch_warnings(action="ignore"):
             return text, ast.parse(text, shown)
     except SyntaxError as error:
-        place = f", line {error.lineno}" if error.lineno else ""
-        raise ScriptError(f"{shown}{place}: {error.msg}: correct the script") from None
+        location = f", line {error.lineno}" if error.lineno else ""
+        raise ScriptError(f"{shown}{location}: {error.msg}: correct the script") from None
     except (ValueError, RecursionError, MemoryError) as error:
         reason = "nested too deeply" if not isinstance(error, ValueError) else str(error)
         raise ScriptError(f"{shown} is not Python source: {reason}") from None
 
 
-def _beside(folder: Path, name: str) -> Path | None:
-    """Find the file, or the folder without ``__init__.py``, that a module's name stands for."""
-    place = folder.joinpath(*name.split("."))
-    for file in (place / "__init__.py", place.with_name(place.name + ".py")):
+def _find_sibling(folder: Path, name: str) -> Path | None:
+    """Find a module's file, or the folder of a namespace package."""
+    location = folder.joinpath(*name.split("."))
+    for file in (location / "__init__.py", location.with_name(location.name + ".py")):
         if file.is_file():
             return file
     # A folder named like a package of the standard library or of the runtime must not hide it.
-    return place if place.is_dir() and name.partition(".")[0] not in sys.stdlib_module_names else None
+    return location if location.is_dir() and name.partition(".")[0] not in sys.stdlib_module_names else None
 
 
 def _imports(tree: ast.Module, package: str) -> list[str]:
-    """List what a module imports, wherever it does so, as full names that may be modules."""
+    """Return the full name of every possible module that `tree` imports, at any depth."""
     names = []
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
@@ -213,7 +194,7 @@ def _imports(tree: ast.Module, package: str) -> list[str]:
 
 
 def _bound(body: Sequence[ast.stmt]) -> Iterator[str]:
-    """Yield what statements bind, within conditions and loops too; ``*`` for what cannot be known."""
+    """Yield the names that statements bind, also in conditions and loops. ``*`` marks a wildcard import."""
     for statement in body:
         match statement:
             case ast.FunctionDef(name=name) | ast.ClassDef(name=name):
@@ -237,12 +218,12 @@ def _bound(body: Sequence[ast.stmt]) -> Iterator[str]:
 
 def _encode(value: object) -> bytes:
     def reference(item: object) -> int | None:
-        return item.number if isinstance(item, Made) else None
+        return item.number if isinstance(item, StepRef) else None
 
     return Encoder(reference=reference).encode(value, "arguments")
 
 
-def _written(home: int) -> container.Step:
-    """Write the step that makes the function which runs scripts, of its own source."""
+def _runner_step(home: int) -> container.Step:
+    """Return the step that defines `script_guest.call` from its source."""
     lines, line = inspect.getsourcelines(script_guest.call)
     return (container.FUNCTION, home, "call", "call", "call", "<noria>", line, "".join(lines), (), ())

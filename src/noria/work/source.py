@@ -1,8 +1,8 @@
-"""The source of one function: found, cut out precisely, and read for the names that it uses.
+"""Extract the exact source of one function.
 
-`inspect.getsource` returns whole lines and follows decorators; a piece here is exactly the function that the
-code object was compiled from, at its place in its file. Defaults and decorators of functions are left out:
-their values travel instead of their text.
+`inspect.getsource` returns whole lines and follows decorators. This module returns only the function that a
+code object was compiled from, with its line number. Defaults and decorators are removed, because the capture
+sends their values.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from noria.work.guest.loader import ANNOTATIONS_AS_TEXT, find_code
 from noria.work.source_uses import Uses, uses_of
 
 PRIVATE: Final = re.compile(r"(?<!\w)__\w*[^\W_]_?(?!\w)")
-"""A name that a class makes its own: two underscores before it, at most one behind."""
+"""A name that classes mangle: two leading underscores and at most one trailing one."""
 MAX_CACHED: Final = 1024
 
 Def = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 class SourceMissing(Exception):
-    """There is no source to send, or it is not that of the function; says why and what to do."""
+    """A function's source is unavailable or does not match its code."""
 
     def __init__(self, reason: str, remedy: str) -> None:
         super().__init__(reason, remedy)
@@ -54,7 +54,7 @@ class _File:
     functions: dict[tuple[int, str], list[Def]] = field(default_factory=dict)
     lambdas: dict[int, list[ast.Lambda]] = field(default_factory=dict)
     owners: dict[ast.AST, str] = field(default_factory=dict)
-    """Per function: the innermost class around it, after which private names are called."""
+    """The innermost class around each function, which determines name mangling."""
     imports: dict[str, tuple[str, str]] = field(default_factory=dict)
     codes: dict[tuple[int, str], list[CodeType]] = field(default_factory=dict)
 
@@ -63,35 +63,35 @@ class _File:
 
 
 _files: dict[str, _File] = {}
-_pieces: dict[int, tuple[CodeType, FunctionSource]] = {}
+_sources: dict[int, tuple[CodeType, FunctionSource]] = {}
 
 
-def function_piece(function: FunctionType) -> FunctionSource:
-    """Cut out the source of a function.
+def function_source(function: FunctionType) -> FunctionSource:
+    """Return the source of a function.
 
     Raises
     ------
     SourceMissing
-        If there is none, it cannot be told from its neighbours, or it has changed since.
+        If the source is unavailable, ambiguous, or has changed since it was loaded.
     """
     code = function.__code__
-    known = _pieces.get(id(code))
+    known = _sources.get(id(code))
     if known is not None and known[0] is code:
         return known[1]
     try:
-        piece = _function_piece(code, function.__globals__)
+        piece = _extract_source(code, function.__globals__)
     except SourceMissing:
         # The file may have been edited and its module loaded again since it was last read.
         linecache.checkcache(code.co_filename)
-        piece = _function_piece(code, function.__globals__)
-    if len(_pieces) >= MAX_CACHED:
-        _pieces.clear()
-    _pieces[id(code)] = (code, piece)
+        piece = _extract_source(code, function.__globals__)
+    if len(_sources) >= MAX_CACHED:
+        _sources.clear()
+    _sources[id(code)] = (code, piece)
     return piece
 
 
 def imported_names(filename: str, module_globals: dict[str, object]) -> dict[str, tuple[str, str]]:
-    """Return what the ``from`` imports at a file's top level bind: name to module and attribute."""
+    """Map each name that a top-level ``from`` import binds to its (module, attribute)."""
     file = _read(filename, module_globals)
     return file.imports if file else {}
 
@@ -145,7 +145,7 @@ def _parse(text: str) -> _File | None:
 
 
 def _top_level(body: list[ast.stmt]) -> Iterator[ast.stmt]:
-    """Give the statements that bind names of the module, those under ``if`` and ``try`` included."""
+    """Yield the module-level statements, including those under ``if``, ``try`` and ``with``."""
     for statement in body:
         yield statement
         if isinstance(statement, ast.If | ast.Try | ast.With):
@@ -155,7 +155,7 @@ def _top_level(body: list[ast.stmt]) -> Iterator[ast.stmt]:
                 yield from _top_level(handler.body)
 
 
-def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> FunctionSource:
+def _extract_source(code: CodeType, module_globals: dict[str, Any]) -> FunctionSource:
     file = _read(code.co_filename, module_globals)
     if file is None:
         file = next((one for one in _magic_cells(module_globals) if _holds(one, code)), None)
@@ -169,7 +169,7 @@ def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> FunctionS
     text, line = _text(code, node, file)
     sent: CodeType | None = find_code(_compile(text, ANNOTATIONS_AS_TEXT), code.co_name)
     assert sent is not None, "the text of a function holds the function"
-    # pytest writes assertions anew when it loads a module, which then holds this name.
+    # pytest rewrites assertions on import and leaves this name in the module.
     rewritten = "@pytest_ar" in module_globals and any(isinstance(one, ast.Assert) for one in ast.walk(node))
     if not rewritten:
         if not _holds(file, code):
@@ -178,12 +178,12 @@ def _function_piece(code: CodeType, module_globals: dict[str, Any]) -> FunctionS
                 "load the module again",
             )
         if not set(sent.co_names) <= set(code.co_names):
-            raise SourceMissing("its source means something else where it stands alone", "move it out")
+            raise SourceMissing("its source depends on the enclosing scope", "define it at top level")
     return FunctionSource(text, line, code.co_name, uses_of(node, sent))
 
 
 def _magic_cells(module_globals: dict[str, Any]) -> Iterator[_File]:
-    """Give what IPython's ``%%time`` and its like have compiled: its source stands only in the history."""
+    """Yield the bodies of IPython magics such as ``%%time``, which `linecache` does not have."""
     history = module_globals.get("In")
     if "get_ipython" not in module_globals or not isinstance(history, list):
         return
@@ -205,14 +205,14 @@ def _magic_cells(module_globals: dict[str, Any]) -> Iterator[_File]:
 
 
 def _holds(file: _File, code: CodeType) -> bool:
-    """Whether a file holds the source of `code`."""
+    """Whether a file contains the source of `code`."""
     return any(_same(code, one) for one in _codes(file, code))
 
 
 def _codes(file: _File, code: CodeType) -> list[CodeType]:
-    """Return the codes that the file as it is now holds where `code` was."""
+    """Compile the file's current text and return the code objects with the line and name of `code`."""
     if not file.codes:
-        # Cells of a notebook may wait at top level; in functions the flag changes nothing.
+        # Notebook cells may use top-level `await`. The flag does not affect functions.
         flags = code.co_flags & ANNOTATIONS_AS_TEXT | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
         waiting = [_compile(file.text, flags)]
         while waiting:
@@ -224,7 +224,7 @@ def _codes(file: _File, code: CodeType) -> list[CodeType]:
 
 def _find(code: CodeType, file: _File) -> Def | ast.Lambda:
     changed = SourceMissing(
-        f"line {code.co_firstlineno} of its file does not hold it: the file was changed after it was loaded",
+        f"line {code.co_firstlineno} does not define it: the file was changed after it was loaded",
         "load the module again",
     )
     if code.co_name != "<lambda>":
@@ -249,7 +249,7 @@ def _find(code: CodeType, file: _File) -> Def | ast.Lambda:
 
 
 def _without_defaults(node: Def | ast.Lambda, file: _File, start: int, end: int) -> str:
-    """Return the source of `node` with ``None`` for every default; lines stay where they are."""
+    """Return the source of `node` with every default replaced by ``None``, preserving line numbers."""
     pieces: list[bytes] = []
     place = start
     defaults = [*node.args.defaults, *(default for default in node.args.kw_defaults if default is not None)]
@@ -263,9 +263,9 @@ def _without_defaults(node: Def | ast.Lambda, file: _File, start: int, end: int)
 
 
 def _text(code: CodeType, node: Def | ast.Lambda, file: _File) -> tuple[str, int]:
-    """Return source that compiles by itself, and the line at which it begins.
+    """Return source that compiles on its own, and its first line number.
 
-    Variables of enclosing functions come from a function around it, and private names from a class.
+    A wrapper function provides the closure variables, and a wrapper class the name mangling.
     """
     is_lambda = isinstance(node, ast.Lambda)
     start = file.offset(node.lineno, node.col_offset if is_lambda else 0)
@@ -302,7 +302,7 @@ def _text(code: CodeType, node: Def | ast.Lambda, file: _File) -> tuple[str, int
 
 
 def _spare_lines(file: _File, line: int, count: int) -> list[int]:
-    """Return lines above one that hold no code, nearest first: tracebacks show what stands in the others."""
+    """Return `count` lines above `line`, nearest first, that tracebacks never show and wrappers can use."""
     spare: list[int] = []
     for above in range(line - 1, max(line - 1000, 0), -1):
         if len(spare) < count:
@@ -317,12 +317,12 @@ def _compile(text: str, flags: int) -> Any:
         return compile(text, "<piece>", "exec", flags=flags, dont_inherit=True)
     except (SyntaxError, ValueError) as error:
         raise SourceMissing(
-            f"its source does not stand alone: {error}", "define it with def at top level"
+            f"its source does not compile on its own: {error}", "define it with def at top level"
         ) from None
 
 
 def _same(one: CodeType, other: CodeType) -> bool:
-    """Whether two codes do the same, wherever they lie."""
+    """Whether two code objects are equivalent, ignoring their locations."""
     if (one.co_code, one.co_names, one.co_varnames, one.co_freevars) != (
         other.co_code,
         other.co_names,
@@ -334,7 +334,7 @@ def _same(one: CodeType, other: CodeType) -> bool:
         if isinstance(mine, CodeType) and isinstance(its, CodeType):
             if not _same(mine, its):
                 return False
-        # Text tells 0.0 from -0.0, and equality sees through the changing order of a frozenset.
+        # `repr` distinguishes 0.0 from -0.0. Frozensets are compared by equality, because their order varies.
         elif type(mine) is not type(its) or (repr(mine) != repr(its) and not isinstance(mine, frozenset)):
             return False
     return True

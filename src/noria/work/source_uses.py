@@ -1,4 +1,4 @@
-"""What a piece of source uses: global names, attributes of modules, imports, and how it looks at objects."""
+"""Analyse a function's source for the globals, module attributes, imports and introspection that it uses."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from typing import Final
 GLOBAL_OPERATIONS: Final = frozenset(
     {"LOAD_NAME", "LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_FROM_DICT_OR_GLOBALS"}
 )
-FORGIVING: Final = frozenset({"ImportError", "ModuleNotFoundError", "Exception", "BaseException"})
-LOOKS: Final = {
+IMPORT_HANDLERS: Final = frozenset({"ImportError", "ModuleNotFoundError", "Exception", "BaseException"})
+INTROSPECTION: Final = {
     **dict.fromkeys(("__annotations__", "get_annotations", "get_type_hints", "fields"), "signatures"),
     **dict.fromkeys(("signature", "getfullargspec", "__wrapped__", "unwrap"), "signatures"),
     **dict.fromkeys(("__doc__", "getdoc", "help"), "texts"),
     "__subclasses__": "subclasses",
 }
-"""What code finds out by a name. It is sent only where something asks for it."""
-BY_TEXT: Final = frozenset({"eval", "exec", "getattr", "globals"})
-"""Builtins with which code finds names that stand in its text constants."""
+"""The metadata that each name reads. Metadata is sent only if the code uses one of these names."""
+LOOKUP_BUILTINS: Final = frozenset({"eval", "exec", "getattr", "globals"})
+"""Builtins that look up names given as strings."""
 EXCEPTIONS: Final = frozenset(
     name for name, one in vars(builtins).items() if isinstance(one, type) and issubclass(one, BaseException)
 )
-OBJECTS: Final = frozenset(
+EXTENDED_BUILTINS: Final = frozenset(
     {"open", "BaseException", "ImportError", "ModuleNotFoundError", "AttributeError", "NameError"}
     | {name for name, one in vars(builtins).items() if isinstance(one, type) and issubclass(one, OSError)}
 )
-"""Builtins whose results or errors the runtime's own codec does not carry whole."""
+"""Builtins whose results or errors the runtime's codec cannot encode completely."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,50 +41,50 @@ class BodyImport:
     module: str
     level: int
     names: tuple[str, ...] | None
-    """Names taken by ``from``; none for a plain ``import``."""
+    """The names of a ``from`` import, or None for a plain ``import``."""
     bound: str
     """The name that a plain ``import`` binds."""
-    forgiven: bool
+    optional: bool
     """Whether a failure of the import is caught."""
 
 
 @dataclass(frozen=True, slots=True)
 class Uses:
-    """What a piece of source needs of its surroundings."""
+    """The dependencies found in a function's source."""
 
     names: tuple[str, ...]
     """Global names."""
     chains: dict[str, tuple[tuple[str, ...], ...]]
-    """Per name: the attribute chains that follow it."""
+    """The attribute chains that follow each name."""
     bare: frozenset[str]
     """Names that are used without an attribute."""
     imports: tuple[BodyImport, ...]
-    looks_at: frozenset[str]
-    """Those of `LOOKS` that it names: what it may find out about functions and classes."""
-    known: frozenset[str]
-    """All names, attributes too."""
-    keeps_objects: bool
-    """Whether it may return exceptions or raise errors of the system: see `OBJECTS`."""
+    introspection: frozenset[str]
+    """The metadata that the function may read: values of `INTROSPECTION`."""
+    all_names: frozenset[str]
+    """All names, including attribute names."""
+    needs_extended_results: bool
+    """Whether the function may return exceptions or raise OS errors: see `EXTENDED_BUILTINS`."""
 
 
 def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: CodeType) -> Uses:
-    """Read a function for what it uses; `code` is what its source compiles to."""
+    """Analyse a function, given its syntax tree and the code compiled from it."""
     chains: dict[str, set[tuple[str, ...]]] = {}
     bare, imports = set[str](), list[BodyImport]()
     for part in [node.body] if isinstance(node, ast.Lambda) else node.body:
-        _walk(part, chains, bare, imports, forgiven=False)
-    names, known = _names(code)
-    if not BY_TEXT.isdisjoint(names):
+        _walk(part, chains, bare, imports, optional=False)
+    names, all_names = _names(code)
+    if not LOOKUP_BUILTINS.isdisjoint(names):
         words = {word for text in _texts(code) for word in re.findall(r"\b[^\W\d]\w*", text)}
-        names, known = names | words, known | words
+        names, all_names = names | words, all_names | words
     return Uses(
         tuple(sorted(names)),
         {name: tuple(sorted(found)) for name, found in chains.items()},
         frozenset(bare),
         tuple(imports),
-        frozenset(LOOKS[name] for name in known if name in LOOKS),
-        frozenset(known),
-        not OBJECTS.isdisjoint(names) or _keeps_exceptions(node),
+        frozenset(INTROSPECTION[name] for name in all_names if name in INTROSPECTION),
+        frozenset(all_names),
+        not EXTENDED_BUILTINS.isdisjoint(names) or _keeps_exceptions(node),
     )
 
 
@@ -105,7 +105,7 @@ def _keeps_exceptions(node: ast.AST) -> bool:
 
 
 def _texts(code: CodeType) -> Iterator[str]:
-    """Give the text constants of a function and of all within it."""
+    """Yield the string constants of a function and its nested code."""
     for constant in code.co_consts:
         if isinstance(constant, str):
             yield constant
@@ -114,8 +114,8 @@ def _texts(code: CodeType) -> Iterator[str]:
 
 
 def _names(code: CodeType) -> tuple[set[str], set[str]]:
-    """Return the global names that a function and all within it use, and those together with attributes."""
-    names, stored, known = set[str](), set[str](), set(code.co_names)
+    """Return (global names, all names including attributes) of a function and its nested code."""
+    names, stored, all_names = set[str](), set[str](), set(code.co_names)
     for instruction in dis.get_instructions(code):
         if instruction.opname == "STORE_NAME":
             stored.add(instruction.argval)
@@ -125,8 +125,8 @@ def _names(code: CodeType) -> tuple[set[str], set[str]]:
         if isinstance(constant, CodeType):
             inner, more = _names(constant)
             names |= inner
-            known |= more
-    return names, known
+            all_names |= more
+    return names, all_names
 
 
 def _walk(
@@ -134,9 +134,9 @@ def _walk(
     chains: dict[str, set[tuple[str, ...]]],
     bare: set[str],
     imports: list[BodyImport],
-    forgiven: bool,
+    optional: bool,
 ) -> None:
-    """Collect attribute chains and import statements; annotations are never evaluated and left out."""
+    """Collect attribute chains and imports. Skip annotations, which the sandbox never evaluates."""
     if isinstance(node, ast.Attribute):
         attributes: list[str] = []
         inner: ast.expr = node
@@ -146,31 +146,33 @@ def _walk(
         if isinstance(inner, ast.Name):
             chains.setdefault(inner.id, set()).add(tuple(reversed(attributes)))
         else:
-            _walk(inner, chains, bare, imports, forgiven)
+            _walk(inner, chains, bare, imports, optional)
         return
     if isinstance(node, ast.Name):
         bare.add(node.id)
     elif isinstance(node, ast.Import):
         for alias in node.names:
             bound = alias.asname or alias.name.partition(".")[0]
-            imports.append(BodyImport(alias.name, 0, None, bound, forgiven))
+            imports.append(BodyImport(alias.name, 0, None, bound, optional))
     elif isinstance(node, ast.ImportFrom):
         names = tuple(alias.name for alias in node.names)
-        imports.append(BodyImport(node.module or "", node.level, names, "", forgiven))
+        imports.append(BodyImport(node.module or "", node.level, names, "", optional))
     elif isinstance(node, ast.Try):
-        caught = any(_forgives(handler.type) for handler in node.handlers)
+        caught = any(_catches_import_error(handler.type) for handler in node.handlers)
         for statement in node.body:
-            _walk(statement, chains, bare, imports, forgiven or caught)
+            _walk(statement, chains, bare, imports, optional or caught)
         for other in (*node.handlers, *node.orelse, *node.finalbody):
-            _walk(other, chains, bare, imports, forgiven)
+            _walk(other, chains, bare, imports, optional)
         return
     for name, value in ast.iter_fields(node):
         if name in ("annotation", "returns"):
             continue
         for child in value if isinstance(value, list) else (value,):
             if isinstance(child, ast.AST):
-                _walk(child, chains, bare, imports, forgiven)
+                _walk(child, chains, bare, imports, optional)
 
 
-def _forgives(kind: ast.expr | None) -> bool:
-    return kind is None or any(isinstance(node, ast.Name) and node.id in FORGIVING for node in ast.walk(kind))
+def _catches_import_error(kind: ast.expr | None) -> bool:
+    return kind is None or any(
+        isinstance(node, ast.Name) and node.id in IMPORT_HANDLERS for node in ast.walk(kind)
+    )

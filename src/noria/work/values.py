@@ -1,6 +1,6 @@
-"""The codec of arguments, captured data and results, as the host uses it.
+"""The host's interface to the codec for arguments, captured data and results.
 
-The code itself lies in `noria.work.guest`, because the same text runs inside the Python runtime.
+The codec is in `noria.work.guest`, because the same code runs inside the Python runtime.
 """
 
 from __future__ import annotations
@@ -28,18 +28,7 @@ __all__ = [
 
 
 def named(*classes: type) -> dict[str, type]:
-    """Return the table of classes that `encode` and `decode` take.
-
-    Parameters
-    ----------
-    classes
-        Dataclasses, enumerations and named tuples.
-
-    Returns
-    -------
-    dict
-        Each class under its module and qualified name.
-    """
+    """Index dataclasses, enumerations and named tuples by ``module:qualname``, for `encode` and `decode`."""
     return {f"{kind.__module__}:{kind.__qualname__}": kind for kind in classes}
 
 
@@ -57,20 +46,16 @@ def encode(
         ``OrderedDict``, ``defaultdict``, ``deque``; instances of dataclasses and named tuples and members of
         enumerations in `classes`.
     classes
-        What `named` returns; none by default.
+        The permitted classes, from `named`. The default is none.
     path
-        What the value is called in errors.
+        The value's name in error messages.
     limit
-        Longest encoding, in bytes.
-
-    Returns
-    -------
-    bytes
+        Maximum size of the encoding, in bytes.
 
     Raises
     ------
     UnencodableValue
-        For anything else, cycles, and what exceeds the limits of this module; the message says where.
+        If the value has another type, contains a cycle or exceeds a limit. The message gives the path.
 
     Examples
     --------
@@ -86,31 +71,27 @@ def encode(
             return names[kind]
         except KeyError:
             raise UnencodableValue(
-                f"the class {kind.__qualname__} is not among those that travel", "add it to `classes`"
+                f"the class {kind.__qualname__} is not a permitted class", "add it to `classes`"
             ) from None
 
     return _encode(value, path=path, class_name=class_name, limit=limit)
 
 
 def decode(data: bytes, *, classes: dict[str, type] | None = None, limit: int = MAX_BYTES) -> Any:
-    """Decode the one value that `data` encodes.
+    """Decode one value.
 
     Parameters
     ----------
     data
-        Anything, from anybody.
+        The untrusted encoded value.
     classes
-        The only classes of which instances are made; their ``__init__`` is not run.
+        The only classes that the decoder instantiates. Their ``__init__`` does not run.
     limit
-        Longest input, in bytes.
-
-    Returns
-    -------
-    object
+        Maximum size of `data`, in bytes.
 
     Raises
     ------
     MalformedValue
-        If `data` is not exactly what `encode` returns for some value.
+        If `data` is not the canonical encoding of a value.
     """
     return _decode(data, class_of=(classes or {}).get, limit=limit)

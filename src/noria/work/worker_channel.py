@@ -1,7 +1,6 @@
-"""Messages between a pool and its worker processes: length-prefixed, bounded, never pickled.
+"""Messages between a pool and its worker processes: length-prefixed, bounded and never pickled.
 
-Both sides import this file, the worker at every start: it needs nothing but a few modules of the standard
-library.
+Every worker imports this module at start-up, so it uses only a few standard library modules.
 """
 
 from __future__ import annotations
@@ -20,26 +19,26 @@ PROGRESS: Final = 2
 RUNNING: Final = 3
 """Worker: the program is loaded and the unit runs."""
 DONE: Final = 4
-"""Worker: the unit ended. ``status``, ``number`` is its fuel, ``seconds`` it ran; parts: output, log."""
+"""Worker: the unit ended with ``status`` after ``seconds``; ``number`` is its fuel. Parts: output, log."""
 FRESH: Final = 5
-"""Worker: the program is compiled, which took much memory: go on in a fresh process."""
+"""Worker: compilation used a lot of memory, so the unit should run in a fresh process."""
 REFUSED: Final = 6
 """Worker: the program cannot run. Parts: kind, message."""
 MISSING: Final = 7
-"""Worker: the module is not where it should be. Parts: nothing, message."""
+"""Worker: the module's file is missing or wrong. Parts: empty, message."""
 CACHE: Final = 8
-"""Worker: the cache of compiled code cannot be used. Parts: nothing, message."""
+"""Worker: the cache of compiled code cannot be used. Parts: empty, message."""
 FAILED: Final = 9
-"""Worker: this process cannot run the unit. Parts: nothing, message."""
+"""Worker: this process cannot run the unit. Parts: empty, message."""
 
 PART_BYTES_MAX: Final = 256 << 20
-"""Longest part of a message: the input of a unit, for instance."""
+"""Maximum size of one part of a message, such as a unit's input."""
 
 HEADER: Final = struct.Struct(">BBQQdIII")
 """kind, status, number, other, seconds, lengths of the three parts."""
 
 PIECE_BYTES: Final = 1 << 20
-"""Most bytes written at once, so that the deadline is looked at between."""
+"""Maximum bytes per read or write, so that the deadline can be checked in between."""
 
 
 class Frame(NamedTuple):
@@ -56,28 +55,22 @@ class Frame(NamedTuple):
 
 
 class ChannelClosed(Exception):
-    """The other side is gone."""
+    """The other process closed the channel or exited."""
 
 
 class MalformedFrame(Exception):
-    """The other side sent what is no message."""
+    """The other process sent an invalid message."""
 
 
 class Channel:
-    """One end of a connected pair of sockets.
-
-    Parameters
-    ----------
-    descriptor
-        The socket; from now on the channel's.
-    """
+    """One end of a socket pair. The channel takes ownership of `descriptor`."""
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
         os.set_blocking(descriptor, False)
 
     def close(self) -> None:
-        """Close this end; the other side finds itself alone."""
+        """Close this end. The other end then gets `ChannelClosed`."""
         if self.descriptor >= 0:
             os.close(self.descriptor)
             self.descriptor = -1
@@ -85,23 +78,16 @@ class Channel:
     def send(self, frame: Frame, deadline: float | None = None) -> None:
         """Send one message.
 
-        Parameters
-        ----------
-        frame
-            The message.
-        deadline
-            When to give up, on the monotonic clock in seconds; never if left out.
-
         Raises
         ------
         ChannelClosed
-            If the other side is gone.
+            If the other end is closed.
         TimeoutError
-            If it did not take the message by the deadline.
+            If the optional `deadline`, in `time.monotonic` seconds, passes first.
         """
         parts = (frame.first, frame.second, frame.third)
         header = HEADER.pack(*frame[:5], *(len(part) for part in parts))
-        # What is short goes out at once, header and all; what is long is not copied.
+        # Send a short message in one write. Send long parts separately to avoid copying them.
         small = b"".join((header, *(part for part in parts if len(part) < PIECE_BYTES)))
         if all(len(part) < PIECE_BYTES for part in parts):
             self._write(small, deadline)
@@ -112,23 +98,14 @@ class Channel:
     def receive(self, deadline: float | None = None) -> Frame:
         """Wait for one message.
 
-        Parameters
-        ----------
-        deadline
-            When to give up, on the monotonic clock in seconds; never if left out.
-
-        Returns
-        -------
-        Frame
-
         Raises
         ------
         ChannelClosed
-            If the other side is gone.
+            If the other end is closed.
         TimeoutError
-            If there is no message by the deadline.
+            If the optional `deadline`, in `time.monotonic` seconds, passes first.
         MalformedFrame
-            If its lengths are beyond the bounds.
+            If a part exceeds `PART_BYTES_MAX`.
         """
         kind, status, number, other, seconds, *lengths = HEADER.unpack(self._read(HEADER.size, deadline))
         if max(lengths) > PART_BYTES_MAX:

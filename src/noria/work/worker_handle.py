@@ -1,4 +1,4 @@
-"""The pool's side of one worker process: start it, give it units, end it."""
+"""The pool's handle on one worker process: start it, send it units and stop it."""
 
 from __future__ import annotations
 
@@ -27,31 +27,26 @@ START: Final = (
 )
 STAGES: Final = ("instrumenting", "compiling", "waiting", "loading")
 CLOSE_SECONDS: Final = 2.0
-"""How long a worker may take to end by itself."""
+"""How long to wait for a worker to exit."""
 COMPILER_BYTES: Final = 192 << 20
-"""A process that needed more while it compiled gives way to a fresh one, so that the memory is given back."""
-COMPLAINT_BYTES: Final = 2000
-"""How much of a dead worker's last words is looked at."""
+"""A worker whose peak memory exceeds this after compiling is replaced, to release the memory."""
+STDERR_TAIL_BYTES: Final = 2000
+"""The number of bytes read from the end of a dead worker's standard error."""
 
 
 class ProgramMissing(ValueError):
-    """A module is not, or no longer, where its `ProgramSource` says; the message says what to do."""
+    """The file of a `ProgramSource` is missing or contains a different module."""
 
 
 class WorkerLost(Exception):
-    """A worker died, hung or gave up: nothing is known about the unit that it had."""
+    """A worker died, hung or failed, so its unit's outcome is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProgramSource:
-    """A program and where its module lies, should it have to be compiled.
+    """A program's id and the path of its module as delivered.
 
-    Parameters
-    ----------
-    id
-        Name of the program.
-    path
-        The module as delivered. It is read only if no process of this machine has compiled it yet.
+    Workers read the file only if the cache has no compiled code for the program.
     """
 
     id: ProgramId
@@ -60,20 +55,20 @@ class ProgramSource:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a unit ended (protocol 2).
+    """The result of running a unit (protocol 2). Status, output and fuel are identical on all machines.
 
     Parameters
     ----------
     status
-        The same on every machine, like output and fuel.
+        How the unit ended.
     output
-        What it wrote to stdout; of a failed unit the log.
+        The unit's standard output, or its log if it failed.
     log
-        What it wrote to stderr, cut at 64 KiB.
+        Its standard error, truncated at 64 KiB.
     fuel
-        Fuel burned.
+        The fuel that it burned.
     seconds
-        How long it ran here.
+        Its running time on this machine.
     """
 
     status: Status
@@ -85,15 +80,15 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Loading:
-    """How far the loading of a program is.
+    """The progress of loading a program.
 
     Parameters
     ----------
     stage
-        ``"instrumenting"``, ``"compiling"``, ``"waiting"`` (for another process that compiles it) or
+        ``"instrumenting"``, ``"compiling"``, ``"waiting"`` (for another process to compile it) or
         ``"loading"``.
     functions_done, functions
-        Compiled, and of how many; 0 while that is not known.
+        The compiled and total numbers of functions, or 0 while unknown.
     """
 
     stage: str
@@ -103,20 +98,20 @@ class Loading:
 
 @dataclass(frozen=True, slots=True)
 class WorkerSettings:
-    """What all workers of a pool have in common.
+    """The settings common to a pool's workers.
 
     Parameters
     ----------
     cache
-        Folder of compiled code.
+        The folder of compiled code.
     engine
-        As for `noria._core.Sandbox`.
+        An engine name of `noria._core.Sandbox`.
     memory_bytes
-        Most private memory of a worker while a unit runs.
+        The limit on a worker's private memory while a unit runs.
     unit_seconds
-        Longest time for a unit, on the clock.
+        The wall-clock timeout for a unit.
     load_seconds
-        Longest time for starting and for compiling a program.
+        The timeout for starting a worker and compiling a program.
     """
 
     cache: Path
@@ -127,12 +122,7 @@ class WorkerSettings:
 
 
 class WorkerProcess:
-    """A running worker. One thread uses it; any other may `kill` it.
-
-    Parameters
-    ----------
-    settings
-        The pool's.
+    """A running worker. Only one thread may use it, but any thread may `kill` it.
 
     Raises
     ------
@@ -148,8 +138,8 @@ class WorkerProcess:
                 ours, theirs = socket.socketpair()
                 undo.enter_context(theirs)
                 undo.callback(ours.close)
-                self._words = undo.enter_context(tempfile.TemporaryFile())
-                self._process = _start(settings, theirs.fileno(), self._words)
+                self._stderr = undo.enter_context(tempfile.TemporaryFile())
+                self._process = _start(settings, theirs.fileno(), self._stderr)
             except OSError as error:
                 raise WorkerLost(f"a worker cannot be started: {error}") from None
             undo.pop_all()
@@ -158,7 +148,7 @@ class WorkerProcess:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The worker's process id."""
         return self._process.pid
 
     def is_alive(self) -> bool:
@@ -166,17 +156,14 @@ class WorkerProcess:
         return self._process.poll() is None
 
     def kill(self) -> None:
-        """End it at once, whatever it does. Whoever waits in `run` gets `WorkerLost`."""
+        """Kill the process. A pending `run` raises `WorkerLost`."""
         with suppress(OSError):
             self._process.kill()
 
     def close(self, *, gently: bool = False) -> None:
-        """End it, and wait until it is gone.
+        """Stop the process and wait for it to exit.
 
-        Parameters
-        ----------
-        gently
-            Let it end by itself, which it does at once if it has no unit.
+        With `gently`, first let it exit on its own, which an idle worker does immediately.
         """
         self._channel.close()
         if not gently:
@@ -186,9 +173,9 @@ class WorkerProcess:
                 self._process.wait(CLOSE_SECONDS)
                 break
             except subprocess.TimeoutExpired:
-                # Killed and still there: the system holds it. Nobody can do more, and nobody needs to wait.
+                # A process that survives this is stuck in the kernel, and waiting longer would not help.
                 self.kill()
-        self._words.close()
+        self._stderr.close()
 
     def run(
         self,
@@ -199,32 +186,23 @@ class WorkerProcess:
         may_be_replaced: bool,
         loading: Callable[[Loading | None], None],
     ) -> Outcome | None:
-        """Run a unit.
+        """Run a unit and return its outcome, or None if the worker asks for a fresh process.
 
         Parameters
         ----------
-        program
-            What to run.
-        input
-            Its input.
-        fuel_limit
-            Most fuel it may burn.
+        program, input, fuel_limit
+            The unit to run.
         may_be_replaced
-            Whether the worker may ask for a fresh process, after a compilation that took much memory.
+            Whether the worker may ask for a fresh process after a memory-intensive compilation.
         loading
-            Told how far the loading of the program is, and nothing when that is over.
-
-        Returns
-        -------
-        Outcome or None
-            None if the worker asks for a fresh process.
+            Receives the loading progress, and None when loading ends.
 
         Raises
         ------
         WorkerLost
-            If the worker died, hung or could not run it.
+            If the worker died, hung or could not run the unit.
         InvalidProgram, ProgramMissing, CacheFailure
-            If the program cannot be run on this machine.
+            If this machine cannot run the program.
         """
         is_loaded = program.id in self._loaded
         limit = self.settings.unit_seconds if is_loaded else self.settings.load_seconds
@@ -251,14 +229,14 @@ class WorkerProcess:
             what = "the unit ran" if is_loaded else "starting and compiling took"
             raise WorkerLost(f"{what} longer than {limit:g} seconds") from None
         except ChannelClosed:
-            raise WorkerLost(self._last_words()) from None
+            raise WorkerLost(self._exit_reason()) from None
         except MalformedFrame as error:
             raise WorkerLost(f"a worker sent {error}") from None
         finally:
             loading(None)
 
-    def _last_words(self) -> str:
-        """Say how the process ended."""
+    def _exit_reason(self) -> str:
+        """Describe how the process exited."""
         try:
             code = self._process.wait(CLOSE_SECONDS)
         except subprocess.TimeoutExpired:
@@ -268,42 +246,42 @@ class WorkerProcess:
                 name = signal.Signals(-code).name
                 hint = " (perhaps memory ran out)" if name == "SIGKILL" else ""
                 return f"a worker was killed by {name}{hint}"
-        size = self._words.seek(0, os.SEEK_END)
-        self._words.seek(max(0, size - COMPLAINT_BYTES))
-        lines = self._words.read().decode(errors="replace").strip().splitlines()
-        said = lines[-1] if lines else ""
-        said = "".join(c if c.isprintable() else "?" for c in said)[:300]
-        return f"a worker ended with exit code {code}" + (f": {said}" if said else "")
+        size = self._stderr.seek(0, os.SEEK_END)
+        self._stderr.seek(max(0, size - STDERR_TAIL_BYTES))
+        lines = self._stderr.read().decode(errors="replace").strip().splitlines()
+        last_line = lines[-1] if lines else ""
+        last_line = "".join(c if c.isprintable() else "?" for c in last_line)[:300]
+        return f"a worker ended with exit code {code}" + (f": {last_line}" if last_line else "")
 
 
-def _start(settings: WorkerSettings, descriptor: int, words: IO[bytes]) -> subprocess.Popen[bytes]:
-    """Start the process of a worker."""
+def _start(settings: WorkerSettings, descriptor: int, stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+    """Start a worker process."""
     root = Path(noria.__file__).resolve().parent.parent
     arguments = (
         *(root, descriptor, os.getpid(), settings.cache, settings.engine),
         *(settings.memory_bytes, COMPILER_BYTES),
     )
     return subprocess.Popen(
-        # Isolated, without site packages: what hangs there must not run here, and it starts faster.
+        # Isolated mode without site packages starts faster and skips the user's start-up hooks.
         [sys.executable, "-I", "-S", "-c", START, *map(str, arguments)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
-        stderr=words,
+        stderr=stderr,
         pass_fds=(descriptor,),
         cwd="/",
-        # A session of its own: Ctrl-C and hanging up in the terminal are the pool's to handle.
+        # Use a new session, so that only the pool receives Ctrl-C and hang-up signals.
         start_new_session=True,
     )
 
 
 def _outcome(answer: Frame) -> Outcome | None:
-    """Return the outcome that a worker tells, or raise what it tells."""
+    """Convert a worker's reply to an outcome, or raise the error that it reports."""
     message = answer.second.decode(errors="replace")
     if answer.kind == messages.DONE:
         try:
             status = status_of(answer.status)
         except InvalidReceipt as error:
-            raise WorkerLost(f"a worker's answer is none: {error}") from None
+            raise WorkerLost(f"a worker sent an invalid reply: {error}") from None
         return Outcome(status, answer.first, answer.second, answer.number, answer.seconds)
     if answer.kind == messages.FRESH:
         return None

@@ -1,7 +1,7 @@
-"""One worker of a pool: a process that runs one unit after another, each in a fresh instance.
+"""The worker process, which runs one unit at a time, each in a fresh instance.
 
-`noria.work.worker_handle` starts it as a program of its own, and it ends when the pool is gone, however that
-ended. What it imports costs time at every start.
+`noria.work.worker_handle` starts it. It exits when its pool does, even if the pool was killed. Keep imports
+few, because each one slows every start.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ from noria.work import worker_channel as messages
 from noria.work.worker_channel import Channel, ChannelClosed, Frame
 
 PROGRAMS_KEPT: Final = 16
-"""Programs that stay loaded; the least recently used goes first."""
+"""The number of loaded programs to keep. The least recently used is evicted first."""
 REFUSAL_SECONDS: Final = 30.0
-"""How long a program that could not be compiled is not tried again: the disk may have room by then."""
+"""How long a compilation failure is cached. The cause, such as a full disk, may be temporary."""
 REFUSALS_KEPT: Final = 1000
 PROGRESS_SECONDS: Final = 0.1
 PARENT_CHECK_SECONDS: Final = 1.0
 OUT_OF_MEMORY_SCORE: Final = b"500"
-"""Where memory runs out, the system should end a worker rather than the program that uses the pool."""
+"""Makes the OOM killer choose a worker before the program that owns the pool."""
 
 
 class _Missing(Exception):
-    """The module is not where it should be."""
+    """The module's file is missing or wrong."""
 
 
 def main() -> None:
-    """Serve a pool, whose `WorkerProcess` gives the arguments."""
+    """Serve a pool. `WorkerProcess` supplies the command-line arguments."""
     descriptor, pool, cache, engine, memory_bytes, compiler_bytes = sys.argv[1:]
-    # Ctrl-C in the terminal is the pool's business.
+    # The pool handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with_pool, args=(int(descriptor), int(pool)), daemon=True).start()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -51,10 +51,10 @@ def main() -> None:
 
 
 def _end_with_pool(descriptor: int, pool: int) -> None:
-    """End this process, whatever it does, as soon as its pool is gone.
+    """Exit this process as soon as its pool is gone.
 
-    The socket tells it at once. Another process that the pool forked may hold the socket open, but then this
-    one has another parent all of a sudden.
+    The socket normally closes immediately. A forked child of the pool may keep it open, so also watch for a
+    change of parent.
     """
     poll = select.poll()
     poll.register(descriptor, getattr(select, "POLLRDHUP", select.POLLHUP))
@@ -64,7 +64,7 @@ def _end_with_pool(descriptor: int, pool: int) -> None:
 
 
 class _Worker:
-    """What a worker holds: its engine and the programs that are ready to run."""
+    """A worker's engine and loaded programs."""
 
     def __init__(
         self, channel: Channel, cache: str, engine: str, memory_bytes: int, compiler_bytes: int
@@ -81,7 +81,7 @@ class _Worker:
 
     def serve(self) -> None:
         """Answer one request after another."""
-        # The engine starts before there is a unit; if it cannot, the first unit's answer says so.
+        # Start the engine early. If that fails, the reply to the first unit reports the error.
         _attempt(self.start)
         while True:
             request = self.channel.receive()
@@ -113,7 +113,7 @@ class _Worker:
         return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
 
     def load(self, program_id: bytes, path: str) -> tuple[_core.Program, bool]:
-        """Return a program, and whether it was compiled for that."""
+        """Return a program, and whether it had to be compiled."""
         assert self.sandbox is not None
         program = self.sandbox.load_cached(program_id)
         if program is not None:
@@ -133,19 +133,19 @@ class _Worker:
         try:
             return self.compile(module), True
         except (_core.InvalidProgram, _core.CacheFailure) as error:
-            # A thousand units that wait for the same program must not all find out for themselves.
+            # Cache the failure, so that queued units of the same program do not each repeat it.
             if len(self.refusals) >= REFUSALS_KEPT:
                 self.refusals.clear()
             self.refusals[program_id] = (time.monotonic(), error.with_traceback(None))
             raise
 
     def compile(self, module: bytes) -> _core.Program:
-        """Compile a program, or wait while another process does, and tell how far it is."""
+        """Compile a program, or wait for another process to do so, and report progress."""
         assert self.sandbox is not None
         stop = threading.Event()
         reporter = threading.Thread(target=self.report, args=(stop,))
         reporter.start()
-        # A compiler needs more than a unit.
+        # The compiler may need more memory than a unit.
         _limit_memory(None)
         try:
             return self.sandbox.load(module)
@@ -155,7 +155,7 @@ class _Worker:
             reporter.join()
 
     def report(self, stop: threading.Event) -> None:
-        """Tell how far the compiler is, until it is done."""
+        """Send progress messages until `stop` is set."""
         assert self.sandbox is not None
         with suppress(ChannelClosed):
             while not stop.wait(PROGRESS_SECONDS):
@@ -164,33 +164,33 @@ class _Worker:
 
 
 def _attempt(task: Callable[[], Frame]) -> Frame:
-    """Do something and return its answer, or what went wrong."""
+    """Run a task and return its reply, or an error frame."""
     try:
         return task()
     except _core.InvalidProgram as error:
         kind, message = error.args
-        return _complaint(messages.REFUSED, message, kind)
+        return _error_frame(messages.REFUSED, message, kind)
     except _core.CacheFailure as error:
-        return _complaint(messages.CACHE, str(error))
+        return _error_frame(messages.CACHE, str(error))
     except _Missing as error:
-        return _complaint(messages.MISSING, str(error))
+        return _error_frame(messages.MISSING, str(error))
     except ChannelClosed:
         raise
     except MemoryError:
-        return _complaint(messages.FAILED, "no memory for the unit; run fewer units at once, then retry")
+        return _error_frame(messages.FAILED, "no memory for the unit; run fewer units at once, then retry")
     except BaseException as error:
-        # Among them a panic of the engine: this process is not to be trusted with another unit.
-        return _complaint(messages.FAILED, f"{type(error).__name__}: {error}")
+        # This includes engine panics, after which the process must not run another unit.
+        return _error_frame(messages.FAILED, f"{type(error).__name__}: {error}")
 
 
-def _complaint(kind: int, message: str, name: str = "") -> Frame:
+def _error_frame(kind: int, message: str, name: str = "") -> Frame:
     return Frame(kind, first=name.encode(), second=message.encode(errors="replace"))
 
 
 def _limit_memory(most: int | None) -> None:
     """Limit private writable memory.
 
-    Not the address space: an engine reserves much of that and uses little.
+    An address space limit would not work, because engines reserve far more than they use.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
     soft = hard if most is None else most
@@ -200,9 +200,9 @@ def _limit_memory(most: int | None) -> None:
 
 
 def _peak_memory_bytes() -> int:
-    """Return the most memory that this process has had.
+    """Return this process's peak resident memory.
 
-    Not `ru_maxrss`: that outlives `exec`, and so would count the peak of the process that started this one.
+    `ru_maxrss` survives `exec`, so it would include the parent's peak.
     """
     with suppress(OSError, ValueError), open("/proc/self/status", "rb") as file:  # noqa: PTH123
         for line in file:

@@ -1,4 +1,4 @@
-"""A unit on its way through a pool: the future that its owner holds."""
+"""The future of a unit that was submitted to a pool."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class UnitRecord:
-    """What remains of a unit that ran, beside what its owner made of the output.
+    """The metadata of a finished unit.
 
     Parameters
     ----------
     unit_id
-        Program, input and fuel limit together.
+        The hash of the program, input and fuel limit.
     output_id
-        Name of the output.
+        The blob id of the output.
     status
-        How it ended.
+        How the unit ended.
     fuel
-        Fuel burned.
+        The fuel that it burned.
     seconds
-        How long it ran here.
+        Its running time on this machine.
     log
-        What it wrote to stderr, cut at 64 KiB.
+        Its standard error, truncated at 64 KiB.
     """
 
     unit_id: UnitId
@@ -46,26 +46,26 @@ class UnitOwner(Protocol):
     """The part of a pool that a unit needs."""
 
     def forget(self, unit: UnitFuture[T]) -> None:
-        """Take a cancelled unit out of the queue."""
+        """Remove a cancelled unit from the queue."""
 
     def stop(self, unit: UnitFuture[T]) -> bool:
-        """End the worker that runs the unit."""
+        """Kill the worker that runs the unit."""
 
 
 class UnitFuture(Future[T], Generic[T]):
-    """Future of one unit, made by `WorkerPool.submit` and by what is built on it.
+    """The future of one unit, created by `WorkerPool.submit` or by an executor.
 
     Parameters
     ----------
     program, input, fuel_limit
-        The unit.
+        The unit to run.
     conclude
-        Makes the future's result of the outcome, or raises its exception. Called in a thread of the pool.
+        Converts the outcome to the future's result, or raises its exception. It runs in a pool thread.
 
     Attributes
     ----------
     record
-        What is known of the unit once it has run; None before, and if it never did.
+        The unit's metadata, or None unless the unit has finished running.
     """
 
     def __init__(
@@ -77,49 +77,43 @@ class UnitFuture(Future[T], Generic[T]):
         self.fuel_limit = fuel_limit
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
-        # Below, what the pool notes while it holds its lock.
-        self.crew: UnitOwner | None = None
+        # The pool's lock guards the following fields.
+        self.pool: UnitOwner | None = None
         self.is_queued = False
         self.is_stopping = False
-        self.is_settled = False
+        self.is_finished = False
         self.process: WorkerProcess | None = None
 
     def cancel(self) -> bool:
-        """Cancel the unit if it has not begun, as the standard library does.
+        """Cancel the unit if it has not started, and return whether it is cancelled.
 
-        Returns
-        -------
-        bool
-            Whether it is cancelled. False if it runs, which only `stop` ends, or has ended.
+        Use `stop` for a running unit.
         """
         cancelled = super().cancel()
-        if cancelled and self.crew is not None:
-            self.crew.forget(self)
+        if cancelled and self.pool is not None:
+            self.pool.forget(self)
         return cancelled
 
     def stop(self) -> bool:
-        """Cancel the unit even if it runs: the process that runs it is ended, and another takes its place.
+        """Cancel the unit even if it is running, by killing and replacing its worker.
 
-        Returns
-        -------
-        bool
-            Whether it is, or is about to be, cancelled. False if it has ended.
+        Return True if the unit is or will be cancelled, and False if it has already finished.
         """
-        return self.cancel() or (self.crew is not None and self.crew.stop(self))
+        return self.cancel() or (self.pool is not None and self.pool.stop(self))
 
     def cancelled(self) -> bool:
         """Whether the unit was cancelled before it ran, or stopped while it did."""
         return super().cancelled() or (self.is_stopping and self.done())
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Return the exception, as the standard library does; that of a stopped unit is raised."""
+        """Return the unit's exception, or raise `CancelledError` if it was cancelled or stopped."""
         error = super().exception(timeout)
         if isinstance(error, CancelledError) and self.is_stopping:
             raise error
         return error
 
     def settle(self, outcome: Outcome) -> None:
-        """Make the result; for the pool alone."""
+        """Complete the future from an outcome. Only the pool calls this."""
         conclude, self.conclude = self.conclude, None
         assert conclude is not None
         self.record = UnitRecord(
@@ -134,12 +128,12 @@ class UnitFuture(Future[T], Generic[T]):
         try:
             result = conclude(outcome)
         except Exception as error:
-            # The pool's own frames would tell nobody anything.
+            # The pool's frames are of no use to the caller.
             self.set_exception(error.with_traceback(None))
         else:
             self.set_result(result)
 
     def fail(self, error: BaseException) -> None:
-        """End without an outcome; for the pool alone."""
+        """Complete the future with an error. Only the pool calls this."""
         self.input, self.conclude = b"", None
         self.set_exception(error)

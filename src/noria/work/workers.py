@@ -1,4 +1,4 @@
-"""A pool of processes that run units, so that whatever a unit does costs at most one process.
+"""A pool of processes that run units. A faulty unit can crash at most one process.
 
 ::
 
@@ -6,9 +6,9 @@
         future = pool.submit(ProgramSource(program_id(module), path), b"input", 10**9)
         outcome = future.result()
 
-Each worker keeps its programs loaded and runs one unit at a time in a fresh instance. A worker that dies,
-hangs or runs out of memory loses its unit, which is run once more in a fresh process and then reported as
-`MachineFailure`; other units do not notice.
+Each worker keeps its programs loaded and runs one unit at a time in a fresh instance. If a worker dies, hangs
+or runs out of memory, the pool retries the unit once in a new process and then reports `MachineFailure`.
+Other units are not affected.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from noria._core import CacheFailure, InvalidProgram, MachineFailure
 from noria.primitives.types import UINT64_MAX
 from noria.work.ids import InvalidFuelLimit
 from noria.work.worker_channel import PART_BYTES_MAX
-from noria.work.worker_crew import Crew, PoolClosed, PoolForked, PoolStats, QueueFull
 from noria.work.worker_handle import Loading, Outcome, ProgramMissing, ProgramSource, WorkerSettings
+from noria.work.worker_threads import PoolClosed, PoolForked, PoolState, PoolStats, QueueFull
 from noria.work.worker_units import UnitFuture, UnitRecord
 
 __all__ = [
@@ -49,41 +49,41 @@ __all__ = [
 _Unit = TypeVar("_Unit", bound=UnitFuture[Any])
 
 ENGINES: Final = ("wasmtime", "baseline", "pulley")
-"""Not `wasmi`: it is a fourth opinion in tests, and has crashed a process."""
+"""`wasmi` is excluded: it serves only for differential tests, and has crashed a process."""
 MEMORY_BYTES: Final = 3 << 30
-"""A unit has at most 1 GiB of memory; beside it there are a stack, input, output and the process itself."""
+"""Covers a unit's 1 GiB of memory, plus its stack, input, output and the process itself."""
 MEMORY_BYTES_MIN: Final = 2 << 30
-"""Below that a unit could meet the end of this machine's memory before the end of its own."""
+"""With less, a unit could hit the worker's memory limit before the protocol's."""
 
 
 class InputTooLarge(ValueError):
-    """An input that no worker takes."""
+    """A unit's input exceeds the workers' size limit."""
 
 
 class WorkerPool:
-    """Processes that run units; any thread may use it.
+    """A thread-safe pool of processes that run units.
 
     Parameters
     ----------
     workers
-        How many processes, and so how many units at once. A process starts when it is needed first.
+        The number of processes, and so of concurrent units. Processes start on demand.
     cache
-        Folder of compiled code; `noria.work.folders.compiled_folder` is the usual one.
+        The folder of compiled code, usually `noria.work.folders.compiled_folder`.
     engine
-        As for `noria._core.Sandbox`.
+        The WebAssembly engine: one of `ENGINES`.
     queue_limit, queue_bytes
-        Most units that wait, and most bytes of their inputs.
+        Maximum number of queued units, and maximum total size of their inputs.
     wall_seconds
-        Longest time for a unit, on the clock. Units end by their fuel: this is for a machine that hangs.
+        The wall-clock timeout for a unit. Fuel bounds every unit, so this only detects a hung machine.
     load_seconds
-        Longest time for a worker to start and to compile a program.
+        The timeout for starting a worker and compiling a program.
     memory_bytes
-        Most private memory of a worker while a unit runs.
+        The limit on a worker's private memory while a unit runs, at least `MEMORY_BYTES_MIN`.
 
     Raises
     ------
     ValueError
-        If a number makes no sense, or there is no such engine.
+        If a number is out of range or the engine is unknown.
     """
 
     def __init__(
@@ -110,12 +110,12 @@ class WorkerPool:
             if not 0 < seconds <= threading.TIMEOUT_MAX:
                 raise ValueError(f"{name} must be above 0, not {seconds:g}")
         if engine not in ENGINES:
-            raise ValueError(f"{engine!r} is no engine; choose one of {', '.join(ENGINES)}")
+            raise ValueError(f"{engine!r} is not an engine; choose one of {', '.join(ENGINES)}")
         if not sys.executable:
             raise ValueError("sys.executable is empty: a pool needs to know which Python starts its workers")
         settings = WorkerSettings(Path(cache).absolute(), engine, memory_bytes, wall_seconds, load_seconds)
-        self._crew = Crew(workers, settings, queue_limit, queue_bytes)
-        # A pool that nobody holds any more finishes what it has and ends.
+        self._crew = PoolState(workers, settings, queue_limit, queue_bytes)
+        # A garbage-collected pool finishes its units and shuts down.
         weakref.finalize(self, self._crew.close).atexit = False
 
     def submit(
@@ -132,20 +132,20 @@ class WorkerPool:
         Parameters
         ----------
         program
-            What to run.
+            The program's id and module file.
         input
-            Its input.
+            The unit's standard input, at most 256 MiB.
         fuel_limit
-            Most fuel it may burn, 64 bits.
+            The maximum fuel that it may burn, 64 bits.
         priority
-            Higher goes first; among equals, first come, first served. A unit that runs is never interrupted.
+            Higher values run first, and equal ones in submission order. Running units are never pre-empted.
         wait_seconds
-            How long to wait while the queue is full; as long as it takes if left out.
+            How long to wait if the queue is full. The default is no limit.
 
         Returns
         -------
         UnitFuture
-            Its exception is `MachineFailure` if this machine could not run the unit, and `InvalidProgram`,
+            Fails with `MachineFailure` if this machine could not run the unit, and with `InvalidProgram`,
             `ProgramMissing` or `CacheFailure` if it cannot run the program.
 
         Raises
@@ -153,12 +153,12 @@ class WorkerPool:
         QueueFull
             If the queue is still full after `wait_seconds`.
         PoolClosed, PoolForked
-            If the pool takes no units, or none of this process.
+            If the pool is closed or belongs to another process.
         InputTooLarge, InvalidFuelLimit
-            If this is no unit.
+            If the input or the fuel limit is out of range.
         """
         return self.put(
-            UnitFuture(program, input, fuel_limit, _as_it_is), priority=priority, wait_seconds=wait_seconds
+            UnitFuture(program, input, fuel_limit, _identity), priority=priority, wait_seconds=wait_seconds
         )
 
     def put(
@@ -169,22 +169,15 @@ class WorkerPool:
         wait_seconds: float | None = None,
         is_bounded: bool = False,
     ) -> _Unit:
-        """Queue a unit whose future was made elsewhere; otherwise like `submit`.
+        """Queue a unit like `submit`, with a future that the caller created.
 
-        A thread of the pool, in which futures call back, never waits: the queue grows by its units.
+        A call from a pool thread, such as a future's callback, never waits and may exceed the queue's limits.
 
-        Parameters
-        ----------
-        unit
-            The future.
-        priority, wait_seconds
-            As for `submit`.
-        is_bounded
-            Whether the caller itself sees to it that few of its units wait. Such a unit never waits for room,
-            and what follows from another in a thread of the pool is taken even while the pool closes.
+        Set `is_bounded` if the caller limits its own queued units. Such a unit never waits for space, and a
+        pool thread may add it even during shutdown.
         """
         if not 0 <= unit.fuel_limit <= UINT64_MAX:
-            raise InvalidFuelLimit(f"a fuel limit has 64 bits, unlike {unit.fuel_limit}")
+            raise InvalidFuelLimit(f"fuel limit {unit.fuel_limit} does not fit in 64 bits")
         if len(unit.input) > PART_BYTES_MAX:
             raise InputTooLarge(
                 f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
@@ -193,28 +186,28 @@ class WorkerPool:
         return unit
 
     def stats(self) -> PoolStats:
-        """Return what the pool has done so far."""
+        """Return the pool's current counters."""
         return self._crew.stats()
 
     def process_ids(self) -> list[int]:
-        """Return the process ids of the workers that live."""
+        """Return the ids of the live worker processes."""
         return self._crew.process_ids()
 
     def loading(self) -> Loading | None:
-        """Return how far the loading of a program is, if a worker is at that."""
-        return self._crew.most_interesting_load()
+        """Return the loading progress of a program, or None if no worker is loading one."""
+        return self._crew.loading()
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False, stop_running: bool = False) -> None:
-        """Take no more units, finish those that are there, and end the workers.
+        """Stop accepting units, finish the pending ones and stop the workers.
 
         Parameters
         ----------
         wait
-            Return when all of this is done and no process is left.
+            Block until all workers have exited.
         cancel_queued
-            Cancel what has not begun.
+            Cancel the units that have not started.
         stop_running
-            End what runs, too.
+            Stop the running units.
         """
         self._crew.close(wait=wait, cancel_queued=cancel_queued, stop_running=stop_running)
 
@@ -228,5 +221,5 @@ class WorkerPool:
         self.close(cancel_queued=hurry, stop_running=hurry)
 
 
-def _as_it_is(outcome: Outcome) -> Outcome:
+def _identity(outcome: Outcome) -> Outcome:
     return outcome

@@ -1,4 +1,4 @@
-"""A small blob store under a clock that passes when told."""
+"""A small blob store with a manual clock."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,7 +21,7 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def store(folder: Path, clock: Clock) -> Iterator[BlobStore]:
-    """Ten blocks, blobs of at most three."""
+    """A store with a quota of ten blocks and blobs of at most three."""
     with BlobStore(
         folder, quota_bytes=10 * BLOCK_BYTES, blob_bytes_max=3 * BLOCK_BYTES, durable=False, now_ns=clock
     ) as store:

@@ -1,4 +1,4 @@
-"""What tests of one blob store share."""
+"""Helpers for the blob store tests."""
 
 from pathlib import Path
 
@@ -7,7 +7,7 @@ from noria.work.ids import BlobId
 
 
 class Clock:
-    """Seconds since 1970 that pass when told."""
+    """A clock in Unix seconds that tests advance."""
 
     def __init__(self) -> None:
         self.seconds = 1_700_000_000.0

@@ -1,4 +1,4 @@
-"""The blob store in one process: what fails, who else is there, and what it refuses to open."""
+"""The blob store in one process: I/O failures, concurrent users and unsafe folders."""
 
 import errno
 import os
@@ -39,7 +39,7 @@ def test_a_full_disk_leaves_nothing(store: BlobStore, folder: Path, monkeypatch:
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "write", write)
-        with pytest.raises(DiskFull, match=r"no room left for blob store .* free some space"):
+        with pytest.raises(DiskFull, match=r"no space left for blob store .* free some space"):
             store.put(bytes(2 * BLOCK_BYTES))
     assert files(folder) == before
     assert store.usage().blobs == 1
@@ -57,7 +57,7 @@ def test_a_failure_at_any_step_leaves_nothing(
         raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patch:
-        patch.setattr(*{"place": (Path, "replace"), "add": (blob_index.Change, "add")}[step], fail)
+        patch.setattr(*{"place": (Path, "replace"), "add": (blob_index.IndexTransaction, "add")}[step], fail)
         with pytest.raises(StoreUnavailable, match="cannot be used: Input/output error"):
             store.put(b"data", holder="x")
     assert files(folder) == before
@@ -78,7 +78,7 @@ def test_a_failed_placing_harms_no_blob_of_another_writer(
         def other_is_faster(*arguments: Any) -> None:
             other.put(b"data", holder="other")
             with monkeypatch.context() as patch:
-                patch.setattr(blob_index.Change, "add", fail)
+                patch.setattr(blob_index.IndexTransaction, "add", fail)
                 place(*arguments)
 
         monkeypatch.setattr(store, "_place", other_is_faster)
@@ -116,7 +116,7 @@ def test_a_folder_of_other_things_is_refused_and_left_alone(tmp_path: Path) -> N
     folder = tmp_path / "home"
     folder.mkdir(mode=0o700)
     (folder / "thesis.tex").write_text("precious")
-    with pytest.raises(UnsafeFolder, match=r"holds 'thesis.tex', which is no part of a blob store"):
+    with pytest.raises(UnsafeFolder, match=r"holds 'thesis.tex', which is not part of a blob store"):
         BlobStore(folder)
     assert files(folder) == ["thesis.tex"]
 
@@ -129,7 +129,7 @@ def test_a_file_in_place_of_the_folder_is_refused(tmp_path: Path) -> None:
         BlobStore(tmp_path / "file" / "below")
 
 
-def test_an_index_that_is_none_is_named(folder: Path) -> None:
+def test_an_invalid_index_is_named(folder: Path) -> None:
     BlobStore(folder).close()
     (folder / "index.sqlite").write_bytes(b"not a database" * 1000)
     with pytest.raises(IndexDamaged, match=r"index\.sqlite is damaged .*remove it and pin again"):
@@ -160,7 +160,7 @@ def test_without_its_index_the_store_counts_again(store: BlobStore, folder: Path
         assert [again.has(blob) for blob in blobs] == [True, False, True, True]
 
 
-def test_files_that_somebody_removed_are_not_counted_for_long(
+def test_files_removed_externally_are_not_counted_for_long(
     store: BlobStore, folder: Path, clock: Clock
 ) -> None:
     for blob in fill(store, clock):

@@ -1,4 +1,4 @@
-"""The blob store in one process: what it keeps, checks and removes."""
+"""The blob store in one process: storage, verification and eviction."""
 
 import os
 from collections.abc import Callable
@@ -21,7 +21,7 @@ from noria.work.blobs import BLOCK_BYTES, BlobStore, BlobUsage
 from noria.work.ids import BlobId, InvalidId, blob_id
 from tests.work.blob_store.filling import Clock, damage, file_of, fill
 
-# ---------------------------------------------------------------- keeping
+# ---------------------------------------------------------------- storage
 
 
 @pytest.mark.parametrize("data", [b"", b"\0", b"data", bytes(BLOCK_BYTES), bytes(range(256)) * 48], ids=len)
@@ -89,7 +89,7 @@ def test_bytes_are_bounded(store: BlobStore, folder: Path) -> None:
 @pytest.mark.parametrize(
     "name", [b"", b"../../../etc/passwd", bytes(31), bytes(33), "../x", "0" * 64, None, 7], ids=repr
 )
-def test_a_name_that_is_none_never_becomes_a_path(store: BlobStore, name: Any) -> None:
+def test_an_invalid_name_never_becomes_a_path(store: BlobStore, name: Any) -> None:
     for attempt in (store.get, store.open, store.has, store.delete, lambda blob: store.pin(blob, "holder")):
         with pytest.raises(InvalidId, match="a blob's name has 32 bytes"):
             attempt(name)
@@ -109,7 +109,7 @@ def test_a_damaged_file_is_never_read(store: BlobStore, data: bytes) -> None:
     [aside] = (store.folder / "quarantine").iterdir()
     assert aside.name.endswith(blob.hex())
     assert aside.read_bytes() == data
-    # Put again it is held again.
+    # The pin applies to the restored blob.
     store.put(b"data")
     assert store.get(blob) == b"data"
     assert store.holders(blob) == ["batch"]
@@ -133,7 +133,7 @@ def test_putting_heals(store: BlobStore, data: bytes) -> None:
     assert store.usage().blobs == 1
 
 
-def test_healing_takes_no_room(store: BlobStore, clock: Clock) -> None:
+def test_healing_takes_no_space(store: BlobStore, clock: Clock) -> None:
     blobs = fill(store, clock)
     damage(store, blobs[5], b"tada")
     store.put(b"filling 5")
@@ -189,7 +189,7 @@ def test_a_file_that_was_healed_meanwhile_is_not_put_aside(
         assert list((folder / "quarantine").iterdir()) == []
 
 
-# ---------------------------------------------------------------- room
+# ---------------------------------------------------------------- quota
 
 
 def test_the_least_recently_used_go_first(store: BlobStore, clock: Clock) -> None:
@@ -224,7 +224,7 @@ def test_what_is_pinned_stays(store: BlobStore, clock: Clock) -> None:
     assert str(raised.value) == (
         "12288 bytes do not fit: of a quota of 40960 bytes 32768 are pinned; release some or raise the quota"
     )
-    # Nothing was removed in vain.
+    # The failed put evicted no blob.
     assert store.usage() == BlobUsage(9, 10 * BLOCK_BYTES, 8 * BLOCK_BYTES, 10 * BLOCK_BYTES)
     assert store.release("batch") == 8
     store.put(bytes(3 * BLOCK_BYTES))
@@ -240,7 +240,7 @@ def test_a_blob_above_the_quota_removes_nothing(folder: Path) -> None:
         assert store.usage().blobs == 1
 
 
-def test_empty_blobs_take_room_too(store: BlobStore) -> None:
+def test_empty_blobs_take_space_too(store: BlobStore) -> None:
     for number in range(30):
         store.put(b"%d" % number)
     assert store.usage().blobs == 10
@@ -254,7 +254,7 @@ def test_putting_at_once_pinned_leaves_no_gap(store: BlobStore, clock: Clock) ->
     assert store.holders(blob) == ["batch:1", "batch:2"]
 
 
-def test_every_holder_must_let_go(store: BlobStore, clock: Clock) -> None:
+def test_every_holder_must_unpin(store: BlobStore, clock: Clock) -> None:
     blob = store.put(b"data")
     store.pin(blob, "one")
     store.pin(blob, "one")

@@ -64,7 +64,7 @@ OBJECTS: Final = (
     ("date", "datetime.date(2024, 2, 29)", "it.year", "2024"),
     ("signature", "inspect.signature(lambda x: x)", "list(it.parameters)", "['x']"),
 )
-"""Name, expression, what the function does with it, and the right result."""
+"""Name, expression, the function's use of it, and the expected result."""
 
 HEAD: Final = """
 import array, collections, contextvars, datetime, decimal, functools, hashlib, inspect, io, ipaddress

@@ -1,4 +1,4 @@
-"""A small module of a user's, one call of a function of it, and the result that is right."""
+"""A comparison case: a small user module, one call and its expected result."""
 
 import ast
 import contextlib
@@ -20,26 +20,26 @@ from tests.work.comparison.description import Description, described
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """What is run here and in the sandbox.
+    """A call that runs both natively and in the sandbox.
 
     Parameters
     ----------
     title
-        Says what is special about the module.
+        The feature that the module exercises.
     call
         An expression that calls a function of the module.
     want
-        An expression for the right result.
+        An expression for the expected result.
     source
-        The module.
+        The module's source code.
     look
-        What of ``result``, or of the exception ``error``, is compared with `want`.
+        An expression over ``result`` or ``error``, which is compared with `want`.
     refusable
-        Whether an error that says why, and what to do, is as good as the result.
+        Whether a refusal with a reason and a remedy also passes.
     is_partial
-        Whether nothing but `look` is compared, because other parts cannot travel.
+        Whether to compare only `look`, because other parts cannot be sent.
     others
-        Further modules that it imports, by name.
+        The source of other modules that it imports, by name.
     """
 
     title: str
@@ -65,7 +65,7 @@ class Outcome:
     error: Exception | None = None
 
     def is_refused(self, allowed: bool) -> bool:
-        """Whether something could not be sent; the error must then say why, and what to do."""
+        """Whether the call was refused. A refusal must give a reason and a remedy."""
         if not isinstance(self.error, UnencodableValue):
             return False
         assert allowed, str(self.error)
@@ -75,7 +75,7 @@ class Outcome:
 
     @property
     def description(self) -> Description:
-        """All that can be seen of it, but which parts of it are one object."""
+        """The observable state of the outcome, ignoring object identity."""
         if self.error is not None:
             return "raised", described(self.error, identity=False)
         return described(self.result, identity=False)
@@ -97,13 +97,13 @@ class Outcome:
         ]
 
     def look(self, expression: str, names: dict[str, Any]) -> Any:
-        """Evaluate an expression about it."""
+        """Evaluate an expression over ``result`` or ``error``."""
         bound = {"result": self.result} if self.error is None else {"error": self.error}
         return eval(expression, {**names, **bound})
 
 
 def outcome_of(call: Callable[[], Any]) -> Outcome:
-    """Call something, and return how it ended."""
+    """Run a call and return its outcome."""
     try:
         return Outcome(result=call())
     except Exception as error:
@@ -112,7 +112,7 @@ def outcome_of(call: Callable[[], Any]) -> Outcome:
 
 @contextlib.contextmanager
 def importable(folder: Path, modules: dict[str, str]) -> Iterator[None]:
-    """Write modules to files, which can be imported meanwhile."""
+    """Write modules to files and make them importable within the block."""
     for name, source in modules.items():
         (folder / f"{name}.py").write_text(source, encoding="utf-8")
         sys.modules.pop(name, None)

@@ -1,4 +1,4 @@
-"""Functions, classes and instances that were changed in unusual places, or resist being looked at."""
+"""Functions, classes and instances that were modified in unusual ways or resist introspection."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What class statements can say: descriptors, slots, private names, generics, protocols and so on."""
+"""Class features: descriptors, slots, private names, generics, protocols and so on."""
 
 from typing import Final
 

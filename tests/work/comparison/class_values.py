@@ -1,4 +1,4 @@
-"""Classes whose values the class statement worked out here, or that the program changed afterwards."""
+"""Classes with attributes that the class body computed or the program changed later."""
 
 from typing import Final
 

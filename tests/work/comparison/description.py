@@ -9,23 +9,14 @@ Description: TypeAlias = Any
 SCALARS: Final = (type(None), bool, int, float, complex, str, bytes, range, type(...))
 
 SHOWN_WHOLE: Final = ("datetime", "decimal", "fractions", "uuid", "zoneinfo")
-"""Modules whose values say all of themselves in `repr`."""
+"""Modules whose values show their full state in `repr`."""
 
 
 def described(value: object, *, identity: bool = True) -> Description:
-    """Describe a value; two values with one description cannot be told apart by a program.
+    """Describe a value as plain tuples and strings, which compare and print well.
 
-    Parameters
-    ----------
-    value
-        Data, an instance of any class, or an exception.
-    identity
-        Whether to tell which parts are one object.
-
-    Returns
-    -------
-    Description
-        Plain tuples and text, which compare and print well.
+    A program cannot distinguish values with equal descriptions. With `identity`, the description also records
+    which parts are the same object.
     """
     return _Describer(identity).of(value)
 
@@ -59,7 +50,7 @@ class _Describer:
         return (name, *self.content(value), *self.attributes(value))
 
     def content(self, value: Any) -> tuple[Description, ...]:
-        """What a container holds, or how anything else without attributes shows itself."""
+        """A container's items, or the representation of another value without attributes."""
         if isinstance(value, dict):
             return tuple((self.of(key), self.of(item)) for key, item in value.items())
         if isinstance(value, list | tuple | deque):

@@ -36,7 +36,7 @@ NUMBERS: Final = (
 CASES: Final = (
     Case("missing key", "f()", "('KeyError', ('a',), \"'a'\")", "def f(): return {}['a']\n", look=SEEN),
     Case(
-        "attribute that cannot travel beside others that can",
+        "attribute that cannot be sent beside others that can",
         "f()",
         "(('no',), 403, {'a': [1]}, 'no')",
         """
@@ -289,7 +289,7 @@ def f(text):
 
 
 def file_case(call: str) -> Case:
-    """A call that misses a file."""
+    """A call that accesses a missing file."""
     return Case(
         f"missing file in {call}",
         "f()",
@@ -300,7 +300,7 @@ def file_case(call: str) -> Case:
 
 
 def number_case(name: str) -> Case:
-    """A system error with the number of a name, which is another in the sandbox."""
+    """An OS error whose number differs in the sandbox."""
     return Case(
         f"system error with the number {name}",
         "f()",

@@ -1,4 +1,4 @@
-"""Functions: closures, defaults, decorators, caches, generators, and what they read of themselves."""
+"""Functions: closures, defaults, decorators, caches, generators and introspection."""
 
 from typing import Final
 

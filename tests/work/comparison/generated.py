@@ -1,4 +1,4 @@
-"""Random modules as users write them: classes, functions and values, all looked at by one call."""
+"""Random user modules with classes, functions and values, all inspected by one call."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -65,7 +65,7 @@ WORKED_OUT: Final = st.sampled_from(
         "Decimal('1.10') * random.randrange(9)",
     ]
 )
-"""Expressions that give another value whenever, or wherever, they are evaluated again."""
+"""Expressions whose value changes if they are evaluated again or on another machine."""
 
 
 def nested(parts: st.SearchStrategy[str]) -> st.SearchStrategy[str]:
@@ -98,7 +98,7 @@ class Module:
     """Expressions that the call evaluates."""
     bases: list[str] = field(default_factory=list)
     arguments: list[str] = field(default_factory=list)
-    """Expressions that the call is given."""
+    """Expressions for the call's arguments."""
     ending: str = "return seen"
     refusable: bool = False
     is_notebook: bool = False
@@ -116,12 +116,12 @@ class Module:
         return str(draw(LASTING))
 
     def once(self, draw: Draw) -> str:
-        """Draw an expression for a place where the module evaluates it once, when it is loaded."""
+        """Draw an expression that the module evaluates only once, at import."""
         return str(draw(ONCE)) if draw(st.booleans()) else self.value(draw)
 
     @property
     def source(self) -> str:
-        """The module, whose function ``call`` looks at everything."""
+        """The module's source, including the function ``call``."""
         body = ["def call(*given):", "    seen = []", *(f"    seen.append({look})" for look in self.looks)]
         arguments = "".join(f"{argument}, " for argument in self.arguments)
         return "\n".join([HEAD, *self.lines, *body, f"    {self.ending}", f"GIVEN = ({arguments})", ""])
@@ -158,7 +158,7 @@ def members(draw: Draw, module: Module) -> tuple[list[str], list[str]]:
 
 
 def changes(draw: Draw, module: Module, kind: str, names: list[str]) -> None:
-    """Draw what the program does to a class after its statement."""
+    """Draw changes to a class after its definition."""
     for _ in range(draw(st.integers(0, 2))):
         name = draw(st.sampled_from([*names, module.name("later")]))
         value, once = module.value(draw), module.once(draw)
@@ -178,7 +178,7 @@ def changes(draw: Draw, module: Module, kind: str, names: list[str]) -> None:
 
 
 def look_at(draw: Draw, module: Module, value: str, names: list[str]) -> None:
-    """Have the call look at a value, which it finds where a program may keep it."""
+    """Store a value in a randomly chosen way and make the call inspect it."""
     place = draw(
         st.sampled_from(["global", "closure", "default", "attribute", "table", "inline", "argument"])
     )
@@ -375,7 +375,7 @@ def shared(draw: Draw, module: Module) -> None:
 
 
 def defined_again(draw: Draw, module: Module) -> None:
-    """A class whose name an earlier one had, of which an instance is left."""
+    """A redefined class, with an instance of the earlier definition."""
     kind = module.name("Again")
     for age in ("old", "new"):
         size, get = module.once(draw), f"    def get(self): return {age!r}, self.size"
@@ -454,7 +454,7 @@ PARTS: Final = (
 
 @st.composite
 def modules(draw: Draw) -> Module:
-    """Modules with a function ``call`` that returns what it sees of all that the module has."""
+    """Modules whose function ``call`` returns its observations of all their objects."""
     module = Module()
     for _ in range(draw(st.integers(1, 4))):
         draw(st.sampled_from(PARTS))(draw, module)

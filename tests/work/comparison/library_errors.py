@@ -28,7 +28,7 @@ RAISED: Final = (
     ("zipfile.BadZipFile('bad')", "error.args"),
     ("http.client.IncompleteRead(b'abc', 5)", "(error.partial, error.expected, str(error))"),
 )
-"""An exception, and what is looked at."""
+"""An exception, and the expression to compare."""
 
 MADE: Final = (
     ("xml.etree.ElementTree.fromstring('<a>')", "(error.code, error.position)"),
@@ -54,7 +54,7 @@ MADE: Final = (
     ("dataclasses.replace(3)", "type(error).__name__"),
     ("enum.Enum('A', 'B')(5)", "str(error)"),
 )
-"""An expression that raises, and what is looked at."""
+"""An expression that raises, and the expression to compare."""
 
 IMPORTS: Final = """
 import argparse, binascii, configparser, csv, dataclasses, datetime, decimal, email.errors, enum, errno

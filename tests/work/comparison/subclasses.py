@@ -112,7 +112,7 @@ KINDS: Final = (
         "Thing().it(1)",
     ),
 )
-"""Name, definition, instance, and what the function looks at."""
+"""Name, definition, instance, and the expression that the function returns."""
 
 IMPORTS: Final = """
 import abc, collections, contextlib, datetime, decimal, fractions, functools, json, pathlib, random

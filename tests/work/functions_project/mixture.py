@@ -1,4 +1,4 @@
-"""Functions that use something of everything; prints the digests of their captures when run."""
+"""Functions with every kind of dependency. Run as a script, it prints their digests."""
 
 import re
 from collections.abc import Callable

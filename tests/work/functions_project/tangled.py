@@ -1,4 +1,4 @@
-"""Classes whose definitions need one another in every direction."""
+"""Classes with cyclic dependencies."""
 
 from __future__ import annotations
 

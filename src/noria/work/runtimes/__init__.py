@@ -1,15 +1,15 @@
-"""Pinned runtimes: programs that run other people's code, such as Python functions.
+"""Pinned runtimes: programs that run users' code, such as Python functions.
 
-A runtime is a started interpreter, frozen into a WebAssembly module whose id is fixed in this package. It is
-made on each machine from a published package; the bytes come out the same everywhere.
+A runtime is a snapshot of an initialised interpreter: a WebAssembly module whose id is fixed in this package.
+Each machine builds it from a published package and gets the same bytes.
 """
 
-from noria.work.runtimes.catalogue import NAMES, Pinned, pinned
+from noria.work.runtimes.catalogue import NAMES, RuntimePin, pinned
 from noria.work.runtimes.errors import (
     DownloadFailed,
     FolderUnusable,
     InstallBusy,
-    NoRoom,
+    InsufficientSpace,
     RuntimeDamaged,
     RuntimeMissing,
     RuntimeProblem,
@@ -24,12 +24,12 @@ __all__ = [
     "DownloadFailed",
     "FolderUnusable",
     "InstallBusy",
-    "NoRoom",
-    "Pinned",
+    "InsufficientSpace",
     "Progress",
     "Runtime",
     "RuntimeDamaged",
     "RuntimeMissing",
+    "RuntimePin",
     "RuntimeProblem",
     "SnapshotDiffers",
     "UnknownRuntime",

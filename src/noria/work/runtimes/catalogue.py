@@ -1,4 +1,4 @@
-"""The pinned runtimes: where each comes from, how its snapshot is taken, and what program that is."""
+"""The pinned runtimes: their source packages, snapshot settings and program ids."""
 
 from __future__ import annotations
 
@@ -14,41 +14,41 @@ from noria.work.ids import ProgramId
 from noria.work.runtimes.errors import UnknownRuntime
 
 NAMES: Final = ("python",)
-"""All runtimes; each is described in the file ``NAME.toml`` beside this one."""
+"""The runtime names. ``NAME.toml`` in this folder describes each runtime."""
 
 
 @dataclass(frozen=True, slots=True)
-class Pinned:
-    """What is fixed about a runtime.
+class RuntimePin:
+    """The specification of a runtime.
 
     Attributes
     ----------
     name
-        What users call it.
+        The name used on the command line.
     summary
-        One line for a list.
+        A one-line description for listings.
     licence
-        Of the package that it is made from, and of what is in that.
+        The licences of the source package and its contents.
     program_id
-        The program that the snapshot is.
+        The expected id of the snapshot.
     guest
-        Hash of the project's own sources in it; see `guest_hash`.
+        The hash of Noria's sources in the snapshot; see `guest_hash`.
     package, version, wheel, wheel_sha256
-        The package, as a registry knows it, and the file.
+        The source package's registry name and version, and its wheel's file name and hash.
     module, module_sha256
-        Path in the wheel of the interpreter.
+        The interpreter's path in the wheel, and its hash.
     library, library_sha256
-        Path in the wheel of the archive of its library.
+        The standard library archive's path in the wheel, and its hash.
     library_path
-        Where the interpreter looks for that archive.
+        The path at which the interpreter expects that archive.
     cut
-        Functions of the module that are left out, as pairs (first, end).
+        Half-open ranges of function indices to remove.
     constructors
-        The function that calls the constructors of what is left out, too.
+        The index of the function that calls all constructors, including those of removed code.
     padded
-        Functions that take more of the interpreter's stack, as (function, bytes).
+        Functions whose stack frames are enlarged, as (function index, bytes).
     words
-        Words of its memory that are changed at the end, as (address, old, new).
+        Memory words to patch in the finished snapshot, as (address, old, new).
     """
 
     name: str
@@ -72,7 +72,7 @@ class Pinned:
 
 
 @cache
-def pinned(name: str) -> Pinned:
+def pinned(name: str) -> RuntimePin:
     """Return the description of a runtime.
 
     Raises
@@ -81,9 +81,9 @@ def pinned(name: str) -> Pinned:
         No runtime has this name.
     """
     if name not in NAMES:
-        raise UnknownRuntime(f"no runtime is called {name[:40]!r}; there are: {', '.join(NAMES)}")
+        raise UnknownRuntime(f"no runtime is called {name[:40]!r}; choose from: {', '.join(NAMES)}")
     entry = tomllib.loads(files(__package__).joinpath(f"{name}.toml").read_text("utf-8"))
-    return Pinned(
+    return RuntimePin(
         name=name,
         summary=entry["summary"],
         licence=entry["licence"],
@@ -99,14 +99,14 @@ def pinned(name: str) -> Pinned:
 
 @cache
 def guest_sources() -> dict[str, bytes]:
-    """Return the project's own part of a runtime: file names and texts, in the order of the names."""
+    """Return Noria's sources in a runtime, sorted by file name."""
     folder = files("noria.work.guest")
     names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".py"))
     return {name: folder.joinpath(name).read_bytes() for name in names}
 
 
 def guest_hash() -> Hash32:
-    """Hash all sources of the project that get into the snapshot: a change of one is another program."""
+    """Hash Noria's sources in the snapshot. A change to any of them changes the program id."""
     parts = [b"noria/guest/1"]
     for name, text in guest_sources().items():
         parts += [name.encode(), text]

@@ -8,14 +8,14 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from noria.work.runtimes.catalogue import Pinned
-from noria.work.runtimes.errors import DownloadFailed, NoRoom
+from noria.work.runtimes.catalogue import RuntimePin
+from noria.work.runtimes.errors import DownloadFailed, InsufficientSpace
 
 LIMIT_SECONDS: Final = 1800
 """For a hundred megabytes over a slow line."""
 
 
-def download(pin: Pinned, folder: Path) -> Path:
+def download(pin: RuntimePin, folder: Path) -> Path:
     """Fetch the pinned wheel into a folder and return its path.
 
     Raises
@@ -69,7 +69,7 @@ def download(pin: Pinned, folder: Path) -> Path:
         return wheel
     reason = last_line(done.stderr)
     if "No space left" in done.stderr or "Disk quota" in done.stderr:
-        raise NoRoom(f"no room left to fetch {pin.wheel}: {reason}; free 500 MB")
+        raise InsufficientSpace(f"no room left to fetch {pin.wheel}: {reason}; free 500 MB")
     raise DownloadFailed(
         f"pip cannot fetch {pin.package} {pin.version}: {reason}; check the network and pip's settings, "
         f"or fetch {pin.wheel} elsewhere and name it with --wheel"

@@ -1,4 +1,4 @@
-"""Why a runtime is not there, each reason by its own name."""
+"""Errors from finding and installing runtimes."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ class RuntimeMissing(RuntimeProblem):
 
 
 class RuntimeDamaged(RuntimeProblem):
-    """What is installed is not what is pinned."""
+    """The installed file is not the pinned program."""
 
 
 class DownloadFailed(RuntimeProblem):
-    """The package that the runtime is made from cannot be had."""
+    """The runtime's source package cannot be downloaded."""
 
 
 class WrongPackage(RuntimeProblem):
-    """A package, or a file in it, is not the one that is pinned."""
+    """A wheel, or a file in it, does not match its pinned hash."""
 
 
 class SnapshotDiffers(RuntimeProblem):
@@ -41,21 +41,21 @@ class InstallBusy(RuntimeProblem):
     """Another process has been installing for too long."""
 
 
-class NoRoom(RuntimeProblem):
-    """The disk, or the user's share of it, is full."""
+class InsufficientSpace(RuntimeProblem):
+    """The disk is full, or the user's disk quota is exhausted."""
 
 
 class FolderUnusable(RuntimeProblem):
-    """The folder of runtimes cannot be made, read or written."""
+    """The runtimes folder cannot be created, read or written."""
 
 
 def os_failure(folder: Path, error: OSError) -> RuntimeProblem:
-    """Return the named error for one of the operating system."""
+    """Convert an `OSError` to the matching `RuntimeProblem`."""
     if error.errno in _DISK_FULL:
-        return NoRoom(
-            f"no room left in {folder} ({error.strerror}); free 500 MB, or set NORIA_CACHE to another folder"
+        return InsufficientSpace(
+            f"no space left in {folder} ({error.strerror}); free 500 MB, or set NORIA_CACHE to another folder"
         )
     return FolderUnusable(
         f"{error.filename or folder} cannot be used: {error.strerror or error}; "
-        "set NORIA_CACHE to a folder of yours"
+        "set NORIA_CACHE to a folder that you own"
     )

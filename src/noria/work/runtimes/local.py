@@ -1,4 +1,4 @@
-"""Installing, finding and checking runtimes on this machine."""
+"""Install, find and verify runtimes on this machine."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Final
 from noria._core import Sandbox
 from noria.work.folders import compiled_folder, runtimes_folder
 from noria.work.ids import ProgramId, program_id
-from noria.work.runtimes.catalogue import Pinned, guest_hash, pinned
+from noria.work.runtimes.catalogue import RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.errors import (
     FolderUnusable,
@@ -26,29 +26,29 @@ from noria.work.runtimes.errors import (
     SnapshotDiffers,
     os_failure,
 )
-from noria.work.runtimes.making import build
+from noria.work.runtimes.snapshot import build
 
 Progress = Callable[[str, float], None]
-"""Told what is being done, and how much of that: 0 to 1, or below 0 where nobody knows."""
+"""A callback that receives the current stage and its completed fraction: 0 to 1, or negative if unknown."""
 
 LOCK_SECONDS: Final = 3600.0
 """How long to wait for another process that installs the same runtime."""
 MODULE_MAX: Final = 256 << 20
-"""Most bytes of a snapshot."""
+"""Maximum size of a snapshot, in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """A pinned program that every user of it holds.
+    """An installed runtime.
 
     Attributes
     ----------
     name
-        What users call it.
+        The name used on the command line.
     program_id
-        The program, pinned in this package.
+        The id that this package pins.
     path
-        The module on disk; it held the pinned program when it was looked at.
+        The module's file, which matched the id when it was checked.
     """
 
     name: str
@@ -57,25 +57,18 @@ class Runtime:
 
 
 def installed(name: str = "python", folder: Path | None = None) -> Runtime:
-    """Return an installed runtime.
-
-    Parameters
-    ----------
-    name
-        Which.
-    folder
-        Where runtimes are; the user's own folder if not given.
+    """Find and verify a runtime in `folder` (default: the user's cache), without installing it.
 
     Raises
     ------
     UnknownRuntime
-        No runtime has this name.
+        If no runtime has this name.
     RuntimeMissing
-        It is not installed.
+        If it is not installed.
     RuntimeDamaged
-        The file is not the pinned program.
+        If the file is not the pinned program.
     FolderUnusable
-        The file cannot be read.
+        If the file cannot be read.
     """
     pin = pinned(name)
     path = module_path(pin, folder or runtimes_folder())
@@ -101,27 +94,25 @@ def install(
     folder: Path | None = None,
     wheel: Path | None = None,
 ) -> Runtime:
-    """Make a runtime ready: fetch its package, take the snapshot, compile it.
-
-    What is done already is not done again.
+    """Download a runtime's package, take the snapshot and compile it, skipping completed stages.
 
     Parameters
     ----------
     name
-        Which.
+        A runtime name from `NAMES`.
     progress
-        Told how it goes, in this thread.
+        Receives progress reports in the calling thread.
     folder
-        Where runtimes are; the user's own folder if not given.
+        The runtimes folder. The default is in the user's cache.
     wheel
-        The package's file, if it need not be fetched.
+        A local copy of the package, to use instead of a download.
 
     Raises
     ------
     RuntimeProblem
-        One of its kinds says what is in the way. Nothing half-made stays.
+        If the installation fails. No partial files remain.
     CacheFailure, MachineFailure
-        It cannot be compiled here.
+        If this machine cannot compile the runtime.
     """
     pin = pinned(name)
     folder = folder or runtimes_folder()
@@ -131,7 +122,7 @@ def install(
             try:
                 runtime = installed(name, folder)
             except (RuntimeMissing, RuntimeDamaged):
-                data = made(pin, folder, report, wheel)
+                data = build_verified(pin, folder, report, wheel)
                 runtime = Runtime(name, pin.program_id, store(pin, folder, data))
             compile_(runtime, report)
     except OSError as error:
@@ -142,36 +133,38 @@ def install(
 def rebuild(
     name: str = "python", *, progress: Progress | None = None, wheel: Path | None = None
 ) -> ProgramId:
-    """Take the snapshot anew, from a package fetched anew, and return what program it is. Nothing is stored.
+    """Take a new snapshot from `wheel` or a new download, and return its program id without storing it.
 
     Raises
     ------
     RuntimeProblem
-        One of its kinds says what is in the way.
+        If the download or the snapshot fails.
     """
     pin = pinned(name)
     try:
         with tempfile.TemporaryDirectory(prefix="noria-runtime-") as temporary:
-            return program_id(fetched(pin, Path(temporary), progress or (lambda stage, part: None), wheel))
+            return program_id(
+                fetch_and_build(pin, Path(temporary), progress or (lambda stage, part: None), wheel)
+            )
     except OSError as error:
         raise os_failure(Path(tempfile.gettempdir()), error) from error
 
 
-def module_path(pin: Pinned, folder: Path) -> Path:
-    """Return where the snapshot of a runtime lies: a changed pin is another file."""
+def module_path(pin: RuntimePin, folder: Path) -> Path:
+    """Return the path of a runtime's snapshot. Each pinned id has its own file."""
     return folder / f"{pin.name}-{pin.program_id.hex()[:16]}.wasm"
 
 
-def _damaged(pin: Pinned, path: Path) -> str:
+def _damaged(pin: RuntimePin, path: Path) -> str:
     return f"{path} is not the pinned runtime {pin.name}; run: noria runtime install {pin.name}"
 
 
 @contextmanager
-def locked(pin: Pinned, folder: Path, report: Progress) -> Iterator[None]:
-    """Hold the lock of a runtime; it goes with the process."""
+def locked(pin: RuntimePin, folder: Path, report: Progress) -> Iterator[None]:
+    """Hold a runtime's installation lock. The OS releases it if the process dies."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if folder.stat().st_uid != os.geteuid():
-        raise FolderUnusable(f"{folder} is another user's; set NORIA_CACHE to a folder of yours")
+        raise FolderUnusable(f"{folder} belongs to another user; set NORIA_CACHE to your own folder")
     with (folder / f"{pin.name}.lock").open("a") as lock:
         ends = time.monotonic() + LOCK_SECONDS
         while True:
@@ -181,20 +174,20 @@ def locked(pin: Pinned, folder: Path, report: Progress) -> Iterator[None]:
             except BlockingIOError as error:
                 if time.monotonic() > ends:
                     raise InstallBusy(
-                        f"another process has been installing {pin.name} for an hour; end it and try again"
+                        f"another process has been installing {pin.name} for an hour; stop it and try again"
                     ) from error
             report("waiting for another installation", -1.0)
             time.sleep(0.2)
         yield
 
 
-def made(pin: Pinned, folder: Path, report: Progress, wheel: Path | None) -> bytes:
-    """Return the pinned program, made here."""
+def build_verified(pin: RuntimePin, folder: Path, report: Progress, wheel: Path | None) -> bytes:
+    """Build the snapshot and check its program id."""
     for left in folder.glob(f".{pin.name}-*"):
-        # Of an installation that was killed: the lock says that it runs no more.
+        # We hold the lock, so these files belong to an installation that was killed.
         remove(left)
     with tempfile.TemporaryDirectory(prefix=f".{pin.name}-", dir=folder) as temporary:
-        data = fetched(pin, Path(temporary), report, wheel)
+        data = fetch_and_build(pin, Path(temporary), report, wheel)
     found = program_id(data)
     if found != pin.program_id:
         why = (
@@ -203,13 +196,13 @@ def made(pin: Pinned, folder: Path, report: Progress, wheel: Path | None) -> byt
             else " (the sources of noria.work.guest were changed since it was pinned)"
         )
         raise SnapshotDiffers(
-            f"the snapshot of {pin.name} is program 0x{found.hex()}, pinned is 0x{pin.program_id.hex()}{why}"
+            f"the snapshot of {pin.name} is program 0x{found.hex()}, expected 0x{pin.program_id.hex()}{why}"
         )
     return data
 
 
-def fetched(pin: Pinned, temporary: Path, report: Progress, wheel: Path | None) -> bytes:
-    """Fetch the package if need be, and take the snapshot."""
+def fetch_and_build(pin: RuntimePin, temporary: Path, report: Progress, wheel: Path | None) -> bytes:
+    """Download the package unless `wheel` is given, and take the snapshot."""
     if wheel is None:
         report(f"fetching {pin.package} {pin.version}", -1.0)
         wheel = download(pin, temporary)
@@ -217,8 +210,8 @@ def fetched(pin: Pinned, temporary: Path, report: Progress, wheel: Path | None) 
     return build(pin, wheel)
 
 
-def store(pin: Pinned, folder: Path, data: bytes) -> Path:
-    """Write the module, whole or not at all."""
+def store(pin: RuntimePin, folder: Path, data: bytes) -> Path:
+    """Write the module atomically."""
     path = module_path(pin, folder)
     part = folder / f".{pin.name}-{os.getpid()}.part"
     try:
@@ -236,7 +229,7 @@ def store(pin: Pinned, folder: Path, data: bytes) -> Path:
 
 
 def compile_(runtime: Runtime, report: Progress) -> None:
-    """Compile the module into the cache of all processes."""
+    """Compile the module into the shared cache."""
     sandbox = Sandbox(compiled_folder())
     if sandbox.load_cached(runtime.program_id) is not None:
         report("compiling", 1.0)

@@ -1,8 +1,8 @@
-"""Renews the pinned ids of a runtime after a change of the sources in it.
+"""Update a runtime's pinned ids after a change to its sources.
 
 ``python -m noria.work.runtimes.pin NAME [WHEEL]``
 
-A new id is a new program: results of the old one no longer count for it.
+A new id is a new program, for which results of the old one are not valid.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from pathlib import Path
 
 from noria.work.ids import program_id
 from noria.work.runtimes.catalogue import guest_hash, pinned
-from noria.work.runtimes.local import fetched
+from noria.work.runtimes.local import fetch_and_build
 
 
 def main() -> None:
-    """Take the snapshot and write down what it is."""
+    """Take the snapshot and write its ids to the runtime's TOML file."""
     name = sys.argv[1]
     wheel = Path(sys.argv[2]) if len(sys.argv) > 2 else None
     with tempfile.TemporaryDirectory() as temporary:
-        data = fetched(pinned(name), Path(temporary), lambda stage, part: print(stage), wheel)
+        data = fetch_and_build(pinned(name), Path(temporary), lambda stage, part: print(stage), wheel)
     path = Path(str(files(__package__).joinpath(f"{name}.toml")))
     text = path.read_text("utf-8")
     for key, value in (("program_id", program_id(data)), ("guest", guest_hash())):

@@ -1,7 +1,7 @@
-"""Reads what `noria.work.results_guest` wrote: a value with parts that the codec has no form for.
+"""Decode the extended results of `noria.work.results_guest`: values with parts that the codec cannot encode.
 
-The bytes may come from anybody. No constructor and no method of the user's runs: an object gets the content
-of its builtin type and its attributes, and only classes that travelled are made instances of.
+The input is untrusted. The decoder sets an object's builtin content and attributes directly, without running
+the user's constructors or methods. It instantiates a user's class only if that class was sent.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _STANDARD: Final[dict[str, Callable[..., object]]] = {
     "io:StringIO": io.StringIO,
     "types:SimpleNamespace": types.SimpleNamespace,
 }
-"""Types of the standard library that are made by calling them with the attributes."""
+"""Standard library types that are rebuilt by calling them with the content and attributes."""
 
 _BUILTIN: Final = frozenset(
     {object, int, float, complex, str, bytes, bytearray, tuple, list, dict, set, frozenset, bool, type(None)}
 )
-"""Types whose content an object may have, beside exceptions."""
+"""The builtin base types that a part may have, in addition to exceptions."""
 
 
 def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
@@ -46,16 +46,16 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
     Parameters
     ----------
     data
-        The encoding.
+        The untrusted encoded value.
     class_of
-        Gives the class that travelled under a name, or None.
+        Returns the class that was sent under a name, or None.
     limit
-        Longest encoding, in bytes.
+        Maximum size of the encoding, in bytes.
 
     Raises
     ------
     MalformedValue
-        If it is none; the message says why.
+        If the encoding is invalid.
     """
     if data[:1] != EXTENDED:
         return decode(data, class_of=class_of, limit=limit)
@@ -70,11 +70,11 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
     try:
         return _Parts(outer[1], class_of).decode(outer[0])
     except RecursionError:
-        raise MalformedValue("malformed value: nested too deeply for what is left of the stack") from None
+        raise MalformedValue("malformed value: nested too deeply for the remaining stack") from None
 
 
 class _Parts:
-    """Makes parts when they are referred to."""
+    """Builds each part at its first reference."""
 
     def __init__(self, parts: tuple[Any, ...], class_of: ClassOf) -> None:
         if len(parts) > PARTS_MAX:
@@ -109,12 +109,12 @@ class _Parts:
             if name == "type":
                 self.made[number] = self.kind(*content)
                 return
-            made = self.made[number] = bare(self.kind(name), content)
+            made = self.made[number] = new_instance(self.kind(name), content)
         except MalformedValue:
             raise
         except Exception as error:
             raise MalformedValue(f"malformed value: no {name[:80]!r} can be made: {error}") from None
-        give(made, self.decode(attributes))
+        set_attributes(made, self.decode(attributes))
 
     def kind(self, name: str) -> type:
         kind = self.class_of(name)
@@ -124,46 +124,46 @@ class _Parts:
             if module != "builtins" and not (isinstance(kind, type) and issubclass(kind, Exception)):
                 kind = None
         if not isinstance(kind, type):
-            raise MalformedValue(f"malformed value: no class {name[:80]!r} travels with this function")
+            raise MalformedValue(f"malformed value: no class {name[:80]!r} was sent with this function")
         return kind
 
 
-def bare(kind: type, content: tuple[Any, ...]) -> Any:
-    """Make an instance with the content of its builtin type, without running code of the user's.
+def new_instance(kind: type, content: tuple[Any, ...]) -> Any:
+    """Create an instance with the content of its builtin base, without running the user's code.
 
     Raises
     ------
     ValueError
-        If its builtin type is none of those that travel.
+        If the builtin base is not supported.
     """
     base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins")
     if base not in _BUILTIN and not issubclass(base, BaseException):
-        raise ValueError(f"instances of {base.__name__} do not travel")
+        raise ValueError(f"instances of {base.__name__} cannot be sent")
     made = base.__new__(kind, *content)
     if base in (list, dict, set, bytearray) or issubclass(base, BaseException):
         base.__init__(made, *content)
     return made
 
 
-def give(made: Any, attributes: Any) -> None:
-    """Set the attributes of a new object without its own ``__setattr__``.
+def set_attributes(made: Any, attributes: Any) -> None:
+    """Set the attributes of a new object, bypassing its ``__setattr__``.
 
     Raises
     ------
     MalformedValue
-        If it has no place for one.
+        If the object has no slot or ``__dict__`` for an attribute.
     """
     if type(attributes) is not dict or not all(type(name) is str for name in attributes):
         raise MalformedValue("malformed value: attributes by name expected")
     for name, value in attributes.items():
-        places = (vars(one).get(name) for one in type(made).__mro__)
-        place = next((one for one in places if isinstance(one, _PLACES)), None)
-        if place is not None and not name.startswith("__"):
-            place.__set__(made, value)
+        candidates = (vars(one).get(name) for one in type(made).__mro__)
+        slot = next((one for one in candidates if isinstance(one, _SLOT_TYPES)), None)
+        if slot is not None and not name.startswith("__"):
+            slot.__set__(made, value)
         elif hasattr(made, "__dict__"):
             vars(made)[name] = value
         else:
             raise MalformedValue(f"malformed value: {type(made).__qualname__} has no attribute {name[:80]!r}")
 
 
-_PLACES: Final = (types.MemberDescriptorType, types.GetSetDescriptorType)
+_SLOT_TYPES: Final = (types.MemberDescriptorType, types.GetSetDescriptorType)

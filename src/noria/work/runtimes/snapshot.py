@@ -1,4 +1,4 @@
-"""From a downloaded wheel to the program: checks, and the snapshot itself."""
+"""Verify a runtime's wheel and take the snapshot."""
 
 from __future__ import annotations
 
@@ -8,40 +8,28 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import InvalidProgram, take_snapshot
-from noria.work.runtimes.catalogue import Pinned, guest_sources
+from noria.work.runtimes.catalogue import RuntimePin, guest_sources
 from noria.work.runtimes.errors import SnapshotDiffers, WrongPackage
 
 START: Final = "import sys\nsys.path.insert(0, '/noria')\nimport noria_guest.start\nnoria_guest.start.start()"
-"""What happens before the snapshot."""
+"""The code that runs before the snapshot."""
 ENTRY: Final = "import os, noria_guest.harness\nos._exit(noria_guest.harness.main())"
-"""What a unit runs: no clean-up, because nothing outlives it."""
+"""The code that each unit runs. It skips interpreter shutdown, because the instance is discarded."""
 MEMBER_MAX: Final = 256 << 20
-"""Most bytes of a file in the wheel."""
+"""Maximum size of a file in the wheel, in bytes."""
 
 
-def build(pin: Pinned, wheel: Path) -> bytes:
-    """Take the snapshot.
-
-    Parameters
-    ----------
-    pin
-        What to build.
-    wheel
-        The package's file.
-
-    Returns
-    -------
-    bytes
-        The program, whatever its id is.
+def build(pin: RuntimePin, wheel: Path) -> bytes:
+    """Return the snapshot built from `wheel`. The caller checks its program id.
 
     Raises
     ------
     WrongPackage
-        The wheel is not the pinned one.
+        If the wheel is not the pinned one.
     SnapshotDiffers
-        The snapshot cannot be taken.
+        If the snapshot fails.
     OSError
-        The wheel cannot be read.
+        If the wheel cannot be read.
     """
     found = sha256_of(wheel)
     if found != pin.wheel_sha256:
@@ -53,12 +41,12 @@ def build(pin: Pinned, wheel: Path) -> bytes:
             module = member(opened, pin.module, pin.module_sha256)
             library = member(opened, pin.library, pin.library_sha256)
     except zipfile.BadZipFile as error:
-        raise WrongPackage(f"{wheel.name} is no wheel: {error}") from error
+        raise WrongPackage(f"{wheel.name} is not a wheel: {error}") from error
     return snapshot(pin, module, library)
 
 
-def snapshot(pin: Pinned, module: bytes, library: bytes) -> bytes:
-    """Run the interpreter to where units begin."""
+def snapshot(pin: RuntimePin, module: bytes, library: bytes) -> bytes:
+    """Initialise the interpreter and snapshot it at the point where units start."""
     files = {pin.library_path: library}
     files |= {f"noria/noria_guest/{name}": text for name, text in guest_sources().items()}
     try:
@@ -68,7 +56,7 @@ def snapshot(pin: Pinned, module: bytes, library: bytes) -> bytes:
 
 
 def member(wheel: zipfile.ZipFile, path: str, sha256: str) -> bytes:
-    """Read a file of the wheel and check that it is the pinned one."""
+    """Read a file from the wheel and check its hash."""
     try:
         if wheel.getinfo(path).file_size > MEMBER_MAX:
             raise WrongPackage(f"{path} has more than {MEMBER_MAX} bytes")

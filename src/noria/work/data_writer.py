@@ -1,4 +1,4 @@
-"""Writes the data that a function uses, and keeps together what is one object under several names."""
+"""Encode a function's data and preserve the identity of objects with several references."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from noria.work.recipes import is_standard
 IMMUTABLE: Final = frozenset({tuple, frozenset, range, slice})
 TABLES: Final = frozenset({dict, set, frozenset})
 VALUES: Final = frozenset({"datetime", "decimal", "fractions", "uuid"})
-"""Modules whose instances cannot change."""
+"""Modules whose instances are immutable."""
 
 
-class Cycle(Exception):
+class CyclicValue(Exception):
     """A value contains itself."""
 
 
 class Seen:
-    """Which changeable objects a walk has met, and which of them more than once.
+    """The objects that a walk has encoded, for detecting shared ones.
 
     Parameters
     ----------
     shared
-        Objects that earlier walks have met more than once, by identity: each is made once and referred to.
+        Objects that earlier walks saw more than once, by `id`. Each is built once and then referenced.
     """
 
     __slots__ = ("again", "met", "shared")
@@ -36,22 +36,22 @@ class Seen:
     def __init__(self, shared: dict[int, object]) -> None:
         self.shared = shared
         self.again: dict[int, object] = {}
-        """Objects met more than once that are not among `shared`: the walk must begin anew."""
+        """Newly discovered shared objects. If there are any, the walk must be repeated."""
         self.met: dict[int, object] = {}
-        """All, by identity. Holding them keeps their identity from being another object's later."""
+        """All objects seen, by `id`. The references prevent ids from being reused."""
 
 
 class DataWriter(Encoder):
-    """The codec's encoder for data that may hold functions and classes, and notes what it meets.
+    """An encoder that records the objects it sees. The data may contain functions and classes.
 
     Parameters
     ----------
     class_name, reference
-        As for `Encoder`.
+        The callbacks of `Encoder`.
     seen
-        What has been met.
+        The record to update, common to all writers of a walk.
     complete
-        Called before keys are written that the user's own ``__hash__`` puts in their places over there.
+        Finishes a class before its instances are written as keys, because decoding calls its ``__hash__``.
     """
 
     def __init__(
@@ -66,14 +66,14 @@ class DataWriter(Encoder):
         self.complete = complete
 
     def enter(self, value: object, count: int) -> None:
-        """Open a container and note which it is."""
+        """Open a container and record its identity."""
         Encoder.enter(self, value, count)
         kind = type(value)
         if kind is tuple:
             return
-        if kind is list or _is_changeable(kind):  # type: ignore[arg-type]
+        if kind is list or _tracks_identity(kind):  # type: ignore[arg-type]
             if id(value) in self.seen.met:
-                self.meet_again(value)
+                self.mark_shared(value)
             else:
                 self.seen.met[id(value)] = value
         if kind in TABLES:
@@ -81,11 +81,11 @@ class DataWriter(Encoder):
                 if _has_own_hash(key):
                     self.complete(key)
 
-    def meet_again(self, value: object) -> None:
-        """Note that several names lead to one object, unless it lies in such an object itself."""
+    def mark_shared(self, value: object) -> None:
+        """Record an object as shared, unless it is nested in a newly discovered shared object."""
         around = self.active[:-1]
         if id(value) in around:
-            raise Cycle(value)
+            raise CyclicValue(value)
         if id(value) not in self.seen.shared and self.seen.again.keys().isdisjoint(around):
             self.seen.again[id(value)] = value
 
@@ -93,7 +93,7 @@ class DataWriter(Encoder):
         """Append a value whose exact type is not a basic one."""
         depth = len(self.active)
         if not isinstance(type(value).__module__, str):
-            # Compiled code may make classes of classes that the codec cannot tell apart.
+            # Extension modules can create metaclasses that the codec cannot identify.
             self.refer(value, ("it was made by compiled code", "use plain Python instead"))
             return
         try:
@@ -101,17 +101,19 @@ class DataWriter(Encoder):
         except UnencodableValue as error:
             if error.steps or error.path or len(self.active) != depth or type(error) is not UnencodableValue:
                 raise
-            # It holds more than its fields say.
+            # The instance has state beyond its fields.
             self.refer(value, (error.reason, error.remedy))
 
 
 class SharingWriter(DataWriter):
-    """Writes references to what is known to have several names."""
+    """A writer that encodes known shared objects as references."""
 
     def write(self, value: object) -> None:
         """Append one value, or a reference to it."""
         if id(value) in self.seen.shared:
-            self.refer(value, ("it cannot be made once for all its names", "pass a copy"))
+            self.refer(
+                value, ("it has several references and cannot be rebuilt as one object", "pass a copy")
+            )
         else:
             super().write(value)
 
@@ -128,7 +130,7 @@ class SharingWriter(DataWriter):
 
 
 @lru_cache(maxsize=1024)
-def _is_changeable(kind: Any) -> bool:
+def _tracks_identity(kind: Any) -> bool:
     if kind in IMMUTABLE:
         return False
     if "__dataclass_params__" in vars(kind):
@@ -138,15 +140,15 @@ def _is_changeable(kind: Any) -> bool:
 
 @lru_cache(maxsize=1024)
 def _has_own_hash(kind: Any) -> bool:
-    """Whether the user has written the ``__hash__`` of a class."""
+    """Whether a class has a user-defined ``__hash__``."""
     own = kind.__hash__
     return isinstance(own, FunctionType) and not is_standard(own) and own.__code__.co_filename != "<string>"
 
 
 def shared_within(value: object) -> dict[int, object]:
-    """Return the containers that are reached more than once from a value, itself included.
+    """Return the containers that are reachable more than once from a value, including the value itself.
 
-    Used for values that contain themselves, which no encoding can follow to the end.
+    This handles cyclic values, which the encoder cannot traverse.
     """
     met: dict[int, object] = {}
     again: dict[int, object] = {}

@@ -1,7 +1,7 @@
-"""Classes by value: the calls that make a class with what it holds now, without its class statement.
+"""Recipes that rebuild a class from its current attributes, without its class statement.
 
-Methods travel as source, everything else as data. Neither the statement's body nor the user's metaclass,
-``__init_subclass__`` or ``__set_name__`` runs again: what they did is part of the value.
+Methods are sent as source and all other attributes as data. The class body, the user's metaclass,
+``__init_subclass__`` and ``__set_name__`` do not run again: their effects are already in the attributes.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import Any, Final
 from noria.work import class_guest
 from noria.work.guest.encoder import SCALARS
 from noria.work.guest.kinds import HEAP_TYPE, is_ordinary
-from noria.work.recipes import Recipe, guests_function, is_standard, plain_value
+from noria.work.recipes import Recipe, guest_function, is_standard, plain_value
 
-_OWN: Final = frozenset(
+_IMPLICIT: Final = frozenset(
     {
         *("__dict__", "__weakref__", "__module__", "__qualname__", "__slots__", "__orig_bases__"),
         *("__annotations__", "__annotate__", "__annotate_func__", "__annotations_cache__"),
@@ -30,7 +30,7 @@ _OWN: Final = frozenset(
         *("__non_callable_proto_members__", "__dataclass_fields__", "__dataclass_params__"),
     }
 )  # fmt: skip
-"""What a new class has of its own, or is given in another way."""
+"""Attributes that Python sets on a new class, or that are sent separately."""
 
 _SLOT: Final = (types.MemberDescriptorType, types.GetSetDescriptorType)
 
@@ -44,7 +44,8 @@ _METHODS: Final = (
     functools.cached_property,
     functools.partialmethod,
 )
-"""What a class is made with. Everything else may lead back to the class, and follows."""
+"""Attributes that a class is created with. Other values may refer back to the class, so they are set later.
+"""
 
 _DATACLASS: Final = frozenset(
     {
@@ -62,7 +63,7 @@ _DATACLASS: Final = frozenset(
         *("__setattr__", "__delattr__", "__getstate__", "__setstate__", "__match_args__"),
     }
 )
-"""What `dataclasses` may have written."""
+"""Attributes that `dataclasses` may generate."""
 
 _ENUMERATION: Final = frozenset(
     {
@@ -72,31 +73,26 @@ _ENUMERATION: Final = frozenset(
         *("_inverted_", "_generate_next_value_"),
     }
 )
-"""What `enum` notes on a class."""
+"""Attributes that `enum` sets on a class."""
 
 _MEMBER: Final = frozenset({"_value_", "_name_", "__objclass__", "_sort_order_", "_inverted_"})
-"""What `enum` notes on a member."""
+"""Attributes that `enum` sets on a member."""
 
-MAKE_ENUMERATION: Final = guests_function(class_guest.enumeration)
-ANNOTATE_MEMBERS: Final = guests_function(class_guest.annotate)
+MAKE_ENUMERATION: Final = guest_function(class_guest.enumeration)
+ANNOTATE_MEMBERS: Final = guest_function(class_guest.annotate)
 
 
-def class_recipe(kind: type, name: str, notes: dict[str, Any] | None) -> Recipe:
-    """Return the calls that make a class of the user's.
+def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None) -> Recipe:
+    """Return the recipe of a user's class. `Recipe.after` fills in the class once it exists.
 
     Parameters
     ----------
     kind
-        The class.
+        The class to rebuild.
     name
-        The qualified name under which it is made.
-    notes
-        Its annotations, if something asks for them. Otherwise only their names travel, where they matter.
-
-    Returns
-    -------
-    Recipe
-        `Recipe.after` fills the class once everything has a place.
+        A unique qualified name to create it under.
+    annotated
+        Its annotations, or None if the code does not read them. Then only the necessary names are sent.
     """
     if issubclass(kind, tuple) and "_fields" in vars(kind) and kind.__bases__ == (tuple,):
         return _named_tuple(kind)
@@ -104,14 +100,14 @@ def class_recipe(kind: type, name: str, notes: dict[str, Any] | None) -> Recipe:
         return _typed_dictionary(kind)
     if isinstance(kind, enum.EnumMeta):
         return _enumeration(kind, name)
-    namespace = _namespace(kind, name, notes)
+    namespace = _namespace(kind, name, annotated)
     if "__dataclass_params__" in vars(kind):
-        return _dataclass(kind, namespace, notes)
-    return _made(kind, namespace, _attributes(kind, namespace))
+        return _dataclass(kind, namespace, annotated)
+    return _plain_class(kind, namespace, _attributes(kind, namespace))
 
 
 def is_compiled_class(kind: type) -> bool:
-    """Whether an extension module has made a class that looks like one of a class statement."""
+    """Whether a heap type comes from an extension module, not from a class statement."""
     kinds = (types.GetSetDescriptorType, types.MethodDescriptorType, types.ClassMethodDescriptorType)
     return bool(kind.__flags__ & HEAP_TYPE) and any(
         isinstance(value, kinds) and value.__objclass__ is kind and name not in ("__dict__", "__weakref__")
@@ -120,20 +116,20 @@ def is_compiled_class(kind: type) -> bool:
 
 
 def is_method(value: object) -> bool:
-    """Whether a class is made with such an attribute, which needs nothing but functions."""
+    """Whether an attribute depends only on functions, so that the class can be created with it."""
     kind = type(value)
     return kind in _METHODS or (isinstance(value, _WRAPPERS) and not hasattr(kind, "__set_name__"))
 
 
-def is_data_class(kind: Any) -> bool:
-    """Whether the runtime's own codec carries instances of a class."""
+def codec_supports(kind: Any) -> bool:
+    """Whether the runtime's codec can encode instances of a class."""
     if hasattr(kind, "__dataclass_fields__"):
         return bool(kind.__new__ is object.__new__)
     return is_ordinary(kind) or isinstance(kind, enum.EnumMeta) or hasattr(kind, "_fields")
 
 
 def hooks_of(kind: type) -> list[type]:
-    """Return the classes whose ``__init_subclass__`` would run if a class like this one were made."""
+    """Return the bases whose ``__init_subclass__`` would run when the class is rebuilt."""
     return [
         base
         for base in kind.__mro__[1:]
@@ -142,7 +138,7 @@ def hooks_of(kind: type) -> list[type]:
 
 
 def annotations_of(value: Any) -> dict[str, Any]:
-    """Return a class's or function's own annotations; those whose names are unknown as text."""
+    """Return a class's or function's own annotations, as strings if they use undefined names."""
     try:
         found = vars(value).get("__annotations__") if isinstance(value, type) else value.__annotations__
         if found is None and isinstance(value, type):
@@ -154,33 +150,38 @@ def annotations_of(value: Any) -> dict[str, Any]:
     return dict(found or {})
 
 
-def _namespace(kind: type, name: str, notes: dict[str, Any] | None) -> dict[str, Any]:
-    """Return what a class is made with: methods and plain values, in their order."""
-    held = vars(kind)
+def _namespace(kind: type, name: str, annotated: dict[str, Any] | None) -> dict[str, Any]:
+    """Return the initial namespace of a class: methods and scalars, in definition order."""
+    attributes = vars(kind)
     namespace: dict[str, Any] = {"__module__": kind.__module__, "__qualname__": name}
     for key in ("__slots__", "__orig_bases__"):
-        if key in held:
-            namespace[key] = held[key]
-    if notes is None and getattr(kind, "_is_protocol", False):
-        notes = dict.fromkeys(annotations_of(kind), "object")
-    if notes:
-        namespace["__annotations__"] = notes
-    for key, value in held.items():
-        if key not in _OWN and key != "__doc__" and not isinstance(value, _SLOT) and not _is_of_typing(value):
-            # A place in the order of the names, until everything that a value may need is there.
+        if key in attributes:
+            namespace[key] = attributes[key]
+    if annotated is None and getattr(kind, "_is_protocol", False):
+        annotated = dict.fromkeys(annotations_of(kind), "object")
+    if annotated:
+        namespace["__annotations__"] = annotated
+    for key, value in attributes.items():
+        if (
+            key not in _IMPLICIT
+            and key != "__doc__"
+            and not isinstance(value, _SLOT)
+            and not _is_of_typing(value)
+        ):
+            # A placeholder preserves the attribute order until the real value can be set.
             empty = type(value)() if type(value) in (list, dict, set) else None
             namespace[key] = value if is_method(value) or type(value) in SCALARS else empty
     return namespace
 
 
 def _is_of_typing(value: Any) -> bool:
-    """Whether `typing` puts this on protocols itself."""
+    """Whether `typing` added this attribute to a protocol."""
     function = getattr(value, "__func__", value)
     return isinstance(function, FunctionType) and function.__module__ == "typing"
 
 
 def _attributes(kind: type, names: dict[str, Any]) -> tuple[tuple[object, ...], ...]:
-    """Return the calls that give a class those attributes that it was not made with."""
+    """Return the calls that set the attributes missing from the initial namespace."""
     return tuple(
         (type.__setattr__, key, value)
         for key, value in vars(kind).items()
@@ -188,8 +189,8 @@ def _attributes(kind: type, names: dict[str, Any]) -> tuple[tuple[object, ...], 
     )
 
 
-def _made(kind: type, namespace: dict[str, Any], after: tuple[tuple[object, ...], ...]) -> Recipe:
-    """Return the call that makes a class with the standard library's part of its metaclass."""
+def _plain_class(kind: type, namespace: dict[str, Any], after: tuple[tuple[object, ...], ...]) -> Recipe:
+    """Return the call that creates a class, running only the standard library's part of its metaclass."""
     meta: Any = type(kind)
     arguments = (kind.__name__, kind.__bases__, namespace)
     if getattr(kind, "_is_runtime_protocol", False) and vars(kind).get("_is_protocol"):
@@ -200,17 +201,19 @@ def _made(kind: type, namespace: dict[str, Any], after: tuple[tuple[object, ...]
     return Recipe(maker, (meta, *arguments), after=after)
 
 
-def _dataclass(kind: Any, namespace: dict[str, Any], notes: dict[str, Any] | None) -> Recipe:
-    """Return the calls that make a dataclass: its fields, the decorator, then what the user wrote."""
-    params, held = kind.__dataclass_params__, vars(kind)
+def _dataclass(kind: Any, namespace: dict[str, Any], annotated: dict[str, Any] | None) -> Recipe:
+    """Return the recipe of a dataclass: its fields, the decorator, then the user's attributes."""
+    params, attributes = kind.__dataclass_params__, vars(kind)
     inherited = {
         id(one) for base in kind.__mro__[1:] for one in getattr(base, "__dataclass_fields__", {}).values()
     }
     fields = {key: one for key, one in kind.__dataclass_fields__.items() if id(one) not in inherited}
-    written = {key for key in _DATACLASS if key in held and _is_generated(held[key])}
-    slots = tuple(held.get("__slots__", ()))
+    generated = {key for key in _DATACLASS if key in attributes and _is_generated(attributes[key])}
+    slots = tuple(attributes.get("__slots__", ()))
     is_slotted = (
-        "__slots__" in held and {*slots} - {"__weakref__"} <= fields.keys() and "__dict__" not in held
+        "__slots__" in attributes
+        and {*slots} - {"__weakref__"} <= fields.keys()
+        and "__dict__" not in attributes
     )
     types_of: dict[str, object] = {}
     first: dict[str, Any] = {"__module__": namespace["__module__"], "__qualname__": namespace["__qualname__"]}
@@ -220,31 +223,31 @@ def _dataclass(kind: Any, namespace: dict[str, Any], notes: dict[str, Any] | Non
             types_of[key] = typing.ClassVar
             continue
         types_of[key] = (
-            dataclasses.InitVar(object) if role == "_FIELD_INITVAR" else (notes or {}).get(key, "object")
+            dataclasses.InitVar(object) if role == "_FIELD_INITVAR" else (annotated or {}).get(key, "object")
         )
         given = _field(one)
         if given is not dataclasses.MISSING:
             first[key] = given
     first["__annotations__"] = types_of
-    if "__slots__" in held and not is_slotted:
-        first["__slots__"] = held["__slots__"]
-    if "__orig_bases__" in held:
-        first["__orig_bases__"] = held["__orig_bases__"]
+    if "__slots__" in attributes and not is_slotted:
+        first["__slots__"] = attributes["__slots__"]
+    if "__orig_bases__" in attributes:
+        first["__orig_bases__"] = attributes["__orig_bases__"]
     if not is_slotted:
-        # A class with slots is made twice, and the second time looks into its methods.
+        # Not with slots: `dataclass` then recreates the class and inspects its methods.
         first |= {
             key: value for key, value in namespace.items() if is_method(value) and key not in _DATACLASS
         }
     elif hasattr(kind, "__post_init__"):
         first["__post_init__"] = None
     options = {
-        "init": "__init__" in written,
-        "repr": "__repr__" in written,
-        "eq": params.eq and ("__eq__" in held),
-        "order": "__lt__" in written,
-        "unsafe_hash": params.unsafe_hash and "__hash__" in written,
+        "init": "__init__" in generated,
+        "repr": "__repr__" in generated,
+        "eq": params.eq and ("__eq__" in attributes),
+        "order": "__lt__" in generated,
+        "unsafe_hash": params.unsafe_hash and "__hash__" in generated,
         "frozen": params.frozen,
-        "match_args": "__match_args__" in held,
+        "match_args": "__match_args__" in attributes,
     }
     usual = {"init": True, "repr": True, "eq": True, "match_args": True}
     options = {key: value for key, value in options.items() if value != usual.get(key, False)}
@@ -253,22 +256,22 @@ def _dataclass(kind: Any, namespace: dict[str, Any], notes: dict[str, Any] | Non
     rest = {
         key
         for key in namespace
-        if (key not in first or first[key] is None is not namespace[key]) and key not in written
+        if (key not in first or first[key] is None is not namespace[key]) and key not in generated
     }
     defaults = {key: one.default for key, one in fields.items() if one.default is not dataclasses.MISSING}
     after = [
         (type.__setattr__, key, value)
-        for key, value in held.items()
-        if (key in rest and key not in _OWN)
+        for key, value in attributes.items()
+        if (key in rest and key not in _IMPLICIT)
         or key == "__doc__"
         or (key in defaults and value is not defaults[key] and not isinstance(value, _SLOT))
     ]
-    bare = _made(kind, first, ())
+    bare = _plain_class(kind, first, ())
     return Recipe(Recipe(dataclasses.dataclass, (), options), (bare,), after=tuple(after))
 
 
 def _field(one: Any) -> object:
-    """Return a field's default, or the call that makes the field where it has more to say."""
+    """Return a field's default, or a `dataclasses.field` recipe if it has other options."""
     options = {
         key: getattr(one, key)
         for key, usual in (
@@ -293,7 +296,7 @@ def _field(one: Any) -> object:
 
 
 def _is_generated(value: Any) -> bool:
-    """Whether `dataclasses` has written a method, or what else it puts on a class."""
+    """Whether `dataclasses` generated this attribute."""
     if not isinstance(value, FunctionType):
         return value is None or isinstance(value, tuple)
     inner = getattr(value, "__wrapped__", value)
@@ -301,21 +304,21 @@ def _is_generated(value: Any) -> bool:
 
 
 def _named_tuple(kind: Any) -> Recipe:
-    """Return the call that makes a named tuple, with or without a class statement."""
+    """Return the recipe of a named tuple, defined with or without a class statement."""
     defaults = tuple(kind._field_defaults.values())
     like = collections.namedtuple(kind.__name__, kind._fields)  # type: ignore[misc]
-    usual = vars(like)  # emptied if nothing else holds the class when garbage is collected
+    usual = vars(like)  # Keep `like` referenced: garbage collection would clear this mapping.
     after: list[tuple[object, ...]] = [
         (type.__setattr__, key, value)
         for key, value in vars(kind).items()
-        if key not in _OWN and not _is_same(value, usual.get(key)) and key != "_field_defaults"
+        if key not in _IMPLICIT and not _is_same(value, usual.get(key)) and key != "_field_defaults"
     ]
     named = {"module": kind.__module__, **({"defaults": defaults} if defaults else {})}
     return Recipe(collections.namedtuple, (kind.__name__, list(kind._fields)), named, after=tuple(after))
 
 
 def _is_same(value: Any, usual: Any) -> bool:
-    """Whether a named tuple has an attribute as `collections` made it."""
+    """Whether an attribute of a named tuple is still the one that `collections` generated."""
     value, usual = getattr(value, "__func__", value), getattr(usual, "__func__", usual)
     if isinstance(value, FunctionType) and isinstance(usual, FunctionType):
         made_for = str(value.__globals__.get("__name__"))
@@ -324,19 +327,19 @@ def _is_same(value: Any, usual: Any) -> bool:
 
 
 def _typed_dictionary(kind: Any) -> Recipe:
-    """Return the call that makes a `typing.TypedDict`, whose instances are plain dictionaries."""
+    """Return the recipe of a `typing.TypedDict`, whose instances are plain dictionaries."""
     names = ("__module__", "__qualname__", "__doc__", "__total__", "__required_keys__", "__optional_keys__")
     after = tuple((type.__setattr__, key, getattr(kind, key)) for key in names)
     return Recipe(typing.TypedDict, (kind.__name__, dict.fromkeys(kind.__annotations__, object)), after=after)
 
 
 def _enumeration(kind: Any, name: str) -> Recipe:
-    """Return the call that makes an enumeration with its members as they are."""
+    """Return the recipe of an enumeration with its current members."""
     members, base = kind._member_map_, kind.__bases__[-1]
     after: list[tuple[object, ...]] = [
         (type.__setattr__, key, value)
         for key, value in vars(kind).items()
-        if key not in _OWN
+        if key not in _IMPLICIT
         and key not in members
         and (key not in _ENUMERATION or _is_users(value))
         and getattr(base, key, None) is not value
@@ -346,7 +349,7 @@ def _enumeration(kind: Any, name: str) -> Recipe:
         for key, one in members.items()
         if one._name_ == key
     }
-    more = {key: notes for key, notes in more.items() if notes}
+    more = {key: annotated for key, annotated in more.items() if annotated}
     data = kind._member_type_
     is_plain = data.__new__ is object.__new__
     standard = object if is_plain else next(one for one in data.__mro__ if is_standard(one))
@@ -365,12 +368,12 @@ def _enumeration(kind: Any, name: str) -> Recipe:
 
 
 def _is_users(value: Any) -> bool:
-    """Whether a function is the user's own."""
+    """Whether a function is defined outside the standard library."""
     function = getattr(value, "__func__", value)
     return isinstance(function, FunctionType) and not is_standard(function)
 
 
 def _content(standard: Any, member: Any) -> tuple[Any, ...]:
-    """Return the arguments with which a type of the standard library makes a member's part of its own."""
+    """Return the arguments that rebuild a member's value of the mixed-in type `standard`."""
     plain = plain_value(standard, member)
     return (plain,) if plain is not None else tuple(standard.__reduce__(member)[1])

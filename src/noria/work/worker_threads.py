@@ -33,44 +33,43 @@ STAGES_BY_INTEREST: Final = ("compiling", "instrumenting", "loading", "waiting")
 
 
 class QueueFull(RuntimeError):
-    """As many units wait as may; ask again when some are done."""
+    """The queue is full. Retry after some units have finished."""
 
 
 class PoolClosed(RuntimeError):
-    """The pool takes no more units."""
+    """The pool accepts no more units."""
 
 
 class PoolForked(RuntimeError):
-    """The pool belongs to the process that made it, not to one forked from that."""
+    """A forked process tried to use its parent's pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolStats:
-    """What a pool has done so far.
+    """A pool's counters.
 
     Parameters
     ----------
     workers
-        Most units at once.
+        Maximum number of concurrent units.
     queued, running
-        Units now.
+        Units currently in each state.
     units
-        Units that ran to an end, whatever their status.
+        Units that finished, with any status.
     failed
-        Those of them with another status than ok.
+        Finished units whose status is not OK.
     cancelled
         Units cancelled or stopped.
     retries
-        Units begun a second time.
+        Units started a second time.
     machine_failures
-        Units given up because this machine could not run them.
+        Units abandoned because this machine could not run them.
     processes
-        Worker processes started.
+        Worker processes started so far.
     fuel
-        Fuel of all units that ran to an end.
+        Total fuel of the finished units.
     busy_seconds
-        Time that workers spent on units, all of them together, with starting and loading and with attempts
-        that came to nothing.
+        Total time of all workers, including start-up, loading and failed attempts.
     """
 
     workers: int
@@ -86,8 +85,8 @@ class PoolStats:
     busy_seconds: float = 0.0
 
 
-class Crew:
-    """A pool's threads and what they share; alive until its last unit is done."""
+class PoolState:
+    """A pool's threads and their shared queue. It stays alive until the last unit has finished."""
 
     def __init__(self, workers: int, settings: WorkerSettings, queue_limit: int, queue_bytes: int) -> None:
         self.settings = settings
@@ -95,56 +94,56 @@ class Crew:
         self.queue_limit, self.queue_bytes = queue_limit, queue_bytes
         self.lock = threading.Lock()
         self.work = threading.Condition(self.lock)
-        self.room = threading.Condition(self.lock)
+        self.not_full = threading.Condition(self.lock)
         self.heap: list[tuple[int, int, UnitFuture[Any]]] = []
         self.sequence = 0
         self.queued_bytes = 0
         self.running: set[UnitFuture[Any]] = set()
         self.closing = False
         self.counts = PoolStats(workers)
-        self.loads: dict[_Hand, Loading] = {}
-        self.hands = [_Hand(self) for _ in range(workers)]
+        self.loads: dict[_WorkerThread, Loading] = {}
+        self.workers = [_WorkerThread(self) for _ in range(workers)]
         self.threads = [
-            threading.Thread(target=hand.serve, name=f"noria-worker-{number}", daemon=True)
-            for number, hand in enumerate(self.hands)
+            threading.Thread(target=worker.serve, name=f"noria-worker-{number}", daemon=True)
+            for number, worker in enumerate(self.workers)
         ]
-        _CREWS.add(self)
+        _POOLS.add(self)
         for thread in self.threads:
             thread.start()
 
     def add(self, unit: UnitFuture[Any], priority: int, wait_seconds: float | None, is_bounded: bool) -> None:
-        """Queue a unit, once there is room."""
+        """Queue a unit, waiting for space if necessary."""
         self.check_owner()
         deadline = None if wait_seconds is None else time.monotonic() + wait_seconds
         size = len(unit.input)
         is_own = threading.current_thread() in self.threads
         with self.lock:
-            while not (self.closing or is_own or is_bounded or self.has_room(size)):
+            while not (self.closing or is_own or is_bounded or self.has_space(size)):
                 left = None if deadline is None else deadline - time.monotonic()
                 if left is not None and left <= 0:
                     raise QueueFull(
-                        f"{self.counts.queued} units with {self.queued_bytes} bytes of input wait already; "
-                        "ask again when some are done"
+                        f"{self.counts.queued} units with {self.queued_bytes} bytes of input are queued; "
+                        "retry after some have finished"
                     )
-                self.room.wait(left)
-            # A thread of the pool takes what it adds itself, if need be: it does not end before.
+                self.not_full.wait(left)
+            # A pool thread may add units during shutdown, because it drains the queue before it exits.
             if self.closing and not (is_own and is_bounded):
                 raise PoolClosed("cannot schedule new futures after shutdown")
-            unit.crew, unit.is_queued = self, True
+            unit.pool, unit.is_queued = self, True
             heappush(self.heap, (-priority, self.sequence, unit))
             self.sequence += 1
             self.queued_bytes += size
             self.count(queued=1)
             self.work.notify()
 
-    def has_room(self, size: int) -> bool:
+    def has_space(self, size: int) -> bool:
         """Whether an input of this size may join the queue."""
-        # A large input may come in alone.
+        # An empty queue accepts an input of any size.
         queued = self.counts.queued
         return not queued or (queued < self.queue_limit and self.queued_bytes + size <= self.queue_bytes)
 
     def forget(self, unit: UnitFuture[Any]) -> None:
-        """Note that a unit was cancelled. It stays in the queue, empty, until its turn."""
+        """Release a cancelled unit's input. Its entry stays in the heap until it is popped."""
         with self.lock:
             if unit.is_queued:
                 self.unqueue(unit)
@@ -152,9 +151,9 @@ class Crew:
         unit.input, unit.conclude = b"", None
 
     def stop(self, unit: UnitFuture[Any]) -> bool:
-        """End the worker that runs a unit."""
+        """Kill the worker that runs a unit."""
         with self.lock:
-            if unit.is_settled or unit not in self.running:
+            if unit.is_finished or unit not in self.running:
                 return unit.is_stopping
             unit.is_stopping = True
             if unit.process is not None:
@@ -162,29 +161,29 @@ class Crew:
             return True
 
     def stats(self) -> PoolStats:
-        """Return the counts of now."""
+        """Return the current counters."""
         with self.lock:
             return replace(self.counts, running=len(self.running))
 
     def process_ids(self) -> list[int]:
-        """Return the processes of now."""
-        processes = [hand.process for hand in self.hands]
+        """Return the ids of the live worker processes."""
+        processes = [worker.process for worker in self.workers]
         return [process.pid for process in processes if process is not None and process.is_alive()]
 
-    def most_interesting_load(self) -> Loading | None:
-        """Return what is worth showing of what is being loaded."""
+    def loading(self) -> Loading | None:
+        """Return the most informative loading progress among the workers."""
         with self.lock:
             loads = list(self.loads.values())
         return min(loads, key=lambda load: STAGES_BY_INTEREST.index(load.stage), default=None)
 
     def close(self, *, wait: bool = False, cancel_queued: bool = False, stop_running: bool = False) -> None:
-        """Take no more units and let the threads end; nothing in a forked process."""
+        """Stop accepting units and let the threads exit. Do nothing in a forked process."""
         if os.getpid() != self.owner:
             return
         with self.lock:
             self.closing = True
             self.work.notify_all()
-            self.room.notify_all()
+            self.not_full.notify_all()
             queued = [unit for *_, unit in self.heap] if cancel_queued else []
             running = list(self.running) if stop_running else []
         for unit in queued:
@@ -196,12 +195,12 @@ class Crew:
                 thread.join()
 
     def check_owner(self) -> None:
-        """Refuse a process that was forked from the pool's."""
+        """Raise `PoolForked` in a forked process."""
         if os.getpid() != self.owner:
-            raise PoolForked(f"this pool belongs to process {self.owner}; make one of your own after a fork")
+            raise PoolForked(f"this pool belongs to process {self.owner}; create a new pool after a fork")
 
-    def take(self) -> UnitFuture[Any] | None:
-        """Wait for the next unit; None if there will be none."""
+    def next_unit(self) -> UnitFuture[Any] | None:
+        """Wait for the next unit. Return None once the pool is closing and the queue is empty."""
         while True:
             with self.lock:
                 while not self.heap:
@@ -213,7 +212,7 @@ class Crew:
                 if was_queued:
                     self.unqueue(unit)
                     self.running.add(unit)
-            # Here whoever waits for a cancelled unit is told, also for those that were taken out before.
+            # This also notifies the waiters of units that were cancelled earlier.
             if unit.set_running_or_notify_cancel():
                 return unit
             with self.lock:
@@ -223,39 +222,39 @@ class Crew:
     # ---------------------------------------------------------------- with the lock held
 
     def unqueue(self, unit: UnitFuture[Any]) -> None:
-        """Take a unit out of the queue's counts."""
+        """Subtract a unit from the queue's counters."""
         unit.is_queued = False
         self.queued_bytes -= len(unit.input)
         self.count(queued=-1)
-        self.room.notify_all()
+        self.not_full.notify_all()
 
     def count(self, **changes: float) -> None:
-        """Add to the counts."""
+        """Increment the named counters."""
         counts: Any = self.counts
         self.counts = replace(
             counts, **{name: getattr(counts, name) + more for name, more in changes.items()}
         )
 
 
-class _Hand:
-    """One thread of a crew, with the worker process that it looks after."""
+class _WorkerThread:
+    """One pool thread and the worker process that it supervises."""
 
-    def __init__(self, crew: Crew) -> None:
-        self.crew = crew
+    def __init__(self, pool: PoolState) -> None:
+        self.pool = pool
         self.process: WorkerProcess | None = None
 
     def serve(self) -> None:
-        """Carry out units until there will be no more."""
+        """Run units until the pool closes."""
         try:
-            while (unit := self.crew.take()) is not None:
-                self.carry_out(unit)
+            while (unit := self.pool.next_unit()) is not None:
+                self.execute(unit)
                 del unit
         finally:
             if self.process is not None:
                 self.process.close(gently=True)
 
-    def carry_out(self, unit: UnitFuture[Any]) -> None:
-        """Run a unit, again if need be, and say how it ended."""
+    def execute(self, unit: UnitFuture[Any]) -> None:
+        """Run a unit, retry it if the worker is lost, and complete its future."""
         outcome: Outcome | None = None
         error: Exception | None = None
         lost: list[str] = []
@@ -273,23 +272,23 @@ class _Hand:
             except Exception as reason:
                 error = reason
                 if not isinstance(reason, InvalidProgram | ProgramMissing | CacheFailure):
-                    # A defect of this pool; whoever waits for the unit must hear of it.
+                    # A bug in the pool: replace the worker and pass the error to the future.
                     self.discard(unit)
             finally:
-                with self.crew.lock:
+                with self.pool.lock:
                     unit.process = None
-                    self.crew.count(busy_seconds=time.monotonic() - begin)
-        self.settle(unit, outcome, error, lost)
+                    self.pool.count(busy_seconds=time.monotonic() - begin)
+        self.finish(unit, outcome, error, lost)
 
     def run(self, unit: UnitFuture[Any], may_be_replaced: bool) -> Outcome | None:
-        """Run a unit once; None if it takes another process."""
+        """Run a unit once. Return None if it needs a fresh process or is being stopped."""
         if self.process is not None and not self.process.is_alive():
             self.discard(unit)
         if self.process is None:
-            self.process = WorkerProcess(self.crew.settings)
-            with self.crew.lock:
-                self.crew.count(processes=1)
-        with self.crew.lock:
+            self.process = WorkerProcess(self.pool.settings)
+            with self.pool.lock:
+                self.pool.count(processes=1)
+        with self.pool.lock:
             if unit.is_stopping:
                 return None
             unit.process = self.process
@@ -298,26 +297,26 @@ class _Hand:
             unit.input,
             unit.fuel_limit,
             may_be_replaced=may_be_replaced,
-            loading=self.note_load,
+            loading=self.record_loading,
         )
 
-    def settle(
+    def finish(
         self, unit: UnitFuture[Any], outcome: Outcome | None, error: Exception | None, lost: list[str]
     ) -> None:
-        """Count what happened and complete the future."""
-        crew = self.crew
-        with crew.lock:
-            unit.is_settled = True
-            crew.running.discard(unit)
+        """Update the counters and complete the future."""
+        pool = self.pool
+        with pool.lock:
+            unit.is_finished = True
+            pool.running.discard(unit)
             stopped = unit.is_stopping
             given_up = not stopped and outcome is None and error is None
-            crew.count(
+            pool.count(
                 cancelled=int(stopped),
                 machine_failures=int(given_up),
                 retries=0 if stopped else len(lost) - given_up,
             )
             if outcome is not None and not stopped:
-                crew.count(units=1, fuel=outcome.fuel, failed=int(outcome.status != Status.OK))
+                pool.count(units=1, fuel=outcome.fuel, failed=int(outcome.status != Status.OK))
         try:
             if stopped:
                 # The worker is dying, or about to.
@@ -326,29 +325,29 @@ class _Hand:
             elif outcome is not None:
                 unit.settle(outcome)
             else:
-                unit.fail(error or MachineFailure(_complaint(lost)))
+                unit.fail(error or MachineFailure(_failure_message(lost)))
         except BaseException:
-            # What the user did to the future, or a callback that ends threads, must not end this one.
+            # The thread must survive a future that the user completed, or a callback that raises SystemExit.
             LOGGER.critical("a callback of a unit failed", exc_info=True)
 
     def discard(self, unit: UnitFuture[Any]) -> None:
-        """End the worker; the next unit gets another."""
-        with self.crew.lock:
+        """Kill the worker. The next unit starts a new one."""
+        with self.pool.lock:
             unit.process = None
         if self.process is not None:
             self.process.close()
             self.process = None
 
-    def note_load(self, load: Loading | None) -> None:
-        """Note how far the loading of a program is."""
-        with self.crew.lock:
+    def record_loading(self, load: Loading | None) -> None:
+        """Record this worker's loading progress."""
+        with self.pool.lock:
             if load is None:
-                self.crew.loads.pop(self, None)
+                self.pool.loads.pop(self, None)
             else:
-                self.crew.loads[self] = load
+                self.pool.loads[self] = load
 
 
-def _complaint(lost: list[str]) -> str:
+def _failure_message(lost: list[str]) -> str:
     reasons = " and then ".join(dict.fromkeys(lost))
     return (
         f"this machine could not run the unit in {len(lost)} attempts: {reasons}; "
@@ -356,12 +355,12 @@ def _complaint(lost: list[str]) -> str:
     )
 
 
-_CREWS: weakref.WeakSet[Crew] = weakref.WeakSet()
+_POOLS: weakref.WeakSet[PoolState] = weakref.WeakSet()
 
 
 @atexit.register
 @interruptible
 def _finish_all(*, stop: bool) -> None:
-    """Finish what is under way before the interpreter ends, unless the user interrupts it."""
-    for crew in list(_CREWS):
-        crew.close(wait=True, cancel_queued=stop, stop_running=stop)
+    """Finish the pending units at interpreter exit, unless the user interrupts."""
+    for pool in list(_POOLS):
+        pool.close(wait=True, cancel_queued=stop, stop_running=stop)
