@@ -17,7 +17,8 @@ from noria.work.runtimes.errors import (
     UnknownRuntime,
     WrongPackage,
 )
-from noria.work.runtimes.local import Progress, Runtime, install, installed, rebuild
+from noria.work.runtimes.local import Runtime, ensure_installed, install, install_or_warn, installed, rebuild
+from noria.work.runtimes.progress import Progress, stderr_progress
 
 __all__ = [
     "NAMES",
@@ -34,8 +35,11 @@ __all__ = [
     "SnapshotDiffers",
     "UnknownRuntime",
     "WrongPackage",
+    "ensure_installed",
     "install",
+    "install_or_warn",
     "installed",
     "pinned",
     "rebuild",
+    "stderr_progress",
 ]

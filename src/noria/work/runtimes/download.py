@@ -1,10 +1,13 @@
-"""Fetches the package of a runtime with pip, which knows the user's registry, proxy and certificates."""
+"""Download a runtime's package with pip, which applies the user's registry, proxy and certificates."""
 
 from __future__ import annotations
 
 import importlib.util
+import os
+import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 from typing import Final
 
@@ -12,71 +15,88 @@ from noria.work.runtimes.catalogue import RuntimePin
 from noria.work.runtimes.errors import DownloadFailed, InsufficientSpace
 
 LIMIT_SECONDS: Final = 1800
-"""For a hundred megabytes over a slow line."""
+"""Enough for 100 MB over a slow connection."""
+PIP_DEFAULTS: Final = {"PIP_RETRIES": "1"}
+"""With its usual five retries, pip needs about 100 seconds to give up on a registry that does not answer."""
 
 
 def download(pin: RuntimePin, folder: Path) -> Path:
-    """Fetch the pinned wheel into a folder and return its path.
+    """Download the pinned wheel into `folder` and return its path.
 
     Raises
     ------
     DownloadFailed
-        There is no pip, no network, or no such package.
-    NoRoom
-        The disk is full.
+        If pip, the registry or the package is unavailable.
+    InsufficientSpace
+        If the disk is full.
     """
-    if importlib.util.find_spec("pip") is None:
-        raise DownloadFailed(
-            f"this Python has no pip to fetch {pin.package} {pin.version} with: "
-            f"run `{sys.executable} -m ensurepip`, or fetch {pin.wheel} yourself and name it with --wheel"
-        )
+    package = f"{pin.package} {pin.version}"
+    remedy = f"download {pin.wheel} elsewhere and run: noria runtime install {pin.name} --wheel FILE"
+    pip = pip_command()
+    if pip is None:
+        raise DownloadFailed(f"this Python has no pip to fetch {package}; install pip, or {remedy}")
     requirement = folder / "requirement.txt"
     requirement.write_text(f"{pin.package}=={pin.version} --hash=sha256:{pin.wheel_sha256}\n", "ascii")
-    command = [
-        sys.executable,
-        "-m",
-        "pip",
-        "download",
-        "--disable-pip-version-check",
-        "--no-input",
-        "--quiet",
-    ]
-    command += [
-        "--no-deps",
-        "--only-binary",
-        ":all:",
-        "--require-hashes",
-        "--dest",
-        str(folder),
-        "-r",
-        str(requirement),
-    ]
+    command = [*pip, "download", "--disable-pip-version-check", "--no-input", "--quiet", "--no-deps"]
+    # The wheel is only unpacked, so the version of the Python that runs pip does not matter.
+    command += ["--ignore-requires-python", "--only-binary", ":all:", "--require-hashes"]
+    command += ["--dest", str(folder), "-r", str(requirement)]
     try:
         done = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            text=True,
+            errors="replace",
+            env={**PIP_DEFAULTS, **os.environ},
             timeout=LIMIT_SECONDS,
             check=False,
         )
     except subprocess.TimeoutExpired as error:
         raise DownloadFailed(
-            f"{pin.package} {pin.version} took longer than {LIMIT_SECONDS // 60} minutes"
+            f"fetching {package} took longer than {LIMIT_SECONDS // 60} minutes; {remedy}"
         ) from error
+    except OSError as error:
+        raise DownloadFailed(f"cannot run {pip[0]}: {error.strerror}; {remedy}") from error
     wheel = folder / pin.wheel
     if done.returncode == 0 and wheel.is_file():
         return wheel
-    reason = last_line(done.stderr)
     if "No space left" in done.stderr or "Disk quota" in done.stderr:
-        raise InsufficientSpace(f"no room left to fetch {pin.wheel}: {reason}; free 500 MB")
+        raise InsufficientSpace(f"no space left to fetch {pin.wheel}; free 500 MB")
     raise DownloadFailed(
-        f"pip cannot fetch {pin.package} {pin.version}: {reason}; check the network and pip's settings, "
-        f"or fetch {pin.wheel} elsewhere and name it with --wheel"
+        f"pip cannot fetch {package}: {_reason(done.stderr)}; check the network and pip's settings, "
+        f"or {remedy}"
     )
 
 
-def last_line(text: str) -> str:
-    """Return the last thing that pip said, without its label."""
-    lines = [line.strip() for line in text.splitlines() if line.strip()]
+def pip_command() -> list[str] | None:
+    """Return a command that runs pip without changing the environment, or None if there is none.
+
+    Environments that uv creates have no pip. The fallbacks are the wheel that Python bundles for `ensurepip`,
+    a pip on the ``PATH``, and a temporary pip from uv.
+    """
+    if importlib.util.find_spec("pip") is not None:
+        # -P: a file in the user's working directory must not shadow one of pip's imports.
+        return [sys.executable, "-P", "-m", "pip"]
+    if wheel := bundled_pip():
+        return [sys.executable, str(wheel / "pip")]
+    if pip := shutil.which("pip3") or shutil.which("pip"):
+        return [pip]
+    if uv := shutil.which("uv"):
+        return [uv, "tool", "run", "pip"]
+    return None
+
+
+def bundled_pip() -> Path | None:
+    """Return the pip wheel of `ensurepip`. Linux distributions move it to ``WHEEL_PKG_DIR`` or omit it."""
+    folders = [Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled")]
+    if moved := sysconfig.get_config_var("WHEEL_PKG_DIR"):
+        folders.append(Path(moved))
+    return next((wheel for folder in folders for wheel in folder.glob("pip-*.whl")), None)
+
+
+def _reason(stderr: str) -> str:
+    """Summarise pip's error output. After a connection failure, its last line blames the package."""
+    if "connection broken by" in stderr and "No matching distribution" in stderr:
+        return "the TLS connection failed" if "SSLError" in stderr else "the registry is unreachable"
+    lines = [line.strip() for line in stderr.splitlines() if line.strip()]
     return lines[-1].removeprefix("ERROR: ")[:300] if lines else "it gave no reason"

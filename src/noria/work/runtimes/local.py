@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import fcntl
 import os
+import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria._core import Sandbox
+from noria._core import CacheFailure, MachineFailure, Sandbox
 from noria.work.folders import compiled_folder, runtimes_folder
 from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes.catalogue import RuntimePin, guest_hash, pinned
@@ -23,13 +24,12 @@ from noria.work.runtimes.errors import (
     InstallBusy,
     RuntimeDamaged,
     RuntimeMissing,
+    RuntimeProblem,
     SnapshotDiffers,
     os_failure,
 )
+from noria.work.runtimes.progress import Progress, stderr_progress
 from noria.work.runtimes.snapshot import build
-
-Progress = Callable[[str, float], None]
-"""A callback that receives the current stage and its completed fraction: 0 to 1, or negative if unknown."""
 
 LOCK_SECONDS: Final = 3600.0
 """How long to wait for another process that installs the same runtime."""
@@ -85,6 +85,40 @@ def installed(name: str = "python", folder: Path | None = None) -> Runtime:
     if program_id(data) != pin.program_id:
         raise RuntimeDamaged(_damaged(pin, path))
     return Runtime(name, pin.program_id, path)
+
+
+def ensure_installed(name: str = "python") -> Runtime:
+    """Return a runtime, installing it first if it is missing or damaged.
+
+    An installation shows its progress on standard error and blocks, possibly for minutes, so call this
+    function outside any event loop. With an intact runtime it prints nothing and takes no lock.
+
+    Raises
+    ------
+    RuntimeProblem, CacheFailure, MachineFailure
+        If `install` fails.
+    """
+    try:
+        return installed(name)
+    except RuntimeMissing:
+        notice = f"installing the {name} runtime in {runtimes_folder()} (first use only)"
+    except RuntimeDamaged:
+        notice = f"reinstalling the damaged {name} runtime in {runtimes_folder()}"
+    print(notice, file=sys.stderr, flush=True)
+    with stderr_progress() as progress:
+        return install(name, progress=progress)
+
+
+def install_or_warn(consequence: str, name: str = "python") -> Runtime | None:
+    """Call `ensure_installed` for a caller that can work without the runtime.
+
+    If the installation fails, print `consequence` and the reason on standard error and return None.
+    """
+    try:
+        return ensure_installed(name)
+    except (RuntimeProblem, CacheFailure, MachineFailure) as error:
+        print(f"warning: without the {name} runtime, {consequence}: {error}", file=sys.stderr, flush=True)
+        return None
 
 
 def install(
