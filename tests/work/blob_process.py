@@ -39,7 +39,7 @@ def write(store: BlobStore, seed: str) -> None:
 def stop(store: BlobStore, where: str) -> None:
     """Pause in the middle of a put."""
     if where == "written":
-        BlobFiles.place = wait_for_the_end  # type: ignore[method-assign, assignment]
+        BlobFiles.commit = wait_for_the_end  # type: ignore[method-assign, assignment]
     else:
         IndexTransaction.add = wait_for_the_end  # type: ignore[method-assign, assignment]
     store.put(b"half-way" * 1000)

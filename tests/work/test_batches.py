@@ -308,7 +308,7 @@ def test_none_and_too_many_receipts_are_refused(count: int) -> None:
 
 @pytest.mark.parametrize("indices", [(0, 2), (1, 0), (5, 5), (3, 4, 6)])
 def test_indices_that_are_not_consecutive_are_refused(indices: tuple[int, ...]) -> None:
-    with pytest.raises(IndexGap, match=f"index {indices[-1]} stands where"):
+    with pytest.raises(IndexGap, match=f"not {indices[-1]}; indices must be consecutive"):
         build_batch([receipt(index) for index in indices])
 
 
@@ -323,7 +323,9 @@ def test_indices_that_are_not_consecutive_are_refused(indices: tuple[int, ...]) 
     ids=["job", "k", "miner", "chain"],
 )
 def test_receipts_of_different_origin_are_refused(stranger: Any) -> None:
-    with pytest.raises(MixedBatch, match="receipt 1 is not of the first one's chain, job, draw and miner"):
+    with pytest.raises(
+        MixedBatch, match="receipt 1 differs from the first in chain, job, assignment or miner"
+    ):
         build_batch([receipt(0), stranger])
 
 

@@ -152,12 +152,15 @@ CASES: list[tuple[Any, str]] = [
     (imports_package, "import of msgspec.json cannot be sent: msgspec is a package with compiled modules"),
     (imports_missing, "import of no_such_package cannot be sent: No module named 'no_such_package'"),
     (imports_multiprocessing, "import of multiprocessing cannot be sent"),
-    (module_as_value, "units as a value cannot be sent: only what is used of a module travels"),
+    (module_as_value, "units as a value cannot be sent: only the attributes that the code names are sent"),
     (waits, "async function waits cannot be sent: a unit has no event loop; make it a plain function"),
     (waits_and_yields, "async function waits_and_yields cannot be sent"),
     (MADE["made"], "function made cannot be sent: its source is neither in a file"),
     (MADE["anonymous"], "lambda cannot be sent: its source is neither in a file"),
-    (with_open_file(), "variable 'handle' of with_open_file.<locals>.<lambda> cannot be sent: values of type"),
+    (
+        with_open_file(),
+        "variable 'handle' of with_open_file.<locals>.<lambda> cannot be sent: values of type",
+    ),
     (with_default, "default of 'handle' of with_default cannot be sent: values of type _io.TextIOWrapper"),
     (msgspec.json.encode, "cannot be sent: msgspec is"),
     (Holder(1).get, ""),
@@ -210,7 +213,7 @@ def test_a_file_that_changed_since_it_was_loaded_is_not_sent(tmp_path: Path, mon
     with pytest.raises(CannotTravel, match="was changed after it was loaded; load the module again"):
         capture(edited_module.f)
     file.write_text("\n\n# moved down\ndef f(x):\n    return x + 1\n")
-    with pytest.raises(CannotTravel, match="does not hold it"):
+    with pytest.raises(CannotTravel, match="does not define it"):
         capture(edited_module.f)
 
 
@@ -266,7 +269,7 @@ def test_what_is_too_large_says_so() -> None:
     def uses_table() -> int:
         return len(table)
 
-    with pytest.raises(ArchiveTooLarge, match="at most 16777216 travel; pass large data as arguments"):
+    with pytest.raises(ArchiveTooLarge, match="at most 16777216 can be sent; pass large data as arguments"):
         capture(uses_table)
     captured = capture(len)
     with pytest.raises(UnencodableValue, match="longer than 67108864 bytes; split the work"):

@@ -133,7 +133,7 @@ def test_a_field_that_does_not_fit_is_named(field: str, value: Any, message: str
 
 @pytest.mark.parametrize("weight", [1, 999, 1001, -1, UINT64_MAX + 1])
 def test_a_weight_is_the_fuel_or_nothing(weight: int) -> None:
-    with pytest.raises(WrongWeight, match=f"of 1000 fuel weighs that or 0, not {weight}"):
+    with pytest.raises(WrongWeight, match=f"of 1000 fuel must have that weight or 0, not {weight}"):
         receipt(fuel=1000, weight=weight)
     assert receipt(fuel=1000, weight=0).weight == 0
     assert receipt(fuel=1000, weight=1000).weight == 1000

@@ -19,6 +19,8 @@ from noria.work.result_parts import EXTENDED, decode_any
 from noria.work.results_text import SOURCE, results_text, stripped
 from tests.work.guest_process import Guest, install
 
+pytestmark = pytest.mark.usefixtures("default_decimal_context")
+
 BERLIN = zoneinfo.ZoneInfo("Europe/Berlin")
 
 
@@ -110,10 +112,10 @@ REFERENCE = b"\x01R\x00"
         (EXTENDED + encode(3), "a value and its parts expected"),
         (EXTENDED + encode((b"", (1,))), "each part has a type"),
         (parts(b"\x01R\x01"), "no object 1"),
-        (parts(REFERENCE, ("here:Unknown", (), {})), "no class 'here:Unknown' travels"),
-        (parts(REFERENCE, ("os:system", ("true",), {})), "no class 'os:system' travels"),
-        (parts(REFERENCE, ("builtins:print", ("x",), {})), "no class 'builtins:print' travels"),
-        (parts(REFERENCE, ("builtins:type", ("x", (), {}), {})), "instances of type do not travel"),
+        (parts(REFERENCE, ("here:Unknown", (), {})), "no class 'here:Unknown' was sent"),
+        (parts(REFERENCE, ("os:system", ("true",), {})), "no class 'os:system' was sent"),
+        (parts(REFERENCE, ("builtins:print", ("x",), {})), "no class 'builtins:print' was sent"),
+        (parts(REFERENCE, ("builtins:type", ("x", (), {}), {})), "instances of type cannot be sent"),
         (parts(REFERENCE, ("zoneinfo:ZoneInfo", ("../../etc/passwd",), {})), "no 'zoneinfo:ZoneInfo' can be"),
         (parts(REFERENCE, ("builtins:int", ([],), {})), "no 'builtins:int' can be made"),
         (parts(REFERENCE, ("builtins:int", 3, {})), "the content of a part is a tuple"),

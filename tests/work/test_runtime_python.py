@@ -12,7 +12,8 @@ from noria._core import Outcome, Program, Sandbox
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture, decode_result
 from noria.work.origins import GuestModules
-from noria.work.runtimes import Runtime, RuntimeProblem, installed
+from noria.work.runtimes import Runtime
+from tests.client.runtime import python_runtime
 from tests.work import library_calls
 
 FUEL = 10**11
@@ -20,10 +21,7 @@ FUEL = 10**11
 
 @pytest.fixture(scope="module")
 def runtime() -> Runtime:
-    try:
-        return installed()
-    except RuntimeProblem as problem:
-        pytest.skip(str(problem))
+    return python_runtime()
 
 
 @cache

@@ -299,7 +299,7 @@ def extra() -> Any:
     ("value", "message"),
     [
         ({"x": [0, 1, 2, Slotted()]}, "value['x'][3] cannot be encoded: values of type"),
-        ([Plain()], "value[0] cannot be encoded: the class Plain is not among those that travel"),
+        ([Plain()], "value[0] cannot be encoded: the class Plain is not a permitted class"),
         ([(x for x in "a")], "value[0] cannot be encoded: values of type generator do not travel; turn"),
         ({1: {"a": memoryview(b"")}}, "value[1]['a'] cannot be encoded: values of type memoryview"),
         (Point(1, Open([object()])), "value.y.items[0] cannot be encoded: values of type object"),
@@ -325,7 +325,9 @@ def test_what_has_no_encoding_is_named_with_its_path(value: Any, message: str) -
 
 
 def test_a_class_that_is_not_sent_is_named() -> None:
-    with pytest.raises(UnencodableValue, match=r"value\[0\] cannot be encoded: the class Point is not among"):
+    with pytest.raises(
+        UnencodableValue, match=r"value\[0\] cannot be encoded: the class Point is not a permitted class"
+    ):
         encode([Point(1)], classes=named(Open))
     with pytest.raises(UnencodableValue, match="need the class to travel"):
         encode(Point(1))
@@ -369,7 +371,7 @@ def test_what_is_decoded_is_bounded_by_its_length() -> None:
         (b"\x01S\x02Ti\x01\x01", "a set that names an element twice"),
         (b"\x01" + b"l\x01" * 300 + b"N", "nested deeper than 200 levels"),
         (b"\x01x\x02no\x00", "no type 'no'"),
-        (b"\x01e\x03a:bs\x01x", "no class 'a:b' travels with this function"),
+        (b"\x01e\x03a:bs\x01x", "no class 'a:b' was sent with this function"),
         (b"\x01R\x05", "no object 5"),
     ],
 )  # fmt: skip

@@ -21,13 +21,15 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.work import extend_guest, recipes
-from noria.work.capture_classes import visit_class
-from noria.work.capture_functions import PLAIN_MODULES, bind, visit_function
+from noria.work.aliases import Aliases
+from noria.work.capture_classes import add_class_metadata, visit_class
+from noria.work.capture_functions import PLAIN_MODULES, add_function_metadata, bind, visit_function
 from noria.work.data_writer import DataWriter, Seen, SharingWriter
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -58,7 +60,7 @@ APPEND_ONLY: Final = (
         "registered",
         "namespaces",
     ),
-    *("module_values", "locations", "unsent", "deferred"),
+    *("module_values", "locations", "unsent", "deferred", "by_value"),
 )
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
@@ -125,7 +127,7 @@ class FunctionCapture:
         self.module_values: list[tuple[ModuleType, str]] = []
         """The user's modules that are used as values, each with the code that uses it."""
         self.locations: dict[int, tuple[object, int, str]] = {}
-        """Globals and class attributes by `id`, as (object, owner's step, name). Arguments may alias them."""
+        """Variables and class attributes by `id`, as (object, owner's step, name), for aliased arguments."""
         self.used_names: set[str] = set()
         """Every name in the code visited so far, including attribute names."""
         self.unsent: list[tuple[str, CannotTravel]] = []
@@ -144,6 +146,11 @@ class FunctionCapture:
         much code that the call never runs. Dependencies of the user's own code are never omitted.
         """
         self.cells: dict[str, str] = {}
+        self.by_value: list[tuple[FunctionType | type, str]] = []
+        """The functions and classes that this walk rebuilds, each with its label for errors."""
+        self.compares_identity = False
+        self.aliases = Aliases()
+        """The instances in the function's data. Empty until the function's walk has finished."""
 
     def expect_globals(self) -> None:
         """Mark globals and class attributes as seen, so that an argument that aliases one is detected."""
@@ -151,6 +158,10 @@ class FunctionCapture:
 
     def next_hints(self) -> WalkHints | None:
         """Return the hints for another walk, or None if this walk is final."""
+        if self.compares_identity:
+            # A named immutable instance may be a sentinel.
+            for key in (self.seen.repeated & self.locations.keys()) - self.seen.shared.keys():
+                self.seen.again[key] = self.seen.met[key]
         if not self.seen.again and self.introspection <= self.hints.introspection:
             return None
         return WalkHints(
@@ -169,6 +180,14 @@ class FunctionCapture:
         graph.locations = dict(self.locations)
         graph.used_names, graph.unsent = set(self.used_names), list(self.unsent)
         graph.module_values, graph.namespaces = list(self.module_values), dict(self.namespaces)
+        graph.compares_identity = self.compares_identity
+        graph.aliases = graph.seen.aliases = self.aliases
+        if wanted := hints.introspection - self.hints.introspection:
+            for value, label in self.by_value:
+                if isinstance(value, type):
+                    graph.defer(value.__module__, partial(add_class_metadata, graph, value, wanted, label))
+                else:
+                    graph.defer(str(value.__module__), partial(add_function_metadata, graph, value, label))
         return graph
 
     def mark(self) -> tuple[int, ...]:
@@ -186,8 +205,11 @@ class FunctionCapture:
                 while len(held) > size:
                     held.popitem()
 
-    def send_decimal_context(self) -> None:
-        """Send the current `decimal` context if it differs from the default."""
+    def send_library_settings(self) -> None:
+        """Send the `decimal` context and the first weekday of `calendar` if they are not the defaults."""
+        calendar = sys.modules.get("calendar")
+        if calendar is not None and (weekday := int(getattr(calendar, "firstweekday", int)())):
+            self.add_call("the first weekday", "", calendar.setfirstweekday, weekday)
         decimal = sys.modules.get("decimal")
         if decimal is not None:
             context = decimal.getcontext().copy()
@@ -223,6 +245,9 @@ class FunctionCapture:
 
     def encode_raw(self, value: object, path: str, needed_by: str) -> bytes:
         """Encode like `encode`, but do not convert the codec's errors to `CannotTravel`."""
+        if type(value) is bytearray and id(value) not in self.seen.shared:
+            # The codec has no hook for byte arrays, so assume that a named one is shared.
+            self.seen.again[id(value)] = value
         writer = (SharingWriter if self.seen.shared else DataWriter)(
             class_name=lambda kind: self.class_name(kind, needed_by),
             reference=lambda item: self.visit(item, needed_by),
@@ -263,6 +288,8 @@ class FunctionCapture:
             return number
         if type(value) is StepRef:
             return value.number
+        if value in self.aliases:
+            return self.aliases.visit(self, value, needed_by)
         if id(value) in self.locations and self.locations[id(value)][1] < self.first:
             _, holder, attribute = self.locations[id(value)]
             return self.add((container.ATTRIBUTE, holder, attribute), value)
@@ -308,7 +335,10 @@ class FunctionCapture:
         if recipe.runs_users_code:
             self.complete(type(value), needed_by)
         number = self.add((container.CALL, self.call_data(recipe, what, needed_by)), value)
-        if recipe.attributes:
+        attributes = getattr(value, "__dict__", None) if type(value).__dictoffset__ else None
+        if attributes is not None and (attributes is value or id(attributes) in self.seen.shared):
+            self.add_call(what, needed_by, object.__setattr__, value, "__dict__", attributes)
+        elif recipe.attributes:
             held = StepRef(self.add_call(what, needed_by, vars, value))
             self.add_call(what, needed_by, dict.update, held, recipe.attributes)
         for callee, *arguments in recipe.after:

@@ -87,6 +87,7 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     recipe = class_recipe(kind, unique_name, notes)
     number = graph.add((container.CALL, graph.call_data(recipe, f"class {name}", label)), kind)
     graph.needs_extended_results |= not codec_supports(kind)
+    graph.by_value.append((kind, label))
     if isinstance(kind, abc.ABCMeta):
         graph.abstract.append(kind)
     graph.register_class(kind, f"{module}:{unique_name}")
@@ -112,6 +113,24 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
         for one in own:
             graph.defer(module, partial(graph.visit, one, label))
     return number
+
+
+def add_class_metadata(graph: FunctionCapture, kind: type, wanted: frozenset[str], needed_by: str) -> None:
+    """Add metadata to a class of the function part, because code among the arguments reads it."""
+    if "texts" in wanted:
+        _add_attribute(graph, kind, needed_by, type.__setattr__, "__doc__", kind.__doc__)
+    if "signatures" in wanted:
+        names = getattr(sys.modules.get(kind.__module__), "__dict__", {})
+        annotated = annotations_by_value(graph, kind, names, needed_by)
+        call = partial(graph.add_call, kind.__qualname__, needed_by)
+        call(type.__setattr__, kind, "__annotations__", annotated)
+        for name in sorted(annotated.keys() & vars(kind).get("__dataclass_fields__", ())):
+            fields = StepRef(call(getattr, kind, "__dataclass_fields__"))
+            call(setattr, StepRef(call(operator.getitem, fields, name)), "type", annotated[name])
+    if "subclasses" in wanted:
+        subclasses: list[type] = type.__subclasses__(kind)
+        for subclass in subclasses:
+            graph.visit(subclass, needed_by)
 
 
 def _add_attribute(

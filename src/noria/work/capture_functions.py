@@ -99,6 +99,10 @@ def _dispatcher(
     (_, general), *special = kinds
     number = graph.call(function, Recipe(singledispatch, (general,)), needed_by)
     register = StepRef(graph.add((container.ATTRIBUTE, number, "register")))
+    for name, value in recipes.added_attributes(function, singledispatch(general)).items():
+        graph.defer(
+            function.__module__, partial(graph.add_call, name, needed_by, setattr, function, name, value)
+        )
     for kind, chosen in special:
         # Skip types that cannot be sent: the sandbox will have no instances of them.
         if origin_of(kind.__module__, graph.guest) in (Origin.RUNTIME, Origin.PROJECT, Origin.INSTALLED):
@@ -130,6 +134,8 @@ def _add_source(
     number = graph.add((container.FUNCTION, home_number, function.__name__, qualified, *inner), function)
 
     graph.introspection |= extract.uses.introspection
+    graph.by_value.append((function, label))
+    graph.compares_identity |= extract.uses.compares_identity
     graph.used_names |= extract.uses.all_names
     if "modules" in extract.uses.all_names and home in graph.module_steps and home in sys.modules:
         # `sys.modules[__name__]` uses the module as a value.
@@ -153,6 +159,8 @@ def _fill_cell(graph: FunctionCapture, cell: CellType, what: str, needed_by: str
     except ValueError:
         return
     data = graph.encode_or_omit(content, what, needed_by)
+    if not graph.lenient:
+        graph.locations.setdefault(id(content), (content, graph.numbers[id(cell)], "cell_contents"))
     graph.add((container.FILL, graph.numbers[id(cell)], data))
 
 
@@ -166,6 +174,11 @@ def _add_metadata(
     if function.__defaults__ or function.__kwdefaults__ or attributes:
         with graph.omit_if_lenient():
             _add_defaults(graph, number, function, attributes, needed_by)
+    add_function_metadata(graph, function, needed_by)
+
+
+def add_function_metadata(graph: FunctionCapture, function: FunctionType, needed_by: str) -> None:
+    """Add a function's module name, and its docstring and annotations if the code reads them."""
     changed: dict[str, object] = {}
     if (
         "texts" in graph.hints.introspection
@@ -223,16 +236,40 @@ def _bind_dependencies(
     graph: FunctionCapture, extract: FunctionSource, names: dict[str, Any], home: str, needed_by: str
 ) -> None:
     """Bind the globals and imports that a function uses."""
+    if not graph.lenient and (
+        extract.uses.searches_globals or "sys.modules[__name__]" in extract.uses.probed
+    ):
+        raise _computed_lookup(home, needed_by)
     for name in extract.uses.names:
         bind(graph, names, home, name, needed_by)
         value = names.get(name)
         if isinstance(value, ModuleType):
             _follow_attributes(graph, value, name, extract, needed_by)
     for statement in extract.uses.imports:
-        if not statement.optional:
+        if not statement.optional or _imports_project_module(graph, statement, names):
             # An omitted import raises its own `ImportError` in the sandbox.
             with graph.omit_if_lenient():
                 _body_import(graph, statement, names, extract, needed_by)
+
+
+def _computed_lookup(module: str, needed_by: str) -> CannotTravel:
+    return CannotTravel(
+        f"the globals of module {module}",
+        "only the globals that the code names are sent, but this code searches them at run time",
+        "put the candidates in a dictionary and search that",
+        needed_by,
+    )
+
+
+def _imports_project_module(graph: FunctionCapture, statement: BodyImport, names: dict[str, Any]) -> bool:
+    """Whether an optional import finds one of the user's modules, and so must succeed in the sandbox too."""
+    if graph.lenient:
+        return False
+    try:
+        module = importlib.import_module("." * statement.level + statement.module, names.get("__package__"))
+    except Exception:
+        return False
+    return origin_of(module.__name__, graph.guest) is Origin.PROJECT
 
 
 def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, needed_by: str) -> None:
@@ -286,6 +323,8 @@ def _follow_attributes(
                 "name the attributes that you need",
                 needed_by,
             )
+        if not graph.lenient and name in extract.uses.probed:
+            raise _computed_lookup(module.__name__, needed_by)
         graph.module_values.append((module, needed_by))
     for chain in extract.uses.chains.get(name, ()):
         holder = module
@@ -293,7 +332,9 @@ def _follow_attributes(
             value = getattr(holder, part, None)
             if is_sent_as_source(holder.__name__, graph.guest):
                 graph.user_module(holder.__name__, needed_by)
-                bind(graph, vars(holder), holder.__name__, part, needed_by)
+                # A module's `__getattr__` may provide the value.
+                is_lazy = not part.startswith("__") and part not in vars(holder) and hasattr(holder, part)
+                bind(graph, {part: value} if is_lazy else vars(holder), holder.__name__, part, needed_by)
             elif isinstance(value, ModuleType) and value.__name__ == f"{holder.__name__}.{part}":
                 with graph.omit_if_lenient():
                     graph.visit(value, needed_by)
@@ -322,15 +363,14 @@ def _body_import(
     if not is_sent_as_source(full, graph.guest):
         return
     graph.user_module(full, needed_by)
-    if statement.names is not None:
-        for name in statement.names:
-            if not hasattr(module, name):
-                with suppress(ImportError):
-                    importlib.import_module(f"{full}.{name}")
-            bind(graph, vars(module), full, name, needed_by)
-            value = getattr(module, name, None)
-            if isinstance(value, ModuleType):
-                _follow_attributes(graph, value, name, extract, needed_by)
+    if (name := statement.name) is not None:
+        if not hasattr(module, name):
+            with suppress(ImportError):
+                importlib.import_module(f"{full}.{name}")
+        bind(graph, vars(module), full, name, needed_by)
+        value = getattr(module, name, None)
+        if isinstance(value, ModuleType):
+            _follow_attributes(graph, value, statement.bound, extract, needed_by)
     elif statement.bound == full.partition(".")[0]:
         _follow_attributes(graph, sys.modules[statement.bound], statement.bound, extract, needed_by)
     else:

@@ -95,9 +95,9 @@ def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None) -> Rec
         Its annotations, or None if the code does not read them. Then only the necessary names are sent.
     """
     if issubclass(kind, tuple) and "_fields" in vars(kind) and kind.__bases__ == (tuple,):
-        return _named_tuple(kind)
+        return _named_tuple(kind, annotated)
     if type(kind).__module__ == "typing" and type(kind).__name__ == "_TypedDictMeta":
-        return _typed_dictionary(kind)
+        return _typed_dictionary(kind, annotated)
     if isinstance(kind, enum.EnumMeta):
         return _enumeration(kind, name)
     namespace = _namespace(kind, name, annotated)
@@ -209,6 +209,9 @@ def _dataclass(kind: Any, namespace: dict[str, Any], annotated: dict[str, Any] |
     }
     fields = {key: one for key, one in kind.__dataclass_fields__.items() if id(one) not in inherited}
     generated = {key for key in _DATACLASS if key in attributes and _is_generated(attributes[key])}
+    positional = tuple(one.name for one in dataclasses.fields(kind) if one.init and not one.kw_only)
+    if attributes.get("__match_args__") != positional:
+        generated.discard("__match_args__")
     slots = tuple(attributes.get("__slots__", ()))
     is_slotted = (
         "__slots__" in attributes
@@ -303,17 +306,23 @@ def _is_generated(value: Any) -> bool:
     return inner.__code__.co_qualname.startswith("__create_fn__.") or inner.__module__ == "dataclasses"
 
 
-def _named_tuple(kind: Any) -> Recipe:
+def _named_tuple(kind: Any, annotated: dict[str, Any] | None) -> Recipe:
     """Return the recipe of a named tuple, defined with or without a class statement."""
-    defaults = tuple(kind._field_defaults.values())
-    like = collections.namedtuple(kind.__name__, kind._fields)  # type: ignore[misc]
+    defaults = (kind.__new__.__defaults__ or ())[-len(kind._fields) :]
+    like = collections.namedtuple(kind.__name__, kind._fields, rename=True)  # type: ignore[misc]
     usual = vars(like)  # Keep `like` referenced: garbage collection would clear this mapping.
     after: list[tuple[object, ...]] = [
         (type.__setattr__, key, value)
         for key, value in vars(kind).items()
-        if key not in _IMPLICIT and not _is_same(value, usual.get(key)) and key != "_field_defaults"
+        if key not in _IMPLICIT
+        and not _is_same(value, usual.get(key, dataclasses.MISSING))
+        and key != "_field_defaults"
     ]
     named = {"module": kind.__module__, **({"defaults": defaults} if defaults else {})}
+    if any(field.startswith("_") for field in kind._fields):
+        named["rename"] = True
+    if annotated:
+        after.append((type.__setattr__, "__annotations__", annotated))
     return Recipe(collections.namedtuple, (kind.__name__, list(kind._fields)), named, after=tuple(after))
 
 
@@ -326,11 +335,15 @@ def _is_same(value: Any, usual: Any) -> bool:
     return type(value) is type(usual) and (value == usual or not isinstance(value, str | tuple | dict))
 
 
-def _typed_dictionary(kind: Any) -> Recipe:
+def _typed_dictionary(kind: Any, annotated: dict[str, Any] | None) -> Recipe:
     """Return the recipe of a `typing.TypedDict`, whose instances are plain dictionaries."""
     names = ("__module__", "__qualname__", "__doc__", "__total__", "__required_keys__", "__optional_keys__")
     after = tuple((type.__setattr__, key, getattr(kind, key)) for key in names)
-    return Recipe(typing.TypedDict, (kind.__name__, dict.fromkeys(kind.__annotations__, object)), after=after)
+    return Recipe(
+        typing.TypedDict,
+        (kind.__name__, annotated or dict.fromkeys(kind.__annotations__, object)),
+        after=after,
+    )
 
 
 def _enumeration(kind: Any, name: str) -> Recipe:
@@ -342,7 +355,7 @@ def _enumeration(kind: Any, name: str) -> Recipe:
         if key not in _IMPLICIT
         and key not in members
         and (key not in _ENUMERATION or _is_users(value))
-        and getattr(base, key, None) is not value
+        and getattr(base, key, dataclasses.MISSING) is not value
     ]
     more = {
         key: {note: value for note, value in vars(one).items() if note not in _MEMBER}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from functools import lru_cache
 from types import FunctionType
 from typing import Any, Final
@@ -16,6 +16,7 @@ IMMUTABLE: Final = frozenset({tuple, frozenset, range, slice})
 TABLES: Final = frozenset({dict, set, frozenset})
 VALUES: Final = frozenset({"datetime", "decimal", "fractions", "uuid"})
 """Modules whose instances are immutable."""
+NOT_REBUILT: Final = ("it cannot be rebuilt as a single object", "pass a copy")
 
 
 class CyclicValue(Exception):
@@ -31,7 +32,7 @@ class Seen:
         Objects that earlier walks saw more than once, by `id`. Each is built once and then referenced.
     """
 
-    __slots__ = ("again", "met", "shared")
+    __slots__ = ("again", "aliases", "met", "repeated", "shared")
 
     def __init__(self, shared: dict[int, object]) -> None:
         self.shared = shared
@@ -39,6 +40,10 @@ class Seen:
         """Newly discovered shared objects. If there are any, the walk must be repeated."""
         self.met: dict[int, object] = {}
         """All objects seen, by `id`. The references prevent ids from being reused."""
+        self.repeated: set[int] = set()
+        """Immutable instances seen more than once. They are copied unless they may be sentinels."""
+        self.aliases: Container[object] = ()
+        """Instances that the function part already contains."""
 
 
 class DataWriter(Encoder):
@@ -76,6 +81,10 @@ class DataWriter(Encoder):
                 self.mark_shared(value)
             else:
                 self.seen.met[id(value)] = value
+        elif kind not in IMMUTABLE and kind.__module__ not in VALUES:
+            if id(value) in self.seen.met:
+                self.seen.repeated.add(id(value))
+            self.seen.met[id(value)] = value
         if kind in TABLES:
             for key in set(map(type, value)) - SCALARS:  # type: ignore[call-overload]
                 if _has_own_hash(key):
@@ -89,12 +98,27 @@ class DataWriter(Encoder):
         if id(value) not in self.seen.shared and self.seen.again.keys().isdisjoint(around):
             self.seen.again[id(value)] = value
 
+    def ordinary(self, value: object) -> None:
+        """Append an instance of an ordinary class, whose ``__dict__`` may itself be shared."""
+        attributes = vars(value)
+        if id(attributes) in self.seen.shared:
+            self.refer(value, NOT_REBUILT)
+            return
+        if id(value) not in self.seen.met and id(attributes) in self.seen.met:
+            self.seen.again[id(attributes)] = attributes
+        self.seen.met[id(attributes)] = attributes
+        Encoder.ordinary(self, value)
+
     def other(self, value: object) -> None:
         """Append a value whose exact type is not a basic one."""
         depth = len(self.active)
         if not isinstance(type(value).__module__, str):
             # Extension modules can create metaclasses that the codec cannot identify.
             self.refer(value, ("it was made by compiled code", "use plain Python instead"))
+            return
+        is_tuple_with_attributes = isinstance(value, tuple) and getattr(value, "__dict__", None)
+        if is_tuple_with_attributes or value in self.seen.aliases:
+            self.refer(value, NOT_REBUILT)
             return
         try:
             Encoder.other(self, value)
@@ -111,9 +135,7 @@ class SharingWriter(DataWriter):
     def write(self, value: object) -> None:
         """Append one value, or a reference to it."""
         if id(value) in self.seen.shared:
-            self.refer(
-                value, ("it has several references and cannot be rebuilt as one object", "pass a copy")
-            )
+            self.refer(value, NOT_REBUILT)
         else:
             super().write(value)
 
@@ -134,7 +156,7 @@ def _tracks_identity(kind: Any) -> bool:
     if kind in IMMUTABLE:
         return False
     if "__dataclass_params__" in vars(kind):
-        return not kind.__dataclass_params__.frozen
+        return not kind.__dataclass_params__.frozen or kind.__eq__ is object.__eq__
     return not issubclass(kind, tuple) and kind.__module__ not in VALUES
 
 

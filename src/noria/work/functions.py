@@ -142,9 +142,10 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
 
     def walk(hints: WalkHints) -> tuple[FunctionCapture, bytes]:
         graph = FunctionCapture(guest, hints)
-        graph.send_decimal_context()
+        graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
         graph.finish()
+        graph.aliases.index(graph)
         return graph, entry
 
     try:

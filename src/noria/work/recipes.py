@@ -12,6 +12,7 @@ import contextvars
 import copy
 import copyreg
 import functools
+import gc
 import hashlib
 import itertools
 import logging
@@ -64,8 +65,21 @@ class StepRef:
         self.number = number
 
 
+def added_attributes(wrapper: Any, fresh: Any) -> dict[str, Any]:
+    """Return the attributes of a decorated function that a freshly decorated one lacks."""
+    return {name: value for name, value in vars(wrapper).items() if name not in vars(fresh)}
+
+
 def _cached(value: Any) -> Recipe:
-    return Recipe(Recipe(functools.lru_cache, (), value.cache_parameters()), (value.__wrapped__,))
+    decorator = Recipe(functools.lru_cache, (), value.cache_parameters())
+    attributes = added_attributes(value, functools.cache(value.__wrapped__))
+    return Recipe(decorator, (value.__wrapped__,), attributes=attributes)
+
+
+def _mapping_proxy(value: Any) -> Recipe:
+    # A proxy is a live view, and only the garbage collector exposes the mapping behind it.
+    copied = Recipe(types.MappingProxyType, (dict(value),))
+    return Recipe(types.MappingProxyType, tuple(gc.get_referents(value)), fallback=copied)
 
 
 def _type_variable(value: Any) -> Recipe:
@@ -185,7 +199,7 @@ _RECIPES: dict[type, Callable[[Any], Recipe | None]] = {
     types.MethodWrapperType: lambda value: Recipe(getattr, (value.__self__, value.__name__)),
     types.GenericAlias: _alias,
     types.UnionType: lambda value: Recipe(functools.reduce, (operator.or_, list(value.__args__))),
-    types.MappingProxyType: lambda value: Recipe(types.MappingProxyType, (dict(value),)),
+    types.MappingProxyType: _mapping_proxy,
     typing.TypeVar: _type_variable,
     typing.ForwardRef: lambda value: Recipe(typing.ForwardRef, (value.__forward_arg__,)),
     typing.ParamSpec: lambda value: Recipe(typing.ParamSpec, (value.__name__,)),
@@ -285,11 +299,21 @@ def reduce_object(value: Any) -> Recipe | None:
     copied = _from_reduce(value)
     if is_standard(kind) or _base_of(kind) is None:
         return copied
-    own = (vars(base) for base in kind.__mro__ if not is_standard(base))
-    return _from_state(value, copied if any(name in held for held in own for name in _PICKLING) else None)
+    return _from_state(value, copied if _customises_copying(kind) else None)
 
 
-_PICKLING: Final = ("__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__", "__reduce__")
+def _customises_copying(kind: type) -> bool:
+    return any(name in vars(base) for base in kind.__mro__ if not is_standard(base) for name in _PICKLING)
+
+
+_PICKLING: Final = (
+    "__getstate__",
+    "__setstate__",
+    "__getnewargs__",
+    "__getnewargs_ex__",
+    "__reduce__",
+    "__reduce_ex__",
+)
 """Methods with which a class can customise copying."""
 
 
@@ -299,10 +323,13 @@ def _base_of(kind: type) -> Any:
     for one in kind.__mro__:
         if one in _CONTAINERS or one in _PLAIN:
             base = one
-        elif is_standard(one) and one.__module__ not in _WITHOUT_CONTENT and one is not object:
+        elif is_standard(one) and one.__module__ not in _WITHOUT_CONTENT and one not in _TRANSPARENT:
             return None
     return base
 
+
+_TRANSPARENT: Final = (object, collections.Counter, collections.defaultdict)
+"""Bases whose state is entirely in their builtin content and slots."""
 
 _WITHOUT_CONTENT: Final = frozenset({"abc", "typing", "collections.abc"})
 """Modules whose classes add nothing to an instance."""
@@ -345,7 +372,10 @@ def _from_reduce(value: Any) -> Recipe | None:
     # Bypass the subclass's overrides: they already ran when the items were added.
     if items is not None:
         after.append((_inherited(kind, "extend"), list(items)))
-    if entries is not None:
+    if isinstance(value, collections.OrderedDict) and isinstance(kind.__setitem__, FunctionType):
+        # `OrderedDict.update` would call the override.
+        after += [(collections.OrderedDict.__setitem__, *entry) for entry in entries or ()]
+    elif entries is not None:
         after.append((_inherited(kind, "update"), dict(entries)))
     attributes, slots = state if isinstance(state, tuple) and len(state) == 2 else (state, None)
     if state is not None and hasattr(value, "__setstate__"):
@@ -353,6 +383,9 @@ def _from_reduce(value: Any) -> Recipe | None:
         attributes = slots = None
     elif not isinstance(attributes, dict | None) or not isinstance(slots, dict | None):
         return None
+    if not is_standard(kind) and not _customises_copying(kind):
+        # Bases such as `random.Random` omit the attributes of subclasses.
+        attributes = getattr(value, "__dict__", attributes)
     after += [(object.__setattr__, name, item) for name, item in (slots or {}).items()]
     own = (callee, getattr(kind, "__setstate__", None), kind.__new__ if callee is INSTANCE_OF else None)
     return Recipe(
@@ -406,4 +439,6 @@ def _exception(value: BaseException) -> Recipe:
     after: list[tuple[object, ...]] = [(base.__init__, *positional)]
     if state and state[0]:
         after.append((BaseException.__setstate__, state[0]))
+    if value.__cause__ is not None and not type(value.__cause__).__module__.startswith("noria."):
+        after.append((BaseException.__setattr__, "__cause__", value.__cause__))
     return Recipe(base.__new__, (type(value), *positional), after=tuple(after))

@@ -11,11 +11,13 @@ import io
 import sys
 import types
 import zoneinfo
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from typing import Any, Final
 
 from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
+from noria.work.guest.kinds import UnencodableValue
 
 EXTENDED: Final = b"\x02"
 """First byte of an encoding with parts."""
@@ -56,6 +58,8 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
     ------
     MalformedValue
         If the encoding is invalid.
+    UnencodableValue
+        If a part cannot be restored exactly.
     """
     if data[:1] != EXTENDED:
         return decode(data, class_of=class_of, limit=limit)
@@ -73,6 +77,16 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
         raise MalformedValue("malformed value: nested too deeply for the remaining stack") from None
 
 
+def _check_complete(kind: type | None) -> None:
+    """Refuse instances whose order, default factory or items the extended encoding loses."""
+    for base in (OrderedDict, defaultdict, deque):
+        if kind is not None and issubclass(kind, base):
+            name = base.__name__
+            raise UnencodableValue(
+                f"{kind.__qualname__} is a subclass of {name}", f"return a plain {name}", "result"
+            )
+
+
 class _Parts:
     """Builds each part at its first reference."""
 
@@ -81,6 +95,8 @@ class _Parts:
             raise MalformedValue(f"malformed value: more than {PARTS_MAX} parts")
         if any(type(part) is not tuple or tuple(map(type, part)) != (str, bytes, bytes) for part in parts):
             raise MalformedValue("malformed value: each part has a type, a content and attributes")
+        for name, _, _ in parts:
+            _check_complete(class_of(name))
         self.parts = parts
         self.class_of = class_of
         self.made: dict[int, object] = {}

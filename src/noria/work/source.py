@@ -335,6 +335,8 @@ def _same(one: CodeType, other: CodeType) -> bool:
             if not _same(mine, its):
                 return False
         # `repr` distinguishes 0.0 from -0.0. Frozensets are compared by equality, because their order varies.
-        elif type(mine) is not type(its) or (repr(mine) != repr(its) and not isinstance(mine, frozenset)):
+        elif type(mine) is not type(its) or (
+            mine != its if isinstance(mine, frozenset) else repr(mine) != repr(its)
+        ):
             return False
     return True

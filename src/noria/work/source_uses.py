@@ -19,6 +19,7 @@ INTROSPECTION: Final = {
     **dict.fromkeys(("__annotations__", "get_annotations", "get_type_hints", "fields"), "signatures"),
     **dict.fromkeys(("signature", "getfullargspec", "__wrapped__", "unwrap"), "signatures"),
     **dict.fromkeys(("__doc__", "getdoc", "help"), "texts"),
+    "__dataclass_fields__": "signatures",
     "__subclasses__": "subclasses",
 }
 """The metadata that each name reads. Metadata is sent only if the code uses one of these names."""
@@ -40,10 +41,10 @@ class BodyImport:
 
     module: str
     level: int
-    names: tuple[str, ...] | None
-    """The names of a ``from`` import, or None for a plain ``import``."""
+    name: str | None
+    """The imported name of a ``from`` import, or None for a plain ``import``."""
     bound: str
-    """The name that a plain ``import`` binds."""
+    """The name that the import binds."""
     optional: bool
     """Whether a failure of the import is caught."""
 
@@ -65,6 +66,12 @@ class Uses:
     """All names, including attribute names."""
     needs_extended_results: bool
     """Whether the function may return exceptions or raise OS errors: see `EXTENDED_BUILTINS`."""
+    compares_identity: bool
+    """Whether the function uses ``is`` on values other than constants."""
+    searches_globals: bool
+    """Whether it uses ``globals()`` in a way that would hide a global that was not sent."""
+    probed: frozenset[str]
+    """The expressions on which it looks up a computed attribute name and tolerates its absence."""
 
 
 def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: CodeType) -> Uses:
@@ -77,6 +84,15 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
     if not LOOKUP_BUILTINS.isdisjoint(names):
         words = {word for text in _texts(code) for word in re.findall(r"\b[^\W\d]\w*", text)}
         names, all_names = names | words, all_names | words
+    nodes = list(ast.walk(node))
+    probed = set[str]()
+    for inner in nodes:
+        match inner:
+            case ast.Call(ast.Name("hasattr"), [_, ast.Constant(str(attribute))]):
+                all_names.add(attribute)
+            case ast.Call(ast.Name("hasattr"), [owner, key]) | ast.Call(ast.Name("getattr"), [owner, key, _]):
+                if not isinstance(key, ast.Constant):
+                    probed.add(ast.unparse(owner))
     return Uses(
         tuple(sorted(names)),
         {name: tuple(sorted(found)) for name, found in chains.items()},
@@ -84,15 +100,43 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         tuple(imports),
         frozenset(INTROSPECTION[name] for name in all_names if name in INTROSPECTION),
         frozenset(all_names),
-        not EXTENDED_BUILTINS.isdisjoint(names) or _keeps_exceptions(node),
+        not EXTENDED_BUILTINS.isdisjoint(names) or _keeps_exceptions(nodes),
+        any(map(_compares_identity, nodes)),
+        "globals" in names and _searches_globals(nodes),
+        frozenset(probed),
     )
 
 
-def _keeps_exceptions(node: ast.AST) -> bool:
+def _compares_identity(node: ast.AST) -> bool:
+    return isinstance(node, ast.Compare) and any(
+        isinstance(operator, ast.Is | ast.IsNot) and not isinstance(right, ast.Constant)
+        for operator, right in zip(node.ops, node.comparators, strict=True)
+    )
+
+
+def _searches_globals(nodes: list[ast.AST]) -> bool:
+    """Whether ``globals()`` has a use other than a write, a constant key, or a lookup that can raise."""
+    calls, safe = set[ast.AST](), set[ast.AST]()
+    for node in nodes:
+        match node:
+            case ast.Call(ast.Name("globals"), []):
+                calls.add(node)
+            case (
+                ast.Subscript(owner)
+                | ast.Attribute(owner, "update")
+                | ast.Call(ast.Attribute(owner), [ast.Constant(), *_])
+                | ast.Compare(ast.Constant(), _, [owner])
+                | ast.Call(ast.Name("eval" | "exec"), [_, owner, *_])
+            ):
+                safe.add(owner)
+    return not calls <= safe
+
+
+def _keeps_exceptions(nodes: list[ast.AST]) -> bool:
     """Whether a function may handle an exception as a value, and not only raise and catch it."""
     passing = set[ast.AST]()
     named = list[ast.Name]()
-    for inner in ast.walk(node):
+    for inner in nodes:
         if isinstance(inner, ast.Raise) and inner.exc is not None:
             passing.add(inner.exc.func if isinstance(inner.exc, ast.Call) else inner.exc)
         elif isinstance(inner, ast.ExceptHandler):
@@ -155,8 +199,9 @@ def _walk(
             bound = alias.asname or alias.name.partition(".")[0]
             imports.append(BodyImport(alias.name, 0, None, bound, optional))
     elif isinstance(node, ast.ImportFrom):
-        names = tuple(alias.name for alias in node.names)
-        imports.append(BodyImport(node.module or "", node.level, names, "", optional))
+        for alias in node.names:
+            bound = alias.asname or alias.name
+            imports.append(BodyImport(node.module or "", node.level, alias.name, bound, optional))
     elif isinstance(node, ast.Try):
         caught = any(_catches_import_error(handler.type) for handler in node.handlers)
         for statement in node.body:

@@ -73,7 +73,7 @@ def test_a_failed_placing_harms_no_blob_of_another_writer(
         raise OSError(errno.EIO, "Input/output error")
 
     with BlobStore(folder, durable=False) as other:
-        place = store._place
+        place = store._commit
 
         def other_is_faster(*arguments: Any) -> None:
             other.put(b"data", holder="other")
@@ -81,7 +81,7 @@ def test_a_failed_placing_harms_no_blob_of_another_writer(
                 patch.setattr(blob_index.IndexTransaction, "add", fail)
                 place(*arguments)
 
-        monkeypatch.setattr(store, "_place", other_is_faster)
+        monkeypatch.setattr(store, "_commit", other_is_faster)
         with pytest.raises(StoreUnavailable):
             store.put(b"data")
         assert other.get(blob_id(b"data")) == b"data"

@@ -91,7 +91,7 @@ def test_bytes_are_bounded(store: BlobStore, folder: Path) -> None:
 )
 def test_an_invalid_name_never_becomes_a_path(store: BlobStore, name: Any) -> None:
     for attempt in (store.get, store.open, store.has, store.delete, lambda blob: store.pin(blob, "holder")):
-        with pytest.raises(InvalidId, match="a blob's name has 32 bytes"):
+        with pytest.raises(InvalidId, match="a blob id must be 32 bytes"):
             attempt(name)
 
 
@@ -296,7 +296,7 @@ def test_a_lease_can_be_renewed_and_made_endless(store: BlobStore, clock: Clock)
 @pytest.mark.parametrize("holder", ["", "-x", "a b", "a\nb", "ä", "x" * 129, "a\0"])
 def test_holders_have_plain_names(store: BlobStore, holder: str) -> None:
     blob = store.put(b"data")
-    with pytest.raises(InvalidHolder, match="a holder is a letter or digit"):
+    with pytest.raises(InvalidHolder, match="a holder must be a letter or digit"):
         store.pin(blob, holder)
     with pytest.raises(InvalidHolder):
         store.put(b"other", holder=holder)
