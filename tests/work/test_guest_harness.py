@@ -167,7 +167,6 @@ def test_the_cause_of_an_exception_is_in_its_traceback(guest: Guest) -> None:
         (raises_exit, "SystemExit: 3"),
         (raises_interrupt, "KeyboardInterrupt"),
         (raises_unencodable_argument, "ValueError: <object object at"),
-        (raises_group, "ExceptionGroup: two (2 sub-exceptions)"),
         (raises_mute, "Mute: x"),
     ],
 )
@@ -360,3 +359,10 @@ def test_newer_interpreters_run_the_same_archive(version: str, tmp_path: Path) -
     with pytest.raises(ZeroDivisionError) as caught:
         newer.call(divides, 0)
     assert "    return helper(x)\n" in str(caught.value.__cause__)
+
+
+def test_an_exception_group_arrives_with_its_members(guest: Guest) -> None:
+    with pytest.raises(ExceptionGroup) as caught:
+        guest.call(raises_group)
+    assert repr(caught.value.exceptions) == "(ValueError(1), TypeError(2))"
+    assert str(caught.value) == "two (2 sub-exceptions)"
