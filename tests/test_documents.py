@@ -1,22 +1,91 @@
-"""Documents: what they link to is there, and so is every test that they name."""
+"""Links, test names and protocol citations resolve, and the documented parameters match the code."""
 
 import re
+from collections import Counter
+from dataclasses import asdict
 from functools import cache
 from pathlib import Path
 
 import pytest
 
+from noria.execution.parameters import DEVNET, mainnet_parameters
+from noria.primitives.amounts import NOR
+
 REPOSITORY = Path(__file__).resolve().parent.parent
-DOCUMENTS = sorted([*REPOSITORY.glob("*.md"), *(REPOSITORY / "docs").rglob("*.md")])
-LINK = re.compile(r"\]\(([^)#\s]+)[^)]*\)")
-NAMED = re.compile(r"`((?:tests/[\w/]+\.py::)?(?:test_\w+::)?…?\w*test_\w+…?)`")
-DEFINED = re.compile(r"^\s*(?:async )?(?:def|class) (\w+)", re.MULTILINE)
+DOCS = REPOSITORY / "docs"
+PROTOCOL = DOCS / "protocol.md"
+DOCUMENTS = sorted([*REPOSITORY.glob("*.md"), *DOCS.rglob("*.md"), *(REPOSITORY / "examples").rglob("*.md")])
+SOURCE_FOLDERS = ("src", "crates", "contracts", "tests", "benchmarks", "examples")
+SOURCE_SUFFIXES = {".py", ".pyi", ".rs", ".vy", ".toml", ".csv", ".json", ".c"}
+
+CODE_BLOCK = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
+HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
+LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)")
+TEST_NAME = re.compile(r"`((?:tests/[\w/]+\.py::)?(?:test_\w+::)?(?:\w*test_\w+|…\w+|(?<=::)Test\w+)…?)`")
+DEFINITION = re.compile(r"^\s*(?:async )?(?:def|class) (\w+)", re.MULTILINE)
+
+NUMBER = r"\d+(?:\.\d+)*"
+# A citation may continue on the next line of a comment.
+SPACE = r"(?: *\n *(?:#|//[/!]?)? *| +)"
+NUMBERS = rf"{NUMBER}(?:(?:,?{SPACE}(?:and|or|to){SPACE}|,{SPACE}|[–-]){NUMBER})*"
+CITATION = re.compile(
+    rf"(?<!pickle )\b(protocol|section|invariant)s?(?:\]\([^)]*\))?{SPACE}({NUMBERS})", re.IGNORECASE
+)
+# A subsection alone in parentheses after a word, but not a float with a method call.
+BARE_CITATION = re.compile(r"[a-z`] \(([1-9]\.\d)\)(?!\.\w)")
+
+each_document = pytest.mark.parametrize("document", DOCUMENTS, ids=lambda p: str(p.relative_to(REPOSITORY)))
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(REPOSITORY)))
-def test_links_to_files_lead_somewhere(document: Path) -> None:
-    links = [link for link in LINK.findall(document.read_text(encoding="utf-8")) if "://" not in link]
-    assert [link for link in links if not (document.parent / link).exists()] == []
+def read(path: Path) -> str:
+    return path.read_text(encoding="utf-8")
+
+
+def headings(document: Path) -> list[str]:
+    return HEADING.findall(CODE_BLOCK.sub("", read(document)))
+
+
+def section(document: Path, heading: str) -> str:
+    """Return the text under a second-level heading."""
+    return read(document).split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def table_rows(text: str) -> list[list[str]]:
+    """Return the cells of all tables in the text, without their headers."""
+    rows = re.findall(r"^\|(?!-)(.*)\|$(?!\n\|-)", text, re.MULTILINE)
+    return [[cell.strip() for cell in row.split("|")] for row in rows]
+
+
+def anchors(document: Path) -> set[str]:
+    """Return the anchors that GitHub generates for the headings."""
+    slugs = Counter(re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in headings(document))
+    return {f"{slug}-{n}" if n else slug for slug, count in slugs.items() for n in range(count)}
+
+
+def broken_links(document: Path) -> list[str]:
+    broken = []
+    for link in LINK.findall(read(document)):
+        if "://" in link:
+            continue
+        file, _, anchor = link.partition("#")
+        target = document.parent / file if file else document
+        if not target.exists() or (anchor and target.suffix == ".md" and anchor not in anchors(target)):
+            broken.append(link)
+    return broken
+
+
+@each_document
+def test_links_resolve(document: Path) -> None:
+    assert broken_links(document) == []
+
+
+def test_missing_files_and_anchors_are_noticed(tmp_path: Path) -> None:
+    (tmp_path / "b.md").write_text("## 2.1 The `noria` module (planned)\n```\n# comment\n```\n")
+    good = ["b.md", "b.md#21-the-noria-module-planned", "#title", "#title-1", "https://example.org/#x"]
+    bad = ["c.md", "c.md#title", "b.md#title", "b.md#comment", "#title-2"]
+    page = tmp_path / "a.md"
+    page.write_text("# Title\n## Title\n" + " ".join(f"[text]({link})" for link in good + bad))
+    assert broken_links(page) == bad
 
 
 def test_the_readme_is_among_the_documents() -> None:
@@ -24,41 +93,118 @@ def test_the_readme_is_among_the_documents() -> None:
 
 
 @cache
-def defined() -> dict[Path, frozenset[str]]:
-    """What each file of tests defines."""
-    files = (REPOSITORY / "tests").rglob("*.py")
-    return {path: frozenset(DEFINED.findall(path.read_text(encoding="utf-8"))) for path in files}
+def definitions() -> dict[Path, frozenset[str]]:
+    """Return the names of the functions and classes in each test file."""
+    return {path: frozenset(DEFINITION.findall(read(path))) for path in (REPOSITORY / "tests").rglob("*.py")}
 
 
-def is_there(named: str) -> bool:
-    """Whether a test is defined: in the file that is named, or in any; ``…`` stands for what was left out."""
-    *where, name = named.split("::")
-    wanted = re.compile(re.escape(name).replace("…", r"\w*"))
-    for path, names in defined().items():
-        if where and path != REPOSITORY / where[0] and path.stem != where[0]:
+def is_defined(cited: str) -> bool:
+    """Check that a test exists, in the cited file if there is one. ``…`` is a wildcard."""
+    *file, name = cited.split("::")
+    pattern = re.compile(re.escape(name).replace("…", r"\w*"))
+    for path, names in definitions().items():
+        if file and path != REPOSITORY / file[0] and path.stem != file[0]:
             continue
-        if any(wanted.fullmatch(known) for known in names):
+        if any(pattern.fullmatch(known) for known in names):
             return True
-    return not where and any(path.stem == name for path in defined())
+    return not file and any(path.stem == name for path in definitions())
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(REPOSITORY)))
-def test_tests_that_are_named_exist(document: Path) -> None:
-    named = NAMED.findall(document.read_text(encoding="utf-8"))
-    assert [name for name in named if not is_there(name)] == []
+@each_document
+def test_cited_tests_exist(document: Path) -> None:
+    # Abbreviated addresses such as `…0001` look like abbreviated tests, but have no underscore.
+    cited = [name for name in TEST_NAME.findall(read(document)) if "_" in name]
+    assert [name for name in cited if not is_defined(name)] == []
 
 
-def test_a_test_that_is_not_there_is_noticed() -> None:
-    assert is_there("tests/test_documents.py::test_a_test_that_is_not_there_is_noticed")
-    assert is_there("test_a_test_that_is…")
-    assert is_there("test_documents")
-    assert not is_there("tests/test_documents.py::test_of_nothing")
-    assert not is_there("tests/network/test_peers.py::test_a_test_that_is_not_there_is_noticed")
+def test_a_missing_test_is_noticed() -> None:
+    assert is_defined("tests/test_documents.py::test_a_missing_test_is_noticed")
+    assert is_defined("test_a_missing_test…")
+    assert is_defined("test_documents")
+    assert not is_defined("tests/test_documents.py::test_of_nothing")
+    assert not is_defined("tests/network/test_peers.py::test_a_missing_test_is_noticed")
 
 
-def test_each_line_of_the_threats_names_a_test() -> None:
-    text = (REPOSITORY / "docs" / "threats.md").read_text(encoding="utf-8")
-    lines = [line for line in text.splitlines() if line.startswith("|") and not line.startswith("|---")]
-    rows = [line for line in lines if "shown by" not in line]
+def test_each_threat_cites_a_test() -> None:
+    rows = table_rows(read(DOCS / "threats.md"))
     assert len(rows) > 20
-    assert [row for row in rows if not NAMED.search(row)] == []
+    assert [row for row in rows if not TEST_NAME.search(row[-1])] == []
+
+
+@cache
+def citable() -> frozenset[str]:
+    """Return the protocol's sections and invariants, in the form that `citations` uses."""
+    sections = [f"section {found[0]}" for title in headings(PROTOCOL) if (found := re.match(NUMBER, title))]
+    invariants = re.findall(r"^(\d+)\. ", section(PROTOCOL, "11. Invariants"), re.MULTILINE)
+    return frozenset([*sections, *(f"invariant {number}" for number in invariants)])
+
+
+def citations(text: str) -> set[str]:
+    """Return each cited number as "section 4.4" or "invariant 5"."""
+    found = {f"section {number}" for number in BARE_CITATION.findall(text)}
+    for word, numbers in CITATION.findall(text):
+        kind = "invariant" if word.lower() == "invariant" else "section"
+        found |= {f"{kind} {number}" for number in re.findall(NUMBER, numbers)}
+    return found
+
+
+def test_protocol_citations_resolve() -> None:
+    sources = {
+        path
+        for folder in SOURCE_FOLDERS
+        for path in (REPOSITORY / folder).rglob("*")
+        if path.suffix in SOURCE_SUFFIXES and "node_modules" not in path.parts
+    } - {Path(__file__).resolve()}
+    cited = {path: found for path in [*DOCUMENTS, *sources] if (found := citations(read(path)))}
+    assert {path.suffix for path in cited} >= {".py", ".rs", ".vy", ".md"}
+    assert {path: wrong for path, found in cited.items() if (wrong := found - citable())} == {}
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "(protocol {})",
+        "Protocol {}.",
+        "protocol {}, 7",
+        "protocol 3, 4.1, {}: text",
+        "protocol 4.2, 4.4 and {}",
+        "protocol 4.1 to {}",
+        "protocol 4.1–{}",
+        "(protocol\n    {})",
+        "# protocol 4.1,\n    # {}",
+        "//! protocol\n//! {}",
+        "[protocol {}](protocol.md)",
+        "[protocol](protocol.md) {}",
+        "sections 2 and {}",
+        "the draw fails ({}).",
+    ],
+)
+def test_a_wrong_section_is_noticed(form: str) -> None:
+    assert citations(form.format("4.8")) <= citable()
+    assert citations(form.format("4.9")) - citable() == {"section 4.9"}
+
+
+@pytest.mark.parametrize("form", ["Invariant {}:", "invariants 2 and {}", "(protocol 4.7, invariant {})"])
+def test_a_wrong_invariant_is_noticed(form: str) -> None:
+    assert citations(form.format(9)) <= citable()
+    assert citations(form.format(10)) - citable() == {"invariant 10"}
+
+
+@pytest.mark.parametrize("text", ["sleep(4.9)", "x in (4.9, 6.2)", "return (4.9).hex()", "pickle protocol 0"])
+def test_other_numbers_are_not_citations(text: str) -> None:
+    assert citations(text) == set()
+
+
+def test_documented_parameters_match_the_presets() -> None:
+    glossary = table_rows(section(DOCS / "glossary.md", "Protocol constants"))
+    keys = {constant: key.strip("`") for constant, key, _ in glossary}
+    rows = table_rows(section(PROTOCOL, "9. Parameters"))
+    devnet = asdict(DEVNET)
+    # The order matters: the genesis root hashes the parameters in the order of the table.
+    assert [keys[row[0]] for row in rows] == list(devnet)
+    left_open = {keys[row[0]]: devnet[keys[row[0]]] for row in rows if row[1] == "open"}
+    mainnet = asdict(mainnet_parameters(**left_open))
+    for constant, main, development, unit in rows:
+        key, scale = keys[constant], NOR if unit == "NOR" else 1
+        assert int(development.replace(",", "")) * scale == devnet[key], constant
+        assert key in left_open or int(main.replace(",", "")) * scale == mainnet[key], constant
