@@ -1,1 +1,1 @@
-"""Benchmarks: programs that print a table with the peer beside us, in one run on one machine."""
+"""Benchmarks that compare Noria with a baseline in the same run on the same machine."""

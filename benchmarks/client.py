@@ -1,4 +1,4 @@
-"""Plain JSON-RPC to a node under measurement, outside of what is measured."""
+"""A minimal JSON-RPC client for setting up benchmarks and checking their results."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _CHUNK: Final = 50
 
 
 class NodeFailed(Exception):
-    """A node refused what it should accept, or did not do it in time."""
+    """A node rejected a valid request or timed out."""
 
 
 class NodeStalled(NodeFailed):
-    """A node accepted transactions and did not mine them, not even when told to."""
+    """A node accepted transactions but did not mine them, even after ``evm_mine``."""
 
 
 def request(method: str, *params: object, id: int = 1) -> dict[str, Any]:
@@ -53,7 +53,7 @@ def result(node: Node, method: str, *params: object) -> Any:
 
 
 def nonces(node: Node, accounts: Sequence[bytes]) -> list[int]:
-    """Mined transactions of each account."""
+    """Return the number of mined transactions of each account."""
     found: list[int] = []
     for at in range(0, len(accounts), _CHUNK):
         chunk = accounts[at : at + _CHUNK]
@@ -66,7 +66,7 @@ def nonces(node: Node, accounts: Sequence[bytes]) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a node came with the transactions that it was given."""
+    """A node's progress in mining the submitted transactions."""
 
     complete: bool
     mined: int
@@ -74,17 +74,17 @@ class Progress:
     """`time.perf_counter` when the last progress was seen."""
 
 
-def await_nonces(node: Node, accounts: Sequence[bytes], nonce: int, patience_seconds: float) -> Progress:
-    """Wait until every account has mined that many transactions, or nothing has moved for a while.
+def await_nonces(node: Node, accounts: Sequence[bytes], nonce: int, idle_seconds: float) -> Progress:
+    """Wait until every account reaches ``nonce``, or the node makes no progress for ``idle_seconds``.
 
-    Anvil sometimes leaves ready transactions unmined until something else happens (foundry-rs/foundry#10122);
-    where nothing moves, either node is told to mine before it is given up.
+    Anvil sometimes leaves ready transactions unmined (foundry-rs/foundry#10122), so a stalled node receives
+    ``evm_mine`` calls before the wait ends.
     """
     waiting = list(accounts)
     mined_before = 0
     moved_at = looked_at = time.perf_counter()
     while True:
-        # The first few stand for the rest: reading all in each round would be a load of its own.
+        # Poll only a few accounts at a time, to keep the extra load small.
         asked = waiting[:8]
         counts = nonces(node, asked)
         done = {account for account, count in zip(asked, counts, strict=True) if count >= nonce}
@@ -98,7 +98,7 @@ def await_nonces(node: Node, accounts: Sequence[bytes], nonce: int, patience_sec
             mined = sum(nonces(node, accounts))
             if mined > mined_before:
                 mined_before, moved_at = mined, now
-            elif now - moved_at > patience_seconds:
+            elif now - moved_at > idle_seconds:
                 return Progress(False, mined, moved_at)
             result(node, "evm_mine")
             looked_at = time.perf_counter()

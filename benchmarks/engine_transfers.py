@@ -1,9 +1,9 @@
-"""The engine alone: recover, execute, roots and commit of blocks of 2,000 transfers, on one core.
+"""Engine throughput on one core: sender recovery, execution, roots and commit for blocks of 2,000 transfers.
 
     python -m benchmarks.engine_transfers [--quick] [--record]
 
-Beside it anvil with the same accounts and transactions on the same core. What anvil does is not quite the
-same: it takes the transactions through HTTP, and keeps its state in memory without a store on disk.
+The baseline is anvil with the same accounts and transactions on the same core. The comparison is approximate:
+anvil receives transactions over HTTP and keeps its state in memory.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ TARGETS: Final = {"transfers": 10_000, "ERC-20 transfers": 7_000}
 
 @dataclass(frozen=True, slots=True)
 class Phases:
-    """Seconds of one block, phase by phase."""
+    """Seconds spent in each phase of one block."""
 
     recover: float
     execute: float
@@ -65,7 +65,7 @@ def one_core() -> int:
 
 
 def prepare(holders: int, senders: int, count: int) -> Workload:
-    """Make the genesis state and sign everything; the same in every run."""
+    """Build a deterministic genesis state and sign all transactions."""
     from benchmarks.traffic import (
         TOKEN_TRANSFER_GAS,
         TRANSFER_GAS,
@@ -110,7 +110,7 @@ def prepare(holders: int, senders: int, count: int) -> Workload:
             )
         return raws
 
-    # One kind after the other, each with the nonces that follow.
+    # The ERC-20 blocks follow the transfer blocks and continue their nonces.
     kinds = {"transfers": False, "ERC-20 transfers": True}
     return Workload(
         spec,
@@ -122,7 +122,7 @@ def prepare(holders: int, senders: int, count: int) -> Workload:
 
 
 def measure_noria(workload: Workload, sync: bool) -> dict[str, Phases]:
-    """Median phases of each kind of block."""
+    """Return the median phase times for each kind of block."""
     from noria._core import Engine, Transaction, decode_transactions
     from noria.execution.dev_mining import dev_attributes
 
@@ -160,7 +160,7 @@ def engine_receipts(answer: bytes | None) -> list[dict[str, object]]:
 
 
 def check(receipts: Sequence[Mapping[str, object]], count: int) -> None:
-    """Speed counts only if every transaction did what it should."""
+    """Exit unless every transaction succeeded."""
     succeeded = sum(receipt["status"] == "0x1" for receipt in receipts)
     if succeeded != count:
         raise SystemExit(f"{succeeded} of {count} transactions succeeded")
@@ -171,7 +171,7 @@ def median(measured: Sequence[Phases]) -> Phases:
 
 
 def measure_anvil(workload: Workload) -> dict[str, Phases]:
-    """The same blocks through anvil: submission by HTTP stands for recovery, ``evm_mine`` for the rest."""
+    """Measure anvil, counting HTTP submission as recovery and ``evm_mine`` as execution."""
     from benchmarks.client import encode, hexed, request, result
     from benchmarks.load import http_post, run_load
     from benchmarks.peers import run_anvil
@@ -206,7 +206,7 @@ def measure_anvil(workload: Workload) -> dict[str, Phases]:
 
 
 def geth_genesis(spec: ChainSpec) -> dict[str, object]:
-    """The same genesis in geth's format."""
+    """Convert the genesis state to geth's format."""
     alloc = json.loads(spec.engine_json())["alloc"]
     forks = ["homestead", "eip150", "eip155", "eip158", "byzantium", "constantinople", "petersburg"]
     forks += ["istanbul", "berlin", "london"]
@@ -230,10 +230,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks.md")
     arguments = parser.parse_args()
-    # Before the engine is loaded: its threads inherit the binding.
+    # Set the affinity before loading the engine, so that its threads inherit it.
     core = one_core()
     from benchmarks.peers import PeerMissing
     from benchmarks.report import Table, publish
@@ -252,7 +252,7 @@ def main() -> None:
             results[name] = run()
             print(f"{name}: done", file=sys.stderr)
         except PeerMissing as error:
-            print(f"{name} is left out: {error}", file=sys.stderr)
+            print(f"skipping {name}: {error}", file=sys.stderr)
     rows = [
         [
             f"{kind}: {name}",

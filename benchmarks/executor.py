@@ -1,9 +1,9 @@
-"""`LocalExecutor` on two workers: what a unit costs, and `ProcessPoolExecutor` beside it.
+"""The cost of a unit in `LocalExecutor`, compared with `ProcessPoolExecutor`, on two workers.
 
     python -m benchmarks.executor [--quick] [--record]
 
-A task is a loop of 1, 10 or 100 ms of native CPU time. The standard library forks processes that see all
-of the program and may do anything; here each call is a unit in a fresh, metered, deterministic instance.
+A task is a loop that takes 1, 10 or 100 ms of native CPU time. The standard library runs it in an
+unrestricted forked process. Noria runs each unit in a fresh, metered, deterministic instance.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def work(turns: int, number: int) -> int:
 
 
 def turns_of(milliseconds: float) -> int:
-    """How many turns of `work` take so long here, without the sandbox."""
+    """Return the number of `work` iterations that take the given time natively."""
     trial = 100_000
     times = []
     for _ in range(5):
@@ -63,7 +63,7 @@ def cpu_seconds() -> float:
 
 
 def start_seconds() -> float:
-    """From nothing to the first result, everything cached, without the unit itself."""
+    """Time an executor from creation to its first result, with warm caches and excluding the unit."""
     begin = time.perf_counter()
     with LocalExecutor(1, progress=False) as executor:
         future = executor.submit(trivial, 1)
@@ -95,20 +95,20 @@ def measure_units(calls: int) -> list[tuple[str, str, str]]:
         chunked = 50 * calls / (time.perf_counter() - begin)
     return [
         (
-            "from nothing to the first result, median",
+            "executor start to first result, median",
             f"{statistics.median(starts) * 1000:,.0f} ms",
             "≤ 300 ms",
         ),
         ("trivial unit in the worker, median", f"{statistics.median(inside) * 1000:.1f} ms", "≤ 8 ms"),
         ("trivial unit, CPU time of worker and pool", f"{cpu / calls * 1000:.1f} ms", ""),
-        ("submit and result, one after the other, median", f"{statistics.median(alone) * 1000:.1f} ms", ""),
+        ("round trip of a single call, median", f"{statistics.median(alone) * 1000:.1f} ms", ""),
         ("map, calls per second", f"{rate:,.0f}", "≥ 200"),
         ("map with chunksize=500, calls per second", f"{chunked:,.0f}", ""),
     ]
 
 
 def seconds_for(executor: Executor, turns: int, tasks: int, chunksize: int) -> float:
-    """How long a map takes once the workers are there."""
+    """Time a map after warming up the workers."""
     list(executor.map(partial(work, 1), range(4 * WORKERS)))
     begin = time.perf_counter()
     results = list(executor.map(partial(work, turns), range(tasks), chunksize=chunksize))
@@ -152,7 +152,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
@@ -178,9 +178,9 @@ def main() -> None:
             ),
         ],
         [
-            "Workers were started and warm, except in the first row of the first table. A task is a loop "
-            "over small integers and a list. Ideal: native CPU time by two cores that do nothing else. CPU "
-            "time depends less than the clock on what else the machine does."
+            "Workers were warm, except in the first row of the first table. A task is a loop over small "
+            "integers and a list. `ideal` is the native CPU time divided between two idle cores. Other "
+            "load affects CPU time less than wall-clock time."
         ],
         record=arguments.record,
     )

@@ -1,10 +1,10 @@
-"""Nanoseconds per fuel: of each kind of instruction, and of the slowest programs that could be found.
+"""Nanoseconds per fuel for each kind of instruction and for the slowest known programs.
 
     python -m benchmarks.fuel_calibration [--runs 3] [--record]
 
-An instruction's price is the smallest whole number with which it takes at most ``CACHED`` ns per fuel where
-all it needs is in the nearest cache, unless a program that makes it slow on purpose would then take more than
-``WORST`` ns per fuel: that one decides. Times are processor time, the best of some runs.
+An instruction's price is the smallest integer that meets two bounds: ``CACHED`` ns per fuel with its data in
+the L1 cache, and ``WORST`` ns per fuel in any adversarial program. Times are the best CPU time of several
+runs.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
 
 CACHED: Final = 1.5
-"""Nanoseconds per fuel that an instruction may take with everything at hand."""
+"""Most nanoseconds per fuel for an instruction whose data is in the L1 cache."""
 WORST: Final = 30.0
-"""Nanoseconds per fuel that any program may take."""
+"""Most nanoseconds per fuel for any program."""
 PRICES: Final = ROOT / "crates" / "sandbox" / "src" / "prices.csv"
 BUILD: Final = [
     "cargo",
@@ -37,8 +37,8 @@ BUILD: Final = [
     "--examples",
 ]
 PROGRAM_SECONDS: Final = 1800
-AROUND: Final = {
-    # What stands beside the measured instruction and takes time as well.
+HELPER_COSTS: Final = {
+    # Helper instructions in the measured loop, and the nanoseconds to subtract for them.
     "trunc": ("f64.convert", 1.6),
     "any_true": ("splat", 1.6),
     "all_true": ("splat", 1.6),
@@ -52,14 +52,14 @@ AROUND: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """A program that repeats something."""
+    """The measurement of a program that repeats one operation."""
 
     name: str
     instruction: str | None
     nanoseconds: float
-    """Of one repetition."""
+    """Time per iteration."""
     fuel: float
-    """Of one repetition, with what is around it."""
+    """Fuel per iteration, including the surrounding instructions."""
 
     @property
     def rate(self) -> float:
@@ -83,7 +83,7 @@ def example(name: str, *arguments: str) -> list[dict[str, object]]:
 
 
 def measure(runs: int) -> list[Measured]:
-    """All programs."""
+    """Run all calibration programs."""
     measured = []
     for row in example("calibrate", str(runs)):
         times, instruction = float(str(row["times"])), row["instruction"]
@@ -99,27 +99,27 @@ def measure(runs: int) -> list[Measured]:
 
 
 def prices() -> dict[str, int]:
-    """The table as it is: fuel of an instruction without its length."""
+    """Read each instruction's base price, without length-dependent charges."""
     rows = [line.split(",") for line in PRICES.read_text().splitlines() if line and not line.startswith("#")]
     return {row[0]: int(row[1]) for row in rows[1:]}
 
 
-def alone(measured: Measured) -> float:
-    """Nanoseconds of the instruction without what stands beside it."""
+def net_nanoseconds(measured: Measured) -> float:
+    """Return the instruction's time in nanoseconds, without its helper instructions."""
     around = next(
-        (ns for part, (_, ns) in AROUND.items() if re.search(part, measured.instruction or "")), 0.0
+        (ns for part, (_, ns) in HELPER_COSTS.items() if re.search(part, measured.instruction or "")), 0.0
     )
     return max(0.0, measured.nanoseconds - around)
 
 
-def proposal(nanoseconds: float) -> int:
-    """The price that the time in the nearest cache asks for."""
+def minimum_price(nanoseconds: float) -> int:
+    """Return the lowest price that meets the ``CACHED`` bound."""
     return max(1, math.ceil(nanoseconds / CACHED))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runs", type=int, default=3, help="each program so often; the best counts")
+    parser.add_argument("--runs", type=int, default=3, help="runs per program; the fastest counts")
     parser.add_argument("--quick", action="store_true", help="one run of each")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     options = parser.parse_args()
@@ -128,23 +128,30 @@ def main() -> None:
     table = prices()
     single = [row for row in measured if row.instruction is not None]
     slow = sorted((row for row in measured if row.instruction is None), key=lambda row: -row.rate)
-    too_cheap = [row.name for row in single if proposal(alone(row)) > table[row.instruction or ""]]
+    too_cheap = [
+        row.name for row in single if minimum_price(net_nanoseconds(row)) > table[row.instruction or ""]
+    ]
     too_slow = [row.name for row in slow if row.rate > WORST]
     instructions = Table(
-        "Instructions with all they need in the nearest cache, each waiting for the one before",
-        ("instruction", "ns", f"asks for (ns / {CACHED:g})", "price"),
+        "Instruction latency with data in the L1 cache",
+        ("instruction", "ns", f"minimum price (ns / {CACHED:g})", "price"),
         [
-            (row.name, f"{alone(row):.2f}", str(proposal(alone(row))), str(table[row.instruction or ""]))
+            (
+                row.name,
+                f"{net_nanoseconds(row):.2f}",
+                str(minimum_price(net_nanoseconds(row))),
+                str(table[row.instruction or ""]),
+            )
             for row in single
         ],
     )
     programs = Table(
-        "Programs made to be slow",
-        ("what it repeats", "ns", "fuel", "ns per fuel"),
+        "Adversarial programs",
+        ("repeated operation", "ns", "fuel", "ns per fuel"),
         [(row.name, f"{row.nanoseconds:,.1f}", f"{row.fuel:,.1f}", f"{row.rate:.2f}") for row in slow],
     )
     notes = [
-        f"Instructions priced below what their time asks for: {', '.join(too_cheap) or 'none'}.",
+        f"Instructions priced below their minimum: {', '.join(too_cheap) or 'none'}.",
         f"Programs above {WORST:g} ns per fuel: {', '.join(too_slow) or 'none'}.",
     ]
     publish("fuel_calibration", [programs, instructions], notes, record=options.record)

@@ -1,10 +1,9 @@
-"""What the sandbox's rules cost: kernels in C, plain, under each rule, all rules, and native.
+"""Instrumentation overhead: C kernels with no rules, each rule and all rules, and as native code.
 
     python -m benchmarks.fuel_overhead [--runs 5] [--record]
 
-Plain and instrumented modules run on the same engine with the same settings; the native program is the same
-source, compiled by the C compiler of this machine. Every kernel must return the same number everywhere. Times
-are processor time.
+Plain and instrumented modules use the same engine and settings. The local C compiler builds the native
+program from the same source. All variants of a kernel must return the same number. Times are CPU time.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ from benchmarks.report import Table, publish
 RULES: Final = ("fuel", "fuel and stack", "fuel and NaN", "all", "all, NaN by the compiler")
 NATIVE: Final = [os.environ.get("CC", "gcc"), "-O3", "-ffp-contract=off"]
 SECONDS: Final = 600
-MEAN: Final = 0.08
-"""Most that counting fuel may cost, in the geometric mean."""
-MOST: Final = 0.25
-"""Most that counting fuel may cost in any kernel."""
-NATIVE_MOST: Final = 1.5
-"""Most that SHA-256 and the path tracer may take under all rules, native being 1."""
+MEAN_TARGET: Final = 0.08
+"""Target for the geometric mean of the fuel metering overhead."""
+WORST_TARGET: Final = 0.25
+"""Target for the highest fuel metering overhead of any kernel."""
+NATIVE_TARGET: Final = 1.5
+"""Target for SHA-256 and the path tracer under all rules, as a multiple of native time."""
 
 
 def native(runs: int) -> dict[str, tuple[float, float]]:
@@ -45,13 +44,13 @@ def native(runs: int) -> dict[str, tuple[float, float]]:
 
 
 def percent(ratio: float) -> str:
-    """A ratio as what it adds."""
+    """Format a ratio as a percentage overhead."""
     return f"{(ratio - 1) * 100:+.1f} %"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runs", type=int, default=5, help="each kernel so often; the best counts")
+    parser.add_argument("--runs", type=int, default=5, help="runs per kernel; the fastest counts")
     parser.add_argument("--quick", action="store_true", help="two runs of each")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     options = parser.parse_args()
@@ -65,7 +64,7 @@ def main() -> None:
 
     rows = []
     ratios: dict[str, list[float]] = {rule: [] for rule in RULES}
-    beside_native: dict[str, float] = {}
+    native_ratios: dict[str, float] = {}
     for kernel, times in measured.items():
         plain, result, _ = times["plain"]
         results = {times[rule][1] for rule in RULES} | {result, peers[kernel][1]}
@@ -73,31 +72,31 @@ def main() -> None:
             raise SystemExit(f"{kernel} returned different numbers: {sorted(results)}")
         for rule in RULES:
             ratios[rule].append(times[rule][0] / plain)
-        beside_native[kernel] = times["all"][0] / peers[kernel][0]
+        native_ratios[kernel] = times["all"][0] / peers[kernel][0]
         rows.append(
             (
                 kernel.replace("_", " "),
                 f"{plain / 1e6:.1f} ms",
                 *(percent(times[rule][0] / plain) for rule in RULES),
                 f"{plain / peers[kernel][0]:.2f}",
-                f"{beside_native[kernel]:.2f}",
+                f"{native_ratios[kernel]:.2f}",
                 f"{times['all'][0] / times['all'][2]:.3f}",
             )
         )
     means = {rule: math.exp(math.fsum(map(math.log, ratios[rule])) / len(rows)) for rule in RULES}
     rows.append(("geometric mean", "", *(percent(means[rule]) for rule in RULES), "", "", ""))
     table = Table(
-        "What the rules cost, over the same module without them on the same engine",
+        "Overhead compared with the uninstrumented module on the same engine",
         ("kernel", "plain", *RULES, "plain / native", "all / native", "ns per fuel"),
         rows,
     )
     worst = max(ratios["fuel"])
-    hashing, tracing = beside_native["sha256"], beside_native["path_tracer"]
+    hashing, tracing = native_ratios["sha256"], native_ratios["path_tracer"]
     notes = [
-        f"Counting fuel: {percent(means['fuel'])} in the mean (at most {percent(1 + MEAN)} wanted), "
-        f"{percent(worst)} at worst (wanted: at most {percent(1 + MOST)}).",
-        f"Under all rules SHA-256 takes {hashing:.2f} times and the path tracer {tracing:.2f} times as "
-        f"long as native C (wanted: at most {NATIVE_MOST}). Native is `{' '.join(NATIVE)}`.",
+        f"Fuel metering: {percent(means['fuel'])} on average (target: at most {percent(1 + MEAN_TARGET)}), "
+        f"{percent(worst)} at worst (target: at most {percent(1 + WORST_TARGET)}).",
+        f"Under all rules SHA-256 takes {hashing:.2f} times and the path tracer {tracing:.2f} times as long "
+        f"as native C (target: at most {NATIVE_TARGET}). Native is `{' '.join(NATIVE)}`.",
     ]
     publish("fuel_overhead", [table], notes, record=options.record)
 

@@ -1,7 +1,6 @@
-"""A load generator: keep-alive HTTP connections over uvloop that send bodies encoded beforehand.
+"""A load generator that sends pre-encoded requests over keep-alive HTTP connections, using uvloop.
 
-It does as little as possible per answer, so that the node and not the generator is measured;
-`calibrate` shows what it reaches against a server that does nothing.
+It does minimal work per response so that the node is the bottleneck. `calibrate` measures its own limit.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ class LoadFailed(Exception):
 
 
 class LoadStalled(Exception):
-    """The load was not through when its time was up."""
+    """The run did not finish within its time limit."""
 
 
 @dataclass(slots=True)
 class Load:
-    """What one run of load achieved."""
+    """The request count, duration and latencies of one run."""
 
     requests: int = 0
     seconds: float = 0.0
@@ -59,20 +58,20 @@ def run_load(
     seconds: float | None = None,
     limit_seconds: float = 600.0,
 ) -> Load:
-    """Open one connection per element of ``requests`` and send its requests, each after the answer before.
+    """Open one connection per element of ``requests``, each with one request in flight at a time.
 
     Parameters
     ----------
     address
-        Host and port.
+        The server's host and port.
     requests
         One iterable of `http_post` requests for each connection.
     accept
-        Says whether an answer's body is right; a wrong one ends the run with `LoadFailed`.
+        Validates a response body. If it returns false, the run raises `LoadFailed`.
     seconds
-        Stop after this long; without it, when all requests are answered.
+        Duration of the run. By default, the run ends after the last response.
     limit_seconds
-        Raise `LoadStalled` if that has not happened by then.
+        Time after which an unfinished run raises `LoadStalled`.
     """
     run = _run_load(address, requests, accept, seconds)
     try:
@@ -82,10 +81,10 @@ def run_load(
 
 
 def calibrate(connections: int, request: bytes, answer: bytes, seconds: float) -> Load:
-    """Measure the generator against a server that sends ``answer`` to whatever comes."""
+    """Measure the generator against a server that replies to every request with ``answer``."""
     ours, theirs = multiprocessing.Pipe()
     spawn = multiprocessing.get_context("spawn")
-    server = spawn.Process(target=_serve_nothing, args=(theirs, answer), daemon=True)
+    server = spawn.Process(target=_serve_stub, args=(theirs, answer), daemon=True)
     server.start()
     try:
         port = ours.recv()
@@ -96,7 +95,7 @@ def calibrate(connections: int, request: bytes, answer: bytes, seconds: float) -
 
 
 class _Client(asyncio.Protocol):
-    """One connection: a request is in flight, the answer is awaited, then the next one goes out."""
+    """A connection that sends its next request after each response."""
 
     def __init__(
         self, requests: Iterator[bytes], accept: Callable[[bytes], bool], load: Load, deadline: float
@@ -190,7 +189,7 @@ async def _run_load(
     return load
 
 
-class _NothingServer(asyncio.Protocol):
+class _StubServer(asyncio.Protocol):
     """Answers every complete request with the same bytes."""
 
     def __init__(self, answer: bytes) -> None:
@@ -209,11 +208,11 @@ class _NothingServer(asyncio.Protocol):
             self._transport.write(self._answer)
 
 
-def _serve_nothing(pipe: Pipe, answer: bytes) -> None:
+def _serve_stub(pipe: Pipe, answer: bytes) -> None:
     async def serve() -> None:
         loop = asyncio.get_running_loop()
         head = f"HTTP/1.1 200 OK\r\nContent-Length: {len(answer)}\r\n\r\n".encode()
-        server = await loop.create_server(lambda: _NothingServer(head + answer), "127.0.0.1", 0)
+        server = await loop.create_server(lambda: _StubServer(head + answer), "127.0.0.1", 0)
         pipe.send(server.sockets[0].getsockname()[1])
         await server.serve_forever()
 

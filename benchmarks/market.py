@@ -1,10 +1,10 @@
-"""The market on this machine: latency, throughput, and the same tasks on Dask, Ray and a process pool.
+"""Latency and throughput of a local market, compared with Dask, Ray and a process pool.
 
     python -m benchmarks.market [--quick] [--record] [--only latency|peers|long]
 
-A network of two nodes, each with a miner of one worker, so that all executors have the same two cores. Dask
-and Ray run functions without a sandbox and believe what comes back; they are installed for this alone
-(`make bench` does so), and left out where they are not there.
+The network has two miners with one worker each, so all executors use the same two cores. Dask and Ray neither
+sandbox functions nor verify results. `make bench` installs them; the benchmark skips them if they are
+missing.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def run(*arguments: str) -> None:
 
 @contextmanager
 def network(nodes: int) -> Iterator[str]:
-    """A network of real processes; its folder is what clients name."""
+    """Run a local network and yield its folder, which clients pass as ``node``."""
     with tempfile.TemporaryDirectory() as temporary:
         folder = str(Path(temporary) / "network")
         try:
@@ -64,7 +64,7 @@ def network(nodes: int) -> Iterator[str]:
 
 
 def first_result_seconds() -> tuple[float, float]:
-    """From `noria network up` to the first verified result of a script, and of that the script alone."""
+    """Return the seconds to the first verified result, from `noria network up` and from the script's start."""
     begin = time.perf_counter()
     with network(4) as folder:
         up = time.perf_counter()
@@ -110,7 +110,7 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
             joined = 50 * calls / (time.perf_counter() - begin)
     return [
         ("`network up` (4 nodes) to the first verified result", f"{total:.1f} s", "≤ 20 s"),
-        ("of that: the script, from its start", f"{script:.1f} s", ""),
+        ("script start to the first verified result", f"{script:.1f} s", ""),
         ("opening a job to its first result", f"{first:.1f} s", "≤ 5 blocks"),
         (
             "round trip of a trivial unit, 2 replicas, median",
@@ -119,12 +119,12 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
         ),
         ("trivial units per second, 1 replica", f"{rates[1]:,.0f}", "≥ 100"),
         ("trivial units per second, 2 replicas", f"{rates[2]:,.0f}", "≥ 100"),
-        ("`map` joining calls by itself, calls per second", f"{joined:,.0f}", ""),
+        ("`map` with automatic chunking, calls per second", f"{joined:,.0f}", ""),
     ]
 
 
 def turns_for(milliseconds: float) -> int:
-    """Turns of `work` that take so long in the sandbox on one core."""
+    """Return the number of `work` iterations that take the given time in the sandbox."""
     trial = 20_000
     with LocalExecutor(1, progress=False) as executor:
         executor.submit(work, 1, 1).result()
@@ -151,7 +151,7 @@ def dask() -> Iterator[AnyExecutor]:
 
 
 class _Ray:
-    """As much of an executor as is measured."""
+    """An adapter that gives Ray an executor's `map` method."""
 
     def map(self, function: Callable[..., Any], items: Any, chunksize: int = 1) -> list[Any]:
         import ray
@@ -174,7 +174,7 @@ def ray_executor() -> Iterator[Any]:
 
 
 def timed(executor: Any, turns: int, tasks: int) -> float:
-    """How long the tasks take once everything is warm."""
+    """Time the tasks after a warm-up."""
     list(executor.map(partial(work, 1), range(4 * WORKERS), chunksize=1))
     begin = time.perf_counter()
     results = list(executor.map(partial(work, turns), range(tasks), chunksize=1))
@@ -219,7 +219,7 @@ def resident_bytes() -> int:
 
 
 def measure_long(units: int) -> list[tuple[str, str, str]]:
-    """One job of many units: does the client grow, does it become slow, is everything paid?"""
+    """Measure memory growth, slowdown and payment in a long job."""
     tenth = units // 10
     with network(WORKERS) as folder:
         before = peak = resident_bytes()
@@ -250,14 +250,14 @@ def measure_long(units: int) -> list[tuple[str, str, str]]:
     return [
         (f"{units:,} units, 2 replicas", f"{marks[-1] - marks[0]:.0f} s", ""),
         ("second tenth, last tenth", f"{first:.1f} s, {last:.1f} s", "no slower"),
-        ("client's memory at most", f"{peak / 2**20:.0f} MiB ({before / 2**20:.0f} before)", "≤ 300 MB"),
+        ("client's peak memory", f"{peak / 2**20:.0f} MiB ({before / 2**20:.0f} at the start)", "≤ 300 MB"),
         ("owed", f"{owed} wei", format_amount(owed)),
-        ("paid on chain", f"{paid} wei", "the same"),
+        ("paid on chain", f"{paid} wei", "the amount owed"),
     ]
 
 
 def paid_wei(folder: str, job: int, owed: int, limit_seconds: float = 120.0) -> int:
-    """What the chain has paid for a job, once that is all or the time is up."""
+    """Wait until the chain has paid ``owed`` or the time limit passes, and return the amount paid."""
     from noria.cli.endpoint import Endpoint
     from noria.client.local_network import find_nodes
     from noria.market.contract_events import PAID_TOPIC, job_topic
@@ -277,7 +277,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     parser.add_argument("--only", choices=("latency", "peers", "long"))
     arguments = parser.parse_args()
@@ -294,7 +294,7 @@ def main() -> None:
         tables.append(
             Table(
                 f"{tasks} tasks of {MILLISECONDS} ms in the sandbox, {WORKERS} workers or miners",
-                ["", "seconds", "speed of LocalExecutor"],
+                ["", "seconds", "speed relative to LocalExecutor"],
                 measure_peers(tasks),
             )
         )
@@ -304,8 +304,9 @@ def main() -> None:
         "market",
         tables,
         [
-            "Nodes make and check blocks meanwhile, on the same cores. A unit of 100 ms in the sandbox takes "
-            "the process pool, Dask and Ray less: they run it natively, unmetered, and believe any answer."
+            "The nodes produce and validate blocks on the same cores. A task that takes 100 ms in the "
+            "sandbox is faster in the process pool, Dask and Ray, which run it natively without metering "
+            "or verification."
         ],
         record=arguments.record and arguments.only is None,
     )

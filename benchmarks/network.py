@@ -1,12 +1,12 @@
-"""Gossip among 8 processes on one machine, and plain TCP beside it.
+"""Gossip latency and throughput among local processes, compared with plain TCP.
 
     python -m benchmarks.network [--quick] [--record]
 
-A block of 50 KB goes from one node to the 7 others, each of which checks it before it goes on; then messages
-of 2 KB at a growing pace, from all nodes in turn. Beside it the same block over seven plain TCP connections
-between such processes, without encryption, multiplexing or gossip: what waking seven processes takes.
+One node sends a 50 KB block to 7 others, which validate it before forwarding it. The baseline sends the block
+over seven TCP connections without encryption, multiplexing or gossip, and so measures the cost of waking
+seven processes. Next, all nodes publish 2 KB messages at increasing rates.
 
-Then 16 nodes get 2,000 payments within two seconds, and after that a block from each: all must arrive.
+Finally, 16 nodes publish 2,000 payments in two seconds, then one block each. Every message should arrive.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from noria.network.errors import TransportBusy
 from noria.network.transport import Message, Transport, Verdict
 
 NODES: Final = 8
-CROWD: Final = 16
+BURST_NODES: Final = 16
 PAYMENTS: Final = 2_000
 PAYMENT_BYTES: Final = 110
 PAYMENTS_PER_SECOND: Final = 1_000
@@ -39,8 +39,8 @@ HEAD: Final = struct.Struct(">QQ")
 LOST: Final = ("messages_dropped", "messages_over_budget", "messages_expired")
 WAIT_SECONDS: Final = 60.0
 GAP_SECONDS: Final = 0.25
-SETTLE_SECONDS: Final = 3.0
-"""For meshes to form, and for the last messages to arrive."""
+PAUSE_SECONDS: Final = 3.0
+"""Time allowed for meshes to form and for the last messages to arrive."""
 
 
 # ---------------------------------------------------------------- one node
@@ -58,16 +58,16 @@ async def lines() -> asyncio.StreamReader:
     return reader
 
 
-def tell(answer: object) -> None:
+def reply(answer: object) -> None:
     print(json.dumps(answer), flush=True)
 
 
 async def gossip_node(number: int, bootstrap: Sequence[str]) -> None:
-    """Publish and listen as told by the lines of the input."""
-    heard: list[int] = []
+    """Run a gossip node that takes commands from stdin."""
+    received: list[int] = []
 
-    def judge(message: Message) -> Verdict:
-        heard.append(time.monotonic_ns() - HEAD.unpack_from(message.data)[1])
+    def validate(message: Message) -> Verdict:
+        received.append(time.monotonic_ns() - HEAD.unpack_from(message.data)[1])
         return Verdict.ACCEPT
 
     config = TransportConfig(
@@ -79,52 +79,52 @@ async def gossip_node(number: int, bootstrap: Sequence[str]) -> None:
     )
     async with await Transport.start(number.to_bytes(32, "big"), config) as node:
         for topic in config.topics:
-            node.subscribe(topic.name, judge)
-        tell(node.addresses[0])
+            node.subscribe(topic.name, validate)
+        reply(node.addresses[0])
         reader = await lines()
         while line := await reader.readline():
             match json.loads(line):
                 case ["peers"]:
-                    tell(sum(bool(peer.agent) for peer in node.peers()))
+                    reply(sum(bool(peer.agent) for peer in node.peers()))
                 case ["publish", topic, size, count, gap]:
                     begin = time.monotonic()
                     published = 0
                     for turn in range(count):
                         await asyncio.sleep(begin + turn * gap - time.monotonic())
-                        with suppress(TransportBusy):  # All peers are behind: not sent to anybody.
+                        with suppress(TransportBusy):  # Every peer's queue is full.
                             published += await node.publish(topic, stamp(number << 32 | turn, size))
-                    tell(published)
+                    reply(published)
                 case ["report"]:
-                    tell([heard, time.process_time(), dict(node.statistics())])
-                    heard.clear()
+                    reply([received, time.process_time(), dict(node.statistics())])
+                    received.clear()
 
 
 async def plain_node() -> None:
-    """Take blocks over a plain TCP connection."""
-    heard: list[int] = []
+    """Receive blocks over a plain TCP connection."""
+    received: list[int] = []
 
-    async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def receive(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while True:
                 data = await reader.readexactly(BLOCK_BYTES)
-                heard.append(time.monotonic_ns() - HEAD.unpack_from(data)[1])
+                received.append(time.monotonic_ns() - HEAD.unpack_from(data)[1])
         except asyncio.IncompleteReadError:
             writer.close()
 
-    server = await asyncio.start_server(take, "127.0.0.1", 0)
-    tell(server.sockets[0].getsockname()[1])
+    server = await asyncio.start_server(receive, "127.0.0.1", 0)
+    reply(server.sockets[0].getsockname()[1])
     reader = await lines()
     while await reader.readline():
-        tell([heard, 0, {}])
-        heard.clear()
+        reply([received, 0, {}])
+        received.clear()
     server.close()
 
 
-# ---------------------------------------------------------------- all of them
+# ---------------------------------------------------------------- the coordinator
 
 
 class Process:
-    """A node in a process of its own."""
+    """A handle to a node's subprocess."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self.process = process
@@ -150,7 +150,7 @@ class Process:
         assert self.process.stdout is not None
         line = await asyncio.wait_for(self.process.stdout.readline(), WAIT_SECONDS)
         if not line:
-            raise SystemExit("a node has ended before its time")
+            raise SystemExit("a node exited unexpectedly")
         return json.loads(line)
 
     async def ask(self, *command: object) -> Any:
@@ -160,8 +160,8 @@ class Process:
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
-    """What all nodes heard."""
+class DeliveryStats:
+    """Message latencies and counters of all nodes."""
 
     milliseconds: list[float]
     processor_seconds: float
@@ -169,10 +169,10 @@ class Heard:
     bans: int
 
 
-async def report(nodes: Sequence[Process]) -> Heard:
+async def report(nodes: Sequence[Process]) -> DeliveryStats:
     reports = [await node.ask("report") for node in nodes]
-    return Heard(
-        sorted(nanoseconds / 1e6 for heard, _, _ in reports for nanoseconds in heard),
+    return DeliveryStats(
+        sorted(nanoseconds / 1e6 for received, _, _ in reports for nanoseconds in received),
         sum(seconds for _, seconds, _ in reports),
         sum(count for *_, counts in reports for name, count in counts.items() if name in LOST),
         sum(counts.get("bans", 0) for *_, counts in reports),
@@ -192,7 +192,7 @@ async def start_gossip(stack: AsyncExitStack, count: int) -> list[Process]:
         for node in nodes:
             while await node.ask("peers") < count - 1:
                 await asyncio.sleep(0.1)
-    await asyncio.sleep(SETTLE_SECONDS)
+    await asyncio.sleep(PAUSE_SECONDS)
     return nodes
 
 
@@ -211,34 +211,34 @@ async def plain_block(count: int) -> list[float]:
         return found
 
 
-async def publish_in_turn(nodes: Sequence[Process], size: int, count: int, pace: float) -> int:
-    """Have all nodes publish so many transactions together, at this pace; return how many were sent."""
+async def publish_in_turn(nodes: Sequence[Process], size: int, count: int, rate: float) -> int:
+    """Publish ``count`` transactions at ``rate`` per second across all nodes; return the number sent."""
     published = await asyncio.gather(
-        *(node.ask("publish", "transactions", size, count // len(nodes), len(nodes) / pace) for node in nodes)
+        *(node.ask("publish", "transactions", size, count // len(nodes), len(nodes) / rate) for node in nodes)
     )
     return sum(published)
 
 
-async def crowd() -> list[str]:
-    """Measure a burst of payments among many nodes, and what they hear of blocks after it."""
+async def measure_burst() -> list[str]:
+    """Measure a burst of payments and the delivery of blocks after it."""
     async with AsyncExitStack() as stack:
-        nodes = await start_gossip(stack, CROWD)
+        nodes = await start_gossip(stack, BURST_NODES)
         await report(nodes)
         begin = time.monotonic()
         sent = await publish_in_turn(nodes, PAYMENT_BYTES, PAYMENTS, PAYMENTS_PER_SECOND)
         took = time.monotonic() - begin
-        await asyncio.sleep(SETTLE_SECONDS)
+        await asyncio.sleep(PAUSE_SECONDS)
         payments = await report(nodes)
         for node in nodes:
             await node.ask("publish", "blocks", BLOCK_BYTES, 1, 0)
-        await asyncio.sleep(SETTLE_SECONDS)
+        await asyncio.sleep(PAUSE_SECONDS)
         blocks = await report(nodes)
         return [
             f"{sent / took:,.0f}",
-            f"{len(payments.milliseconds) / (sent * (CROWD - 1)):.2%}",
+            f"{len(payments.milliseconds) / (sent * (BURST_NODES - 1)):.2%}",
             quantile(payments.milliseconds, 0.5),
             quantile(payments.milliseconds, 0.99),
-            f"{len(blocks.milliseconds) / (CROWD * (CROWD - 1)):.2%}",
+            f"{len(blocks.milliseconds) / (BURST_NODES * (BURST_NODES - 1)):.2%}",
             str(blocks.bans),
         ]
 
@@ -253,27 +253,27 @@ async def measure(quick: bool) -> tuple[list[Table], list[str]]:
         nodes = await start_gossip(stack, NODES)
         await report(nodes)
         await nodes[0].ask("publish", "blocks", BLOCK_BYTES, blocks, GAP_SECONDS)
-        await asyncio.sleep(SETTLE_SECONDS)
+        await asyncio.sleep(PAUSE_SECONDS)
         found = (await report(nodes)).milliseconds
         share = len(found) / (blocks * (NODES - 1))
         rows.append(["noria", quantile(found, 0.5), quantile(found, 0.99), f"{share:.0%}", "50"])
-        for pace in (100, 300, 600, 1_000, 2_000):
+        for rate in (100, 300, 600, 1_000, 2_000):
             before = await report(nodes)
             begin = time.monotonic()
-            published = await publish_in_turn(nodes, MESSAGE_BYTES, pace * seconds, pace)
+            published = await publish_in_turn(nodes, MESSAGE_BYTES, rate * seconds, rate)
             took = time.monotonic() - begin
-            await asyncio.sleep(SETTLE_SECONDS)
-            heard = await report(nodes)
-            share = len(heard.milliseconds) / (published * (NODES - 1))
-            busy = (heard.processor_seconds - before.processor_seconds) / NODES / took
+            await asyncio.sleep(PAUSE_SECONDS)
+            received = await report(nodes)
+            share = len(received.milliseconds) / (published * (NODES - 1))
+            busy = (received.processor_seconds - before.processor_seconds) / NODES / took
             paced.append([
-                f"{pace} asked for",
+                f"{rate} requested",
                 f"{published / took:,.0f}",
                 f"{share:.2%}",
-                quantile(heard.milliseconds, 0.5),
-                quantile(heard.milliseconds, 0.99),
+                quantile(received.milliseconds, 0.5),
+                quantile(received.milliseconds, 0.99),
                 f"{busy:.0%}",
-                str(heard.dropped - before.dropped),
+                str(received.dropped - before.dropped),
             ])  # fmt: skip
     tables = [
         Table(
@@ -282,28 +282,30 @@ async def measure(quick: bool) -> tuple[list[Table], list[str]]:
             rows,
         ),
         Table(
-            f"Messages of {MESSAGE_BYTES:,} bytes, {NODES} nodes, from all in turn",
+            f"Messages of {MESSAGE_BYTES:,} bytes, {NODES} nodes, all publishing",
             [
                 "per second",
                 "published per second",
                 "arrived",
                 "p50 ms",
                 "p99 ms",
-                "of a core per node",
-                "turned away",
+                "core share per node",
+                "dropped",
             ],
             paced,
         ),
         Table(
-            f"{PAYMENTS:,} payments of {PAYMENT_BYTES} bytes to {CROWD} nodes, then a block from each",
+            f"{PAYMENTS:,} payments of {PAYMENT_BYTES} bytes to {BURST_NODES} nodes, then a block from each",
             ["payments per second", "arrived", "p50 ms", "p99 ms", "blocks that arrived", "bans"],
-            [await crowd()],
+            [await measure_burst()],
         ),
     ]
     notes = [
-        f"{NODES} processes share the machine's cores; each judges every message in Python first. "
-        "From the call of `publish` to the call of the validator. Target: 1,000 messages a second, no loss.",
-        "Where the cores are full, messages wait in queues and are lost when their time (3 to 10 s) is up.",
+        f"{NODES} processes share the machine's cores; each validates every message in Python before "
+        "forwarding it. Latency runs from `publish` to the receiver's validator. Target: 1,000 messages a "
+        "second, no loss.",
+        "If the cores are saturated, messages queue up and are dropped when their timeout (3 to 10 s) "
+        "expires.",
     ]
     return tables, notes
 

@@ -1,16 +1,16 @@
-"""What useful work costs beside the work: a fully loaded miner, and the same kernels without chain and rules.
+"""Total overhead of mining: a fully loaded miner, compared with the same kernels on the bare engine.
 
     python -m benchmarks.overhead [--quick] [--record]
 
-Everything is processor time of whole process trees; both sides take turns on one core, so that neither has
-the quicker one, and the network's nodes have the others. Bare: the kernels as units of one program, each in
-a fresh instance, on the engine as it is, without fuel, limits or rule for NaN. Miner: the same units through
-its worker pool, with receipts, batches and the transaction that commits them; beside it a node of a network
-of four at its normal pace, which makes blocks and votes, and checks the certificates of the others.
+The bare side runs each unit in a fresh instance without fuel, limits or NaN canonicalisation. The miner runs
+the same units in its worker pool and builds receipts, batches and commit transactions. Its node, one of four,
+proposes blocks, votes and checks certificates at the normal rate.
 
-A miner with one core spends a share n of it on its node and the rest on units, each of which costs p times
-the bare one. So it does (1 - n) / p of the bare work, and the overhead is p / (1 - n) - 1. Kernels count
-alike: p is the geometric mean over them.
+Times are the CPU time of whole process trees. Cores can differ in speed, so both sides alternate on one core,
+and the nodes use the others.
+
+If a single-core miner spends a share n on its node and a unit costs p times the bare time, the miner does (1
+- n) / p of the bare work. The overhead is p / (1 - n) - 1, with p as the geometric mean over the kernels.
 """
 
 from __future__ import annotations
@@ -54,27 +54,27 @@ KERNELS: Final = (
 )  # fmt: skip
 FUEL: Final = 10**12
 BATCH: Final = 64
-"""Receipts of a batch."""
+"""Receipts per batch."""
 COMMIT_BYTES: Final = 420
-"""Of the transaction that commits a batch."""
+"""Calldata size of the transaction that commits a batch."""
 TARGET: Final = 0.10
-AIM: Final = 0.05
+STRETCH_GOAL: Final = 0.05
 RUNS_MAX: Final = 255
-"""How often a unit may run its kernel: one byte."""
+"""Most kernel runs per unit; the input stores the count in one byte."""
 FINAL_SECONDS: Final = 300.0
-WORKLOADS_OF_PYTHON: Final = ("nbody", "json_texts", "sieve", "alignment")
+PYTHON_WORKLOADS: Final = ("nbody", "json_texts", "sieve", "alignment")
 
 
 def processor_seconds(pid: int) -> float:
-    """Processor time of a process, with that of its threads that have ended."""
+    """Return a process's CPU time, including threads that have exited."""
     with suppress(OSError):
-        # The name that Linux gives a process' clock.
+        # Linux derives the id of a process's CPU clock from its pid.
         return time.clock_gettime(~pid << 3 | 2)
     return 0.0
 
 
 def children(pid: int) -> list[int]:
-    """All processes below one."""
+    """Return all descendants of a process."""
     found: list[int] = []
     with suppress(OSError):
         for task in Path(f"/proc/{pid}/task").iterdir():
@@ -86,8 +86,8 @@ def children(pid: int) -> list[int]:
 # ---------------------------------------------------------------- bare
 
 
-class Bare:
-    """The engine without rules, in a process of its own."""
+class BareEngine:
+    """A subprocess that runs the engine without instrumentation."""
 
     def __init__(self) -> None:
         subprocess.run([*BUILD, "--quiet"], cwd=ROOT, check=True, timeout=PROGRAM_SECONDS)
@@ -118,33 +118,33 @@ class Bare:
 
 
 @dataclass(frozen=True, slots=True)
-class Spent:
-    """Processor seconds of units: of the workers, and of the miner's process that hands them over."""
+class PoolTimes:
+    """CPU seconds that the worker and the miner's main process spent on units."""
 
     worker: float
     miner: float
     outcomes: list[Outcome]
 
 
-def pooled(pool: WorkerPool, source: ProgramSource, inputs: Sequence[bytes]) -> Spent:
+def pooled(pool: WorkerPool, source: ProgramSource, inputs: Sequence[bytes]) -> PoolTimes:
     """Run units in a pool that has one worker."""
     (worker,) = pool.process_ids()
     tree = [worker, *children(worker)]
     before, own = sum(map(processor_seconds, tree)), time.process_time()
     outcomes = [pool.submit(source, data, FUEL).result() for data in inputs]
-    return Spent(sum(map(processor_seconds, tree)) - before, time.process_time() - own, outcomes)
+    return PoolTimes(sum(map(processor_seconds, tree)) - before, time.process_time() - own, outcomes)
 
 
 @dataclass(frozen=True, slots=True)
 class Bookkeeping:
-    """Processor seconds for each unit."""
+    """CPU seconds per unit for receipts and batches."""
 
     receipts: float
     batches: float
 
 
 def bookkeeping(folder: Path, program: ProgramId, inputs: Sequence[bytes], output: bytes) -> Bookkeeping:
-    """Claim units and commit them: names, receipts, signatures, trees, what is kept, the transaction."""
+    """Time the hashing and signing of receipts, and the building, archiving and committing of batches."""
     from eth_account import Account
 
     key = PrivateKey(b"\x01" * 32)
@@ -184,31 +184,31 @@ def bookkeeping(folder: Path, program: ProgramId, inputs: Sequence[bytes], outpu
 
 @dataclass(frozen=True, slots=True)
 class NodeShare:
-    """Shares of one core that a node takes: its process, and the workers that check certificates."""
+    """The shares of one core used by a node's process and by its certificate workers."""
 
     process: float
     workers: float
     blocks: int
-    """New on the chain meanwhile."""
+    """Blocks added during the measurement."""
     seconds: float
 
 
-class Watched:
-    """A node of a running network."""
+class NodeMonitor:
+    """Samples the CPU usage of a running node."""
 
     def __init__(self, network: Network, node: NodeEntry) -> None:
         self._network, self._node = network, node
         self._pid = running(network, node) or 0
-        self._begun = self._look()
+        self._begun = self._sample()
 
-    def _look(self) -> tuple[float, float, float, int]:
+    def _sample(self) -> tuple[float, float, float, int]:
         below = sum(map(processor_seconds, children(self._pid)))
         height = node_status(self._network, self._node)["head_height"] or 0
         return time.monotonic(), processor_seconds(self._pid), below, height
 
     def share(self) -> NodeShare:
-        """What it has taken since it was looked at last."""
-        before, self._begun = self._begun, self._look()
+        """Return the usage since the previous sample."""
+        before, self._begun = self._begun, self._sample()
         now = self._begun
         seconds = now[0] - before[0]
         return NodeShare(
@@ -217,7 +217,7 @@ class Watched:
 
 
 def await_finality(network: Network) -> None:
-    """Wait until a network does what it does all the time."""
+    """Wait until every node has finalised an epoch, so that the network is in a steady state."""
     end = time.monotonic() + FINAL_SECONDS
     while any((node_status(network, node)["finalized_epoch"] or 0) < 1 for node in network.nodes):
         if time.monotonic() > end:
@@ -230,15 +230,15 @@ def await_finality(network: Network) -> None:
 # ---------------------------------------------------------------- measuring
 
 
-def how_often(bare: Bare, kernel: int, unit_seconds: float) -> int:
-    """How often a unit of about the wanted length runs its kernel."""
+def runs_per_unit(bare: BareEngine, kernel: int, unit_seconds: float) -> int:
+    """Return the number of kernel runs that take about ``unit_seconds``."""
     once = min(bare.run(bytes([kernel, 1]))[1] for _ in range(3))
     return max(1, min(RUNS_MAX, round(unit_seconds / once)))
 
 
 @dataclass(slots=True)
 class Kernel:
-    """What one kernel's units took, seconds each, round by round."""
+    """A kernel's input and its CPU seconds in each round."""
 
     name: str
     data: bytes
@@ -247,8 +247,8 @@ class Kernel:
     miner: list[float]
 
 
-def measured_round(bare: Bare, pool: WorkerPool, source: ProgramSource, kernels: list[Kernel]) -> None:
-    """One unit of each kernel on each side, in turns."""
+def measured_round(bare: BareEngine, pool: WorkerPool, source: ProgramSource, kernels: list[Kernel]) -> None:
+    """Run one unit of each kernel on each side, alternating between the sides."""
     for kernel in kernels:
         output, seconds = bare.run(kernel.data)
         spent = pooled(pool, source, [kernel.data])
@@ -260,13 +260,13 @@ def measured_round(bare: Bare, pool: WorkerPool, source: ProgramSource, kernels:
 
 
 def python_rows(pool: WorkerPool, rounds: int) -> list[tuple[str, ...]]:
-    """Plain Python through the pool, and in the interpreter that runs this."""
+    """Compare Python workloads in the pool with the host interpreter."""
     runtime = install()
     source = ProgramSource(runtime.program_id, runtime.path)
     rows: list[tuple[str, ...]] = []
     ratios = []
     for function, argument in WORKLOADS:
-        if function.__name__ not in WORKLOADS_OF_PYTHON:
+        if function.__name__ not in PYTHON_WORKLOADS:
             continue
         data = capture(function).call((argument,), {}).archive
         pool.submit(source, data, FUEL).result()
@@ -292,21 +292,21 @@ def python_rows(pool: WorkerPool, rounds: int) -> list[tuple[str, ...]]:
 
 
 def percent(share: float) -> str:
-    """A share of the bare time, or of a core."""
+    """Format a share as a signed percentage."""
     return f"{share * 100:+.2f} %"
 
 
 def spread(values: Sequence[float], show: Callable[[float], str]) -> tuple[str, str]:
-    """The median, and the least and the most."""
+    """Format the median and the range."""
     return show(statistics.median(values)), f"{show(min(values))} to {show(max(values))}"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rounds", type=int, default=15)
-    parser.add_argument("--unit-seconds", type=float, default=0.5, help="about how long a bare unit takes")
-    parser.add_argument("--node-seconds", type=float, default=120.0, help="least time to watch the node")
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--unit-seconds", type=float, default=0.5, help="approximate time per bare unit")
+    parser.add_argument("--node-seconds", type=float, default=120.0, help="minimum time to monitor the node")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     options = parser.parse_args()
     rounds, unit_seconds, node_seconds = options.rounds, options.unit_seconds, options.node_seconds
@@ -318,9 +318,9 @@ def main() -> None:
         try:
             os.sched_setaffinity(0, others or [units_core])
             start_nodes(network, network.nodes)
-            # What is started from here on stays on this core.
+            # Processes started after this call inherit the core.
             os.sched_setaffinity(0, [units_core])
-            with Bare() as bare, WorkerPool(1, cache=compiled_folder()) as pool:
+            with BareEngine() as bare, WorkerPool(1, cache=compiled_folder()) as pool:
                 tables, notes = measure(bare, pool, network, Path(folder), rounds, unit_seconds, node_seconds)
         finally:
             stop_nodes(network, network.nodes)
@@ -328,7 +328,7 @@ def main() -> None:
 
 
 def measure(
-    bare: Bare,
+    bare: BareEngine,
     pool: WorkerPool,
     network: Network,
     folder: Path,
@@ -342,19 +342,19 @@ def measure(
     source = ProgramSource(program, UNITS)
     pool.submit(source, bytes([0, 1]), FUEL).result()
     kernels = [
-        Kernel(name, bytes([number, how_often(bare, number, unit_seconds)]), [], [], [])
+        Kernel(name, bytes([number, runs_per_unit(bare, number, unit_seconds)]), [], [], [])
         for number, name in enumerate(KERNELS)
     ]
     await_finality(network)
-    watched = Watched(network, network.nodes[0])
+    monitor = NodeMonitor(network, network.nodes[0])
     begun = time.monotonic()
     shares: list[NodeShare] = []
     for _ in range(rounds):
         measured_round(bare, pool, source, kernels)
-        shares.append(watched.share())
+        shares.append(monitor.share())
     if (left := node_seconds - (time.monotonic() - begun)) > 0:
         time.sleep(left)
-        shares.append(watched.share())
+        shares.append(monitor.share())
     seconds = sum(share.seconds for share in shares)
     node = NodeShare(
         sum(share.process * share.seconds for share in shares) / seconds,
@@ -399,48 +399,46 @@ def measure(
     best = (1 + quiet + statistics.median(handing) + receipts + batches) / (1 - taken) - 1
     breakdown = [
         ("rules: fuel, stack, NaN, instance, worker process", *spread(rules, percent)),
-        ("handing units to the worker and back", *spread(handing, percent)),
-        ("receipts: names, hashes, signatures", percent(receipts), f"{books.receipts * 1e6:.0f} µs a unit"),
+        ("communication with the worker", *spread(handing, percent)),
+        ("receipts: ids, hashes, signatures", percent(receipts), f"{books.receipts * 1e6:.0f} µs per unit"),
         (
-            "batches: tree, what is kept, transaction",
+            "batches: tree, archive, transaction",
             percent(batches),
-            f"{books.batches * 1e6:.0f} µs a unit",
+            f"{books.batches * 1e6:.0f} µs per unit",
         ),
-        ("units, all of this", *spread(alone, percent)),
+        ("subtotal for units", *spread(alone, percent)),
         ("node: blocks, votes, gossip", f"{node.process * 100:.2f} % of a core", ""),
-        ("node: certificates checked", f"{node.workers * 100:.2f} % of a core", ""),
-        ("**all together, one core**", *spread(total, percent)),
-        ("the same, by the least time of each kernel on each side", percent(best), ""),
-        ("the same, if certificates took all of VERIFY_SHARE", *spread(worst, percent)),
+        ("node: certificate checks", f"{node.workers * 100:.2f} % of a core", ""),
+        ("**total, one core**", *spread(total, percent)),
+        ("total, using each kernel's best time on each side", percent(best), ""),
+        ("total, if certificate checks used all of VERIFY_SHARE", *spread(worst, percent)),
     ]
     verdicts = {
-        name: "reached" if found <= TARGET else "not reached"
+        name: "met" if found <= TARGET else "missed"
         for name, found in (("least", best), ("median", statistics.median(total)))
     }
     tables = [
         Table(
-            "Units of the kernels: bare, and through a miner's pool",
-            ("kernel", "bare", "miner", "overhead", "least to most"),
+            "Time per unit on the bare engine and in a miner's pool",
+            ("kernel", "bare", "miner", "overhead", "range"),
             rows,
         ),
-        Table("Where it goes, in shares of the bare time", ("part", "median", "least to most"), breakdown),
+        Table("Overhead by component, relative to the bare time", ("part", "median", "range"), breakdown),
         Table(
-            "Plain Python beside it",
-            ("workload", "this interpreter", "miner", "ratio"),
+            "Python workloads",
+            ("workload", "host interpreter", "miner", "ratio"),
             python_rows(pool, min(rounds, 5)),
         ),
     ]
     notes = [
-        f"Processor time; {rounds} rounds in turns, both sides on one core, the network on the others."
-        f" A bare unit takes about {unit_seconds:g} s; what a unit"
-        " costs whatever its length weighs more where units are shorter. The node was watched for"
-        f" {node.seconds:.0f} s, in which the chain grew by {node.blocks} blocks;"
-        f" VERIFY_SHARE is {DEVNET.verify_share_percent} % of a core here. With more cores the node's part is"
-        " divided by their number.",
-        f"Target: at most {TARGET:.0%} for all together, {AIM:.0%} aimed at:"
-        f" {verdicts['median']} by the medians, {verdicts['least']} by the least times. The least of several"
-        " is what a machine without other load takes; medians have what else was running in them, in caches"
-        " if not in processor time.",
+        f"CPU time over {rounds} alternating rounds, with both sides on one core and the network on the "
+        f"others. A bare unit takes about {unit_seconds:g} s; fixed costs matter more for shorter units. "
+        f"The node was monitored for {node.seconds:.0f} s, in which the chain grew by {node.blocks} blocks; "
+        f"VERIFY_SHARE is {DEVNET.verify_share_percent} % of a core here. On a larger machine, divide the "
+        "node's share by the number of cores.",
+        f"Target: at most {TARGET:.0%} in total, with {STRETCH_GOAL:.0%} as the stretch goal. The target is "
+        f"{verdicts['median']} by the medians and {verdicts['least']} by the best times. Best times "
+        "approximate an idle machine; medians include the effects of other load, such as cache misses.",
     ]
     return tables, notes
 

@@ -1,4 +1,4 @@
-"""Starting the nodes that are compared: ``noria dev`` and anvil, the development node of Foundry."""
+"""Start the nodes under comparison: ``noria dev`` and Foundry's anvil."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STOP_SECONDS: Final = 30.0
 
 
 class PeerMissing(Exception):
-    """The program to compare with cannot be had on this machine; the message says why."""
+    """A node's program is unavailable or failed to start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Node:
         return f"http://{self.host}:{self.port}"
 
     def memory_bytes(self) -> tuple[int, int]:
-        """Resident memory now and at its highest, of the process and its children."""
+        """Return the current and peak resident memory of the process and its children."""
         now = peak = 0
         for pid in _family(self.pid):
             status = Path(f"/proc/{pid}/status").read_text()
@@ -74,7 +74,7 @@ def noria_program() -> Path:
     """Path of the ``noria`` command of the interpreter that runs this program."""
     program = Path(sys.executable).parent / "noria"
     if not program.exists():
-        raise PeerMissing(f"{program} does not exist; `make build` makes it")
+        raise PeerMissing(f"{program} does not exist: run `make build`")
     return program
 
 
@@ -86,7 +86,7 @@ def run_anvil(options: Sequence[str] = ()) -> Iterator[Node]:
         "--quiet",
         "--chain-id",
         str(CHAIN_ID),
-        # By default its old states go to the home directory, and stay there where it is killed.
+        # By default, anvil writes old states to the home directory and leaves them there if killed.
         "--cache-path",
         "states",
         *options,
@@ -130,7 +130,7 @@ def _running(name: str, command: Sequence[str]) -> Iterator[Node]:
 
 
 def _free_port() -> int:
-    # anvil says nothing in quiet mode, so it cannot be asked which port it took.
+    # In quiet mode anvil does not print its port, so choose one in advance.
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

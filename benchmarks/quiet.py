@@ -1,4 +1,4 @@
-"""Ten minutes of a quiet network of four real nodes: blocks, finality, reorganisations, processor and memory.
+"""Blocks, finality, reorganisations, CPU and memory of four idle nodes over ten minutes.
 
 python -m benchmarks.quiet [--seconds 600] [--quick] [--record]
 """
@@ -28,24 +28,24 @@ FINAL_SECONDS: Final = 300.0
 
 
 def table(seen: Quiet) -> Table:
-    """What was seen beside what is wanted."""
+    """Tabulate the measurements and their targets."""
 
     def count(name: str, value: Expected, places: int) -> tuple[str, str, str]:
         expected = f"{value.expected:.{places}f} ± {SIGMAS * value.sigma:.{places}f}"
         return name, f"{value.found:.{places}f}", expected
 
-    rows = [count("slots with a block, share", seen.share, 4)]
+    rows = [count("share of slots with a block", seen.share, 4)]
     rows += [count(f"blocks of miner {at}", made, 0) for at, made in enumerate(seen.made.values(), 1)]
     depths = ", ".join(f"{number} of depth {depth}" for depth, number in sorted(seen.depths.items()))
     cores = ", ".join(f"{100 * share:.1f}" for share in seen.cores)
     memory = ", ".join(f"{used / 2**20:.0f}" for used in seen.memory_bytes)
     rows += [
-        ("finality behind, at most, epochs", f"{seen.lag_epochs}", f"≤ {LAG_EPOCHS_MAX}"),
+        ("highest finality lag, epochs", f"{seen.lag_epochs}", f"≤ {LAG_EPOCHS_MAX}"),
         ("reorganisations, all nodes", depths or "none", f"none deeper than {DEPTH_MAX}"),
-        ("processor of each node, % of a core", cores, f"≤ {100 * CORE_SHARE_MAX:.0f}"),
+        ("CPU of each node, % of a core", cores, f"≤ {100 * CORE_SHARE_MAX:.0f}"),
         ("resident memory of each node, MiB", memory, f"≤ {MEMORY_BYTES_MAX // 2**20}"),
     ]
-    return Table("Four nodes that only mine", ("", "seen", "wanted"), rows)
+    return Table("Four nodes without jobs", ("", "measured", "target"), rows)
 
 
 def main() -> None:
@@ -63,12 +63,12 @@ def main() -> None:
         assert_same_final_history(network.nodes)
     states = ", ".join(f"{number} {state}" for state, number in sorted(seen.states.items()))
     notes = [
-        f"{seen.seconds:.0f} s on one machine, {seen.slots} slots, {seen.blocks} final blocks, the same at"
-        f" all nodes; their certificates as the first node knows them: {states}. Resident memory counts what"
-        " nodes share once for each of them."
+        f"{seen.seconds:.0f} s on one machine, {seen.slots} slots, {seen.blocks} final blocks, identical on "
+        f"all nodes. Certificate states on the first node: {states}. Each node's resident memory includes "
+        "shared pages."
     ]
     failures = seen.failures()
-    notes.append(f"Not as wanted: {'; '.join(failures)}." if failures else "All as wanted.")
+    notes.append(f"Targets missed: {'; '.join(failures)}." if failures else "All targets met.")
     publish("quiet", [table(seen)], notes, record=options.record)
 
 

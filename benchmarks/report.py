@@ -1,4 +1,4 @@
-"""Tables: on the screen, and in ``docs/benchmarks.md`` with the machine and the date."""
+"""Print result tables, and record them in ``docs/benchmarks.md`` with the machine and date."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from benchmarks.peers import ROOT
 
 DOCUMENT: Final = ROOT / "docs" / "benchmarks.md"
 LOAD_BEFORE: Final = os.getloadavg()[0]
-"""Processes that wanted to run in the minute before; the more, the less the numbers are worth."""
+"""The one-minute load average at start-up. A high load makes the results less reliable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Table:
     rows: Sequence[Sequence[str]]
 
     def text(self) -> str:
-        """For the screen."""
+        """Format the table for a terminal."""
         widths = [max(len(row[i]) for row in (self.columns, *self.rows)) for i in range(len(self.columns))]
         lines = [self.title, "-" * len(self.title)]
         for row in (self.columns, *self.rows):
@@ -38,7 +38,7 @@ class Table:
         return "\n".join(lines)
 
     def markdown(self) -> str:
-        """For the document."""
+        """Format the table as Markdown."""
         rule = ["---", *["---:"] * (len(self.columns) - 1)]
         lines = [f"### {self.title}", ""]
         lines += ["| " + " | ".join(row) + " |" for row in (self.columns, rule, *self.rows)]
@@ -46,7 +46,7 @@ class Table:
 
 
 def machine() -> str:
-    """One line about this machine."""
+    """Describe the hardware, operating system and Python version in one line."""
     cpuinfo = Path("/proc/cpuinfo")
     found = re.search(r"model name\s*:\s*(.+)", cpuinfo.read_text()) if cpuinfo.exists() else None
     model = found.group(1) if found else platform.processor() or platform.machine()
@@ -56,18 +56,18 @@ def machine() -> str:
 
 
 def publish(section: str, tables: Sequence[Table], notes: Sequence[str], *, record: bool) -> None:
-    """Print the tables; with ``record`` also replace this program's section of ``docs/benchmarks.md``.
+    """Print a benchmark's results and optionally record them.
 
     Parameters
     ----------
     section
-        Name of the section, one per program.
+        The name in the benchmark's begin and end markers in ``docs/benchmarks.md``.
     tables
-        What was measured.
+        The result tables, in display order.
     notes
-        Sentences about the circumstances, below the tables.
+        Paragraphs about the method, shown below the tables.
     record
-        Write to the document as well.
+        Whether to replace the text between the markers.
     """
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
     circumstances = f"{machine()}; load average {LOAD_BEFORE:.1f} before the run"

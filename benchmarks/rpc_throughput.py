@@ -1,4 +1,4 @@
-"""``noria dev`` beside anvil, each alone in turn: transactions and calls through HTTP, and memory after.
+"""HTTP throughput and memory of ``noria dev`` and anvil, measured one after the other.
 
 python -m benchmarks.rpc_throughput [--quick] [--only anvil] [--record]
 """
@@ -18,7 +18,7 @@ from benchmarks.client import encode, hexed, mined, nonces, request
 from benchmarks.load import calibrate, http_post, run_load
 from benchmarks.peers import CHAIN_ID, Node, PeerMissing, run_anvil, run_noria
 from benchmarks.report import Table, publish
-from benchmarks.submission import PATIENCE_SECONDS, Traffic, measure
+from benchmarks.submission import STALL_SECONDS, Traffic, measure
 from benchmarks.traffic import (
     BALANCE_OF_SELECTOR,
     DEV_KEY,
@@ -34,8 +34,8 @@ CALLS_PER_BATCH: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
-    """How transactions are sent, and how both programs are told to mine."""
+class MiningScenario:
+    """A submission pattern and the mining options for both nodes."""
 
     name: str
     in_step: bool
@@ -44,12 +44,12 @@ class Way:
 
 
 AUTOMINE: Final = ("--gas-limit", "36000000")
-# With blocks at a pace their size must not be the limit.
+# With interval mining, the gas limit must not be the bottleneck.
 INTERVAL: Final = ("--block-time", "0.5", "--gas-limit", "1000000000")
-WAYS: Final = (
-    Way("automine, each batch when the one before is mined", True, (1, 4), AUTOMINE),
-    Way("automine, as fast as answered", False, (4,), AUTOMINE),
-    Way("a block every 0.5 s, as fast as answered", False, (4,), INTERVAL),
+SCENARIOS: Final = (
+    MiningScenario("automine, wait until mined", True, (1, 4), AUTOMINE),
+    MiningScenario("automine, wait until accepted", False, (4,), AUTOMINE),
+    MiningScenario("a block every 0.5 s, wait until accepted", False, (4,), INTERVAL),
 )
 
 Runner = Callable[[Sequence[str]], AbstractContextManager[Node]]
@@ -57,7 +57,7 @@ Runner = Callable[[Sequence[str]], AbstractContextManager[Node]]
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How much is sent."""
+    """The size and duration of the measurements."""
 
     traffic: Traffic
     rounds: int
@@ -71,7 +71,7 @@ QUICK: Final = Plan(Traffic(100, 10, 100), 1, (1, 16), 1.0)
 
 @dataclass(slots=True)
 class Results:
-    """What one node reached, under the names of the measurements; ``None`` where it stalled."""
+    """One node's results by measurement name; ``None`` if the node stalled."""
 
     transactions_per_second: dict[str, float | None] = field(default_factory=dict)
     calls_per_second: dict[str, float | None] = field(default_factory=dict)
@@ -117,27 +117,27 @@ def measure_calls(node: Node, plan: Plan, results: Results) -> None:
 
 
 def measure_node(run_node: Runner, plan: Plan) -> Results:
-    """All measurements of one node; it is started anew for each way to send, and the last one is called."""
+    """Measure each scenario on a fresh node, and ``eth_call`` on the last one."""
     results = Results()
-    for way in WAYS:
-        with run_node(way.options) as node:
-            for connections in way.connections:
-                name = f"{way.name}, {plural(connections, 'connection')}"
+    for scenario in SCENARIOS:
+        with run_node(scenario.options) as node:
+            for connections in scenario.connections:
+                name = f"{scenario.name}, {plural(connections, 'connection')}"
                 rates: list[float | None] = []
                 while len(rates) < plan.rounds and None not in rates:
                     label = f"{name}, round {len(rates) + 1}"
-                    rates.append(measure(node, plan.traffic, connections, label, in_step=way.in_step))
-                through = [rate for rate in rates if rate is not None]
-                rate = statistics.median(through) if len(through) == len(rates) else None
+                    rates.append(measure(node, plan.traffic, connections, label, in_step=scenario.in_step))
+                completed = [rate for rate in rates if rate is not None]
+                rate = statistics.median(completed) if len(completed) == len(rates) else None
                 results.transactions_per_second[name] = rate
                 progress(node, name, rate)
                 if rate is None:
                     break
-            if way is WAYS[-1]:
+            if scenario is SCENARIOS[-1]:
                 measure_calls(node, plan, results)
             now, peak = node.memory_bytes()
-            results.memory_megabytes[f"{way.name}: at the end"] = now / 1e6
-            results.memory_megabytes[f"{way.name}: highest"] = peak / 1e6
+            results.memory_megabytes[f"{scenario.name}: at the end"] = now / 1e6
+            results.memory_megabytes[f"{scenario.name}: peak"] = peak / 1e6
     return results
 
 
@@ -175,7 +175,7 @@ def tables(measured: dict[str, Results]) -> list[Table]:
             {node: results.calls_per_second for node, results in measured.items()},
         ),
         comparison(
-            "The same, 99th percentile of answer times in milliseconds",
+            "eth_call latency, 99th percentile, ms",
             {node: results.call_milliseconds for node, results in measured.items()},
             ratio=False,
         ),
@@ -191,15 +191,14 @@ def notes(plan: Plan) -> list[str]:
     limit = calibrate(16, http_post(b" " * 150), b" " * 110, 1.0 if plan is QUICK else 3.0)
     traffic = plan.traffic
     return [
-        "Each node ran without the other, with `--quiet`. A round is "
-        f"{traffic.transactions:,} signed transfers of {traffic.senders:,} senders in batches of "
-        f"{traffic.batch}; the number is the median of {plural(plan.rounds, 'round')} on one node. With "
-        "automine the block gas limit is 36,000,000, with "
-        "blocks at a pace 1,000,000,000. Calls follow on the last node; memory is read at the end of each. "
-        "`stalled`: some transactions were not mined, even after `evm_mine`, until nothing had moved for "
-        f"{PATIENCE_SECONDS:.0f} s.",
-        "The load generator shares the machine with the node; against a server that answers at once it "
-        f"reaches {limit.rate:,.0f} requests per second on 16 connections.",
+        f"Each node ran alone, with `--quiet`. A round is {traffic.transactions:,} signed transfers from "
+        f"{traffic.senders:,} senders in batches of {traffic.batch}; each result is the median of "
+        f"{plural(plan.rounds, 'round')} on one node. The block gas limit is 36,000,000 with automine and "
+        "1,000,000,000 with interval mining. Calls run after the last scenario, and memory is read after "
+        "each scenario. `stalled`: despite `evm_mine`, the node left transactions unmined and made no "
+        f"progress for {STALL_SECONDS:.0f} s.",
+        "The load generator shares the machine with the node; against a server that responds immediately "
+        f"it reaches {limit.rate:,.0f} requests per second on 16 connections.",
     ]
 
 
@@ -207,7 +206,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--only", choices=["noria", "anvil"], help="measure one of the two")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     arguments = parser.parse_args()
@@ -219,7 +218,7 @@ def main() -> None:
             try:
                 measured[name] = measure_node(run_node, plan)
             except PeerMissing as error:
-                print(f"{name} is left out: {error}", file=sys.stderr)
+                print(f"skipping {name}: {error}", file=sys.stderr)
     if not measured:
         raise SystemExit("nothing could be measured")
     publish("rpc_throughput", tables(measured), notes(plan), record=arguments.record)

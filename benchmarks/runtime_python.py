@@ -1,9 +1,9 @@
-"""The Python runtime with all rules on: plain Python against this interpreter, the first compilation, a unit.
+"""The instrumented Python runtime: speed against the host interpreter, compilation time and unit latency.
 
     python -m benchmarks.runtime_python [--quick] [--record]
 
-CPU time on both sides, the best of several runs. The runtime is CPython 3.15, so a part of each ratio is the
-difference between two versions of the interpreter.
+Both sides report the best CPU time of several runs. The runtime is CPython 3.15, so each ratio includes the
+difference between interpreter versions.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def trivial(number: int) -> int:
 
 
 def seconds(call: Callable[[], Any], times: int) -> float:
-    """CPU time of a call at its best."""
+    """Return the lowest CPU time of several calls."""
     best = math.inf
     for _ in range(times):
         began = time.process_time()
@@ -132,7 +132,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--quick", action="store_true", help="a small run that shows that the program works")
+    parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks.md")
     arguments = parser.parse_args()
     runtime = install()
@@ -149,8 +149,8 @@ def main() -> None:
             Table("The runtime", ["", "measured", "target"], measure(runtime, program, arguments.quick)),
         ],
         [
-            f"Native is CPython {sys.version.split()[0]}; the runtime is CPython 3.15 with fuel, stack and "
-            "NaN rule. Target: at most 3 times native, 2 aimed at."
+            f"Native is CPython {sys.version.split()[0]}; the runtime is CPython 3.15 with the fuel, stack "
+            "and NaN rules. Target: at most 3 times native; stretch goal: 2."
         ],
         record=arguments.record,
     )

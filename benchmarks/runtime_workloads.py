@@ -1,4 +1,4 @@
-"""Plain Python as people write it: numbers, lists, dictionaries, text, objects, recursion."""
+"""Typical pure-Python workloads: numbers, lists, dictionaries, text, objects and recursion."""
 
 from __future__ import annotations
 
@@ -175,4 +175,4 @@ WORKLOADS: Final = (
     (alignment, 900),
     (long_integers, 20_000),
 )
-"""Functions, and an argument with which each takes some tenths of a second."""
+"""Each function with an argument that makes it run for a few tenths of a second."""

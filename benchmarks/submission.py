@@ -1,4 +1,4 @@
-"""Sending signed transfers through HTTP in batches, and counting until they are mined."""
+"""Submit signed transfers in HTTP batches and measure the time until they are mined."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ FUNDS_WEI: Final = 10**18
 MAX_FEE_WEI: Final = 10**12
 IN_STEP_NUDGE_SECONDS: Final = 0.2
 SENDING_SECONDS: Final = 30.0
-PATIENCE_SECONDS: Final = 10.0
+STALL_SECONDS: Final = 10.0
 RECEIVER: Final = b"\xaa" * 20
 
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """How many transactions, of how many senders, in batches of which size."""
+    """The number of senders and transactions, and the batch size."""
 
     senders: int
     transactions_per_sender: int
@@ -48,20 +48,20 @@ class Traffic:
 
 
 def measure(node: Node, traffic: Traffic, connections: int, label: str, *, in_step: bool) -> float | None:
-    """Transactions per second from the first byte sent until all are mined; ``None`` if the node stalls.
+    """Return transactions per second from the first byte sent until all are mined, or ``None`` on a stall.
 
     Parameters
     ----------
     node
-        Running, with the development accounts.
+        A running node with funded development accounts.
     traffic
-        What is sent.
+        The number of transfers to send and their batch size.
     connections
-        Over how many connections; a sender's transactions stay in order on one.
+        Number of parallel connections. Each sender uses one, so its transactions stay in order.
     label
-        Different for every measurement on one node: it decides which senders are used.
+        Seed for the senders' keys. It must be unique for each measurement on a node.
     in_step
-        Send each batch when the one before on its connection is mined; otherwise when it is answered.
+        Whether a connection waits until its previous batch is mined, rather than only accepted.
     """
     try:
         return _measure(node, traffic, connections, label, in_step=in_step)
@@ -80,10 +80,10 @@ def _measure(node: Node, traffic: Traffic, connections: int, label: str, *, in_s
             list(pool.map(lambda stream: _send_in_step(node, stream), streams))
     else:
         posts = [[http_post(body) for body in stream] for stream in streams]
-        # If an answer does not come, that shows in what is mined.
+        # The nonce check below detects any lost requests.
         with suppress(LoadStalled):
             run_load((node.host, node.port), posts, _accepted, limit_seconds=SENDING_SECONDS)
-    reached = await_nonces(node, accounts, traffic.transactions_per_sender, PATIENCE_SECONDS)
+    reached = await_nonces(node, accounts, traffic.transactions_per_sender, STALL_SECONDS)
     return traffic.transactions / (reached.at - began) if reached.complete else None
 
 
@@ -120,14 +120,14 @@ def _send_in_step(node: Node, bodies: Sequence[bytes]) -> None:
             refused = [answer for answer in answers if "result" not in answer]
             if refused:
                 raise NodeFailed(f"{node.name} refused a transaction: {refused[0]}")
-            # The last that came is as a rule the last that is mined; all are counted at the end.
+            # The last transaction is usually mined last. The final nonce check covers the others.
             _await_receipt(node, connection, answers[-1]["result"])
     finally:
         connection.close()
 
 
 def _await_receipt(node: Node, connection: http.client.HTTPConnection, transaction_hash: str) -> None:
-    # Anvil sometimes forgets to mine, see `await_nonces`; a short wait keeps that from deciding the number.
+    # Anvil sometimes fails to mine (see `await_nonces`). Prompt it early so that this does not dominate.
     question = encode(request("eth_getTransactionReceipt", transaction_hash))
     nudge_at = time.monotonic() + IN_STEP_NUDGE_SECONDS
     given_up_at = time.monotonic() + MINED_SECONDS

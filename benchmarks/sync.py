@@ -1,11 +1,11 @@
-"""How fast a node with an empty store catches up: small blocks from another process, over real transports.
+"""Sync speed of a new node that downloads small blocks from another process.
 
     python -m benchmarks.sync [--blocks 1000] [--quick] [--record]
 
-A chain of blocks as real networks make them — real signatures, lottery, votes, certificates of units that
-were really run, one transfer in each block — is made in virtual time by four miners. One process serves it,
-another one joins with an empty folder and real, durable stores. The clock runs from the first block to the
-last one; certificates are checked beside it within their share of a core, as always.
+Four miners build a chain in virtual time, with real signatures, lottery proofs, votes and certificates and
+one transfer per block. One process serves it, and another joins with empty, durable stores. The measurement
+runs from the first imported block to the last. Certificate checks run in the background within their usual
+budget.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ SECONDS: Final = 900.0
 
 
 def make_chain(folder: Path, blocks: int) -> None:
-    """Let four miners make a chain in virtual time; the first one's stores stay in the folder."""
+    """Build a chain with four miners in virtual time, and leave the first miner's stores in the folder."""
 
-    async def story() -> None:
+    async def mine() -> None:
         network = Network(folder, 4)
         (folder / "chain.json").write_bytes(network.spec.to_json())
         for number in range(4):
@@ -67,11 +67,11 @@ def make_chain(folder: Path, blocks: int) -> None:
         (folder / "slot").write_text(str(head.slot))
         await network.stop()
 
-    run_virtually(story())
+    run_virtually(mine())
 
 
 def wall_after(folder: Path) -> Callable[[], float]:
-    """A clock that goes on where the chain ended."""
+    """Return a wall clock that starts at the chain's last slot."""
     begun = time.monotonic()
     at = GENESIS_SECONDS + int((folder / "slot").read_text())
     return lambda: at + time.monotonic() - begun
@@ -79,7 +79,7 @@ def wall_after(folder: Path) -> Callable[[], float]:
 
 @asynccontextmanager
 async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[ConsensusChain, Transport]]:
-    """A node without a miner, on real time and with durable stores."""
+    """Run a non-mining node in real time with durable stores."""
     wall, spec = wall_after(made), ChainSpec.load(made / "chain.json")
     module = own / "spin.wasm"
     module.write_bytes(SPIN)
@@ -117,14 +117,14 @@ async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[Co
 
 
 async def serve(made: Path) -> None:
-    """Serve a chain until the input ends."""
+    """Serve a chain until stdin closes."""
     async with node(made, made / "node0") as (_, transport):
         print(transport.addresses[0], flush=True)
         await asyncio.to_thread(sys.stdin.read)
 
 
 async def join(made: Path, own: Path, address: str, blocks: int) -> tuple[float, float]:
-    """Catch up; return blocks per second on the clock, and processor seconds for each block."""
+    """Sync the chain; return blocks per second and CPU seconds per block."""
     async with node(made, own, address) as (chain, _):
         async with asyncio.timeout(SECONDS):
             while not (first := chain.head.node.height):
@@ -147,7 +147,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--quick", action="store_true", help="100 blocks, once")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks.md")
-    parser.add_argument("--made", type=Path, help="folder of a chain; made if it is not there")
+    parser.add_argument("--made", type=Path, help="folder of a chain to reuse; created if missing")
     parser.add_argument("--serve", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     configure_logging("error")
@@ -176,21 +176,21 @@ def main() -> None:
     rates, cpu = [rate for rate, _ in found], [seconds * 1e3 for _, seconds in found]
     table = Table(
         f"{blocks} blocks from one other process",
-        ("", "median", "least", "most", "target"),
+        ("", "median", "min", "max", "target"),
         [
             ("blocks per second", *(f"{value:.0f}" for value in summary(rates)), f"≥ {TARGET}"),
-            ("processor time per block, ms", *(f"{value:.1f}" for value in summary(cpu)), ""),
+            ("CPU time per block, ms", *(f"{value:.1f}" for value in summary(cpu)), ""),
         ],
     )
     notes = [
-        f"{rounds} rounds; processor time is that of the node that joins, in all threads. The other serves"
-        " on the same machine."
+        f"{rounds} rounds. CPU time covers all threads of the syncing node. The serving node runs on the "
+        "same machine."
     ]
     publish("sync", [table], notes, record=options.record)
 
 
 def summary(values: Sequence[float]) -> tuple[float, float, float]:
-    """Median, least and most."""
+    """Return the median, minimum and maximum."""
     return statistics.median(values), min(values), max(values)
 
 

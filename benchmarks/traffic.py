@@ -61,7 +61,7 @@ def token_slot(holder: bytes) -> bytes:
 
 
 def quantity(value: int) -> bytes:
-    """Big-endian without leading zeros, as RLP wants integers."""
+    """Encode an integer for RLP: big-endian without leading zeros."""
     return value.to_bytes((value.bit_length() + 7) // 8, "big")
 
 

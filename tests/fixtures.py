@@ -1,7 +1,7 @@
-"""Where test data lies that is not in the repository.
+"""Locate test data that is stored outside the repository.
 
-NORIA_FIXTURES names the folder of public test data, ``../shared/fixtures`` if left out. NORIA_RELEASED names
-that of data stored by a release, ``../shared/released`` if left out.
+NORIA_FIXTURES overrides the folder of public test data. NORIA_RELEASED overrides the folder of data written
+by a released version.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ REPOSITORY = Path(__file__).resolve().parent.parent
 
 
 def fixture_root() -> Path:
-    """Folder that holds ``ethereum-tests``; it may not exist.
+    """Return the folder that holds ``ethereum-tests``, which may not exist.
 
-    A relative NORIA_FIXTURES starts at the repository's root.
+    A relative NORIA_FIXTURES is resolved against the repository's root.
     """
     return REPOSITORY / os.environ.get("NORIA_FIXTURES", "../shared/fixtures")
 
 
 def require_fixture(relative: str) -> Path:
-    """Path of a file or folder of the test data; skip the running test where it is absent."""
+    """Return the path of a test file or folder, or skip the test if it is missing."""
     path = fixture_root() / relative
     if not path.exists():
         pytest.skip(f"no test data: {relative} is not in {fixture_root()} (set NORIA_FIXTURES)")
@@ -32,7 +32,7 @@ def require_fixture(relative: str) -> Path:
 
 
 def require_released(name: str) -> Path:
-    """Path of data that a release has stored; skip the running test if it is absent."""
+    """Return the path of data written by a release, or skip the test if it is missing."""
     path = REPOSITORY / os.environ.get("NORIA_RELEASED", "../shared/released") / name
     if not path.exists():
         pytest.skip(f"no stored data: {name} is not in {path.parent} (set NORIA_RELEASED)")
@@ -40,9 +40,9 @@ def require_released(name: str) -> Path:
 
 
 def fixture_files(relative: str, pattern: str = "*.json") -> list[str]:
-    """Name every file below a folder of the test data for `require_fixture`, in order, to parametrise a test.
+    """List the files under a test data folder in sorted order, as arguments for `require_fixture`.
 
-    Where the folder is absent the list holds its own name, so that the one test made of it skips and says so.
+    If there are none, return the folder's own name, so that a parametrised test reports the missing data.
     """
     return list(_files(relative, pattern)) or [relative]
 

@@ -1,4 +1,4 @@
-"""How the cost of some work grows with its size: a bound that holds on a slow or busy machine too."""
+"""Measure how CPU time grows with input size. Unlike a time limit, the ratio holds on a busy machine."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from contextlib import contextmanager
 
 SMALL = 1_000
 LARGE = 10 * SMALL
-# Work that is linear grows tenfold, a sort by little more; quadratic work grows a hundredfold.
+# Linear work grows tenfold, sorting slightly more, and quadratic work a hundredfold.
 NEARLY_LINEAR = 40.0
 REPEATS = 5
 
 
 class Stopwatch:
-    """Seconds of this thread for each named part; what other tests left to collect does not count."""
+    """Records the current thread's CPU seconds for each named part."""
 
     def __init__(self) -> None:
         self.seconds: dict[str, float] = {}
@@ -28,7 +28,7 @@ class Stopwatch:
 
 
 def least_seconds(work: Callable[[int, Stopwatch], None], size: int) -> dict[str, float]:
-    """The least time of each part of `work(size, stopwatch)` in some runs."""
+    """Return each part's best time, with garbage collection off so that other tests do not affect it."""
     runs = []
     enabled = gc.isenabled()
     gc.disable()
@@ -44,6 +44,6 @@ def least_seconds(work: Callable[[int, Stopwatch], None], size: int) -> dict[str
 
 
 def growth(work: Callable[[int, Stopwatch], None]) -> dict[str, float]:
-    """How many times longer each part of `work` takes for ten times the size."""
+    """Return the factor by which each part of `work` slows down at ten times the size."""
     small, large = least_seconds(work, SMALL), least_seconds(work, LARGE)
     return {part: large[part] / small[part] for part in small}

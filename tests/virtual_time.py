@@ -1,6 +1,6 @@
-"""An event loop whose clock jumps to the next thing that is due: hours pass in seconds, always alike.
+"""A deterministic event loop whose clock jumps to the next timer, so that hours pass in seconds.
 
-What would run in threads runs at once instead, so that the order of things does not depend on the machine.
+Executor jobs run inline rather than in threads, so the order of events does not depend on the machine.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ T = TypeVar("T")
 
 
 class Deadlock(Exception):
-    """Nothing is left to do, and somebody still waits."""
+    """A task is still waiting, but no callback or timer is scheduled."""
 
 
 class _JumpingSelector(selectors.DefaultSelector):
-    """Never waits: tells its loop how far to jump."""
+    """Advances the loop's clock instead of blocking."""
 
     loop: VirtualLoop
 
@@ -27,13 +27,13 @@ class _JumpingSelector(selectors.DefaultSelector):
         found = super().select(0)
         if not found and timeout != 0:
             if timeout is None:
-                raise Deadlock("everybody waits for somebody else")
+                raise Deadlock("all tasks are waiting and no timer is scheduled")
             self.loop.now += timeout
         return found
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop with a clock of its own, which begins at 0."""
+    """An event loop with a virtual clock that starts at 0."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -56,7 +56,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 def run_virtually(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine to its end on a virtual loop."""
+    """Run a coroutine to completion on a virtual loop."""
     loop = VirtualLoop()
     try:
         asyncio.set_event_loop(loop)

@@ -1,9 +1,9 @@
-"""Build ``kernels.wasm`` and ``units.wasm`` from their sources, or check that they are what those compile to.
+"""Build ``kernels.wasm`` and ``units.wasm``, or check that they match their sources.
 
     python -m benchmarks.kernels.build [--check]
 
-Needs the package ``ziglang`` at the version below, whose compiler gives everybody the same
-bytes. The modules are committed, so that measuring needs no compiler.
+A reproducible build requires the pinned version of ``ziglang``. The modules are committed, so the benchmarks
+run without it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ HERE: Final = Path(__file__).parent
 SOURCE: Final = HERE / "kernels.c"
 MODULE: Final = HERE / "kernels.wasm"
 UNITS: Final = HERE / "units.wasm"
-"""The same kernels as a program whose units say which of them, and how often."""
+"""The kernels as a program whose input selects a kernel and a repeat count."""
 MODULES: Final = {MODULE: SOURCE, UNITS: HERE / "units.c"}
 ZIG: Final = "0.17.1"
 FLAGS: Final = [
@@ -30,8 +30,8 @@ FLAGS: Final = [
 SECONDS: Final = 600
 
 
-def compiler() -> str | None:
-    """Why the compiler cannot be used, or nothing."""
+def compiler_problem() -> str | None:
+    """Return an error message if the pinned compiler is unavailable."""
     try:
         version = importlib.metadata.version("ziglang")
     except importlib.metadata.PackageNotFoundError:
@@ -40,16 +40,16 @@ def compiler() -> str | None:
 
 
 def build(source: Path, target: Path) -> None:
-    """Compile a source."""
+    """Compile a C file to WebAssembly."""
     command = [sys.executable, "-m", "ziglang", "cc", *FLAGS, "-o", str(target), str(source)]
     subprocess.run(command, check=True, timeout=SECONDS)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="only compare")
+    parser.add_argument("--check", action="store_true", help="compare the modules without writing them")
     options = parser.parse_args()
-    if problem := compiler():
+    if problem := compiler_problem():
         raise SystemExit(problem)
     for module, source in MODULES.items():
         if not options.check:
@@ -59,7 +59,7 @@ def main() -> None:
             target = Path(folder) / module.name
             build(source, target)
             if target.read_bytes() != module.read_bytes():
-                raise SystemExit(f"{module.name} is not what {source.name} compiles to: build and commit it")
+                raise SystemExit(f"{module.name} does not match {source.name}: rebuild and commit it")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 /* Kernels whose speed is compared: plain WebAssembly, under each rule of the sandbox, and native.
  *
- * Each takes nothing and returns a number that depends on everything it computed; it must be the same everywhere. Built by
+ * Each kernel returns a checksum of its work, which must be equal in all variants. Built by
  * benchmarks/kernels/build.py for WebAssembly, and by the benchmark itself for this processor. */
 
 #include <stdint.h>
@@ -277,7 +277,7 @@ KERNEL(path_tracer)
     return sum;
 }
 
-/* ------------------------------------------------------------------ native: the least processor time of some runs, in nanoseconds */
+/* ------------------------------------------------------------------ native: the best CPU time of several runs, in nanoseconds */
 
 #ifndef __wasm__
 #include <stdio.h>

@@ -1,6 +1,6 @@
-/* The kernels as a program of units: reads two bytes, which kernel and how often, and writes the last result.
+/* The kernels as a sandbox program. It reads two bytes, the kernel and the repeat count, and writes the last result.
  *
- * Without a C library's start, so that it asks for reading and writing alone and any host can run it. */
+ * It omits the C library's start-up code, so a host needs to provide only reading and writing. */
 
 #include "kernels.c"
 
