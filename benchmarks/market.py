@@ -64,7 +64,7 @@ def network(nodes: int) -> Iterator[str]:
 
 
 def first_result_seconds() -> tuple[float, float]:
-    """Return the seconds to the first verified result, from `noria network up` and from the script's start."""
+    """Time the first verified result, from `noria network up` and from the script's start."""
     begin = time.perf_counter()
     with network(4) as folder:
         up = time.perf_counter()
