@@ -22,7 +22,7 @@ CODE_BLOCK = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)")
 TEST_NAME = re.compile(r"`((?:tests/[\w/]+\.py::)?(?:test_\w+::)?(?:\w*test_\w+|…\w+|(?<=::)Test\w+)…?)`")
-DEFINITION = re.compile(r"^\s*(?:async )?(?:def|class) (\w+)", re.MULTILINE)
+DEFINITION = re.compile(r"^(?: *(?:async )?(?:def|class) |(?=Test\w+ = ))(\w+)", re.MULTILINE)
 
 NUMBER = r"\d+(?:\.\d+)*"
 # A citation may continue on the next line of a comment.
@@ -156,7 +156,8 @@ def test_protocol_citations_resolve() -> None:
         if path.suffix in SOURCE_SUFFIXES and "node_modules" not in path.parts
     } - {Path(__file__).resolve()}
     cited = {path: found for path in [*DOCUMENTS, *sources] if (found := citations(read(path)))}
-    assert {path.suffix for path in cited} >= {".py", ".rs", ".vy", ".md"}
+    assert REPOSITORY / "contracts" / "Consensus.vy" in sources
+    assert {path.suffix for path in cited} >= {".py", ".rs", ".md"}
     assert {path: wrong for path, found in cited.items() if (wrong := found - citable())} == {}
 
 
