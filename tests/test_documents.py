@@ -29,7 +29,7 @@ NUMBER = r"\d+(?:\.\d+)*"
 SPACE = r"(?: *\n *(?:#|//[/!]?)? *| +)"
 NUMBERS = rf"{NUMBER}(?:(?:,?{SPACE}(?:and|or|to){SPACE}|,{SPACE}|[–-]){NUMBER})*"
 CITATION = re.compile(
-    rf"(?<!pickle )\b(protocol|section|invariant)s?(?:\]\([^)]*\))?{SPACE}({NUMBERS})", re.IGNORECASE
+    rf"(?<!pickle )\b(protocol|section|invariant)s?(?:\]\([^)]*\)(?= ))?{SPACE}({NUMBERS})", re.IGNORECASE
 )
 # A subsection alone in parentheses after a word, but not a float with a method call.
 BARE_CITATION = re.compile(r"[a-z`] \(([1-9]\.\d)\)(?!\.\w)")
