@@ -1,21 +1,23 @@
-"""Noria: a node whose execution layer speaks Ethereum, and work that runs the same on every machine.
+"""Noria: an Ethereum-compatible blockchain with a market for verified computing.
 
-`Executor` runs Python functions on miners' machines, `ProgramExecutor` WebAssembly programs, and
-`LocalExecutor` functions in the sandbox on this one; they are loaded when they are asked for.
+`Executor` runs Python functions on miners, and `ProgramExecutor` runs WebAssembly programs there.
+`LocalExecutor` runs functions in the sandbox on this machine. All three are imported on first use.
 
-Rooms, lowest first; each imports only those below it:
+Packages import only from lower layers (see ``docs/architecture.md``):
 
 - `noria.primitives`: hashes, RLP, keys, amounts, hexadecimal text, addresses.
-- `noria.work`: units of work, receipts, Python functions as data, the processes that run them.
-- `noria.execution`: chain specification, system contracts, mempool, accounts.
-- `noria.consensus`: what makes a block right, as pure functions.
-- `noria.chain`: the one writer that joins engine and mempool; block production; events.
-- `noria.node`: a node put together and its life.
+- `noria.work`: units, receipts, serialisation of Python functions, worker processes.
+- `noria.execution`: the execution chain, chain specification, system contracts, mempool, accounts.
+- `noria.consensus`: the consensus rules as pure functions.
+- `noria.chain`: the consensus chain: block import, fork choice, finality, block production.
+- `noria.network`: peer-to-peer transport, gossip and requests.
+- `noria.market`: the work protocol, with the miner's and the requester's side of a job.
+- `noria.node`: assembles and runs a node.
 - `noria.rpc`: Ethereum's JSON-RPC over HTTP and WebSocket.
-- `noria.client`: what programs use to have their work done.
+- `noria.client`: executors, wallet and node access for user programs.
 - `noria.cli`: the ``noria`` command.
 
-`noria._core` holds the Rust engines; its stub is the contract between both languages.
+`noria._core` holds the Rust engines. Its stub defines the interface between the two languages.
 """
 
 from typing import TYPE_CHECKING, Any

@@ -10,7 +10,7 @@ from noria import LocalExecutor
 
 
 def say(*words: object) -> None:
-    # In one piece: threads of the pool say something, too.
+    # Write once, because the pool's threads print too.
     sys.stdout.write(" ".join(map(str, words)) + "\n")
     sys.stdout.flush()
 
@@ -26,7 +26,7 @@ def double(number: int) -> int:
 
 
 def waits(executor: LocalExecutor) -> None:
-    """Wait for something that does not end, within the context."""
+    """Wait for an endless call inside the `with` block."""
     with executor:
         futures = [executor.submit(forever) for _ in range(5)]
         quick = executor.map(double, range(3))
@@ -58,7 +58,7 @@ def ends(executor: LocalExecutor) -> None:
 
 
 def ends_while_a_call_runs(executor: LocalExecutor) -> None:
-    """End while a call runs that does not end by itself; say so once the interpreter waits for it."""
+    """Exit during an endless call; print a line once the interpreter waits for it."""
     executor.submit(forever)
 
     def watch() -> None:
@@ -70,7 +70,7 @@ def ends_while_a_call_runs(executor: LocalExecutor) -> None:
 
 
 def late(executor: LocalExecutor) -> None:
-    """Ask for more when the interpreter is about to end."""
+    """Submit a call during interpreter shutdown."""
     import atexit
 
     def more() -> None:

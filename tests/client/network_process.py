@@ -15,7 +15,7 @@ from noria import Executor
 from tests.client import tasks
 from tests.client.executor_process import say
 from tests.client.network_world import World, WorldNetwork, executor, world
-from tests.market.requester.fakes import Ways
+from tests.market.requester.fakes import Behaviour
 
 
 def tell(future: Future[Any]) -> None:
@@ -31,11 +31,11 @@ def ends(made: Executor) -> None:
 
 
 def waits(made: Executor) -> None:
-    """End while a call runs that does not end by itself; say so once the interpreter waits for it."""
+    """Exit during an endless call; print a line once the interpreter waits for it."""
     made.submit(tasks.endless).add_done_callback(tell)
 
     def watch() -> None:
-        while not made._session._is_closed:
+        while not made._job_thread._is_closed:
             time.sleep(0.01)
         say("end")
 
@@ -43,7 +43,7 @@ def waits(made: Executor) -> None:
 
 
 def forks(made: Executor) -> None:
-    """Have a copy of the process end while calls wait."""
+    """Let a forked child exit while calls are pending."""
     made.submit(tasks.multiply, 3, 2).add_done_callback(tell)
     child = multiprocessing.get_context("fork").Process(target=say, args=("child",))
     child.start()
@@ -52,7 +52,7 @@ def forks(made: Executor) -> None:
 
 
 async def transport(self: World) -> WorldNetwork:
-    """Start the transport in a thread, as the true one does."""
+    """Start the transport in a thread, like the real one."""
     return await asyncio.to_thread(WorldNetwork, self)
 
 
@@ -60,6 +60,6 @@ if __name__ == "__main__":
     patch = pytest.MonkeyPatch()
     patch.setattr(World, "transport", transport)
     # The miners live until the interpreter ends.
-    miners = world(patch, Path(sys.argv[2]), [Ways(workers=1), Ways(workers=1)])
+    miners = world(patch, Path(sys.argv[2]), [Behaviour(workers=1), Behaviour(workers=1)])
     miners.__enter__()
     {"ends": ends, "waits": waits, "forks": forks}[sys.argv[1]](executor(fuel_limit=10**12))

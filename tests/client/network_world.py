@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from noria import Executor
-from noria.client import job_thread as session
+from noria.client import job_thread
 from noria.client.chain_setup import Connected
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
@@ -23,19 +23,19 @@ from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import (
     DOMAIN,
     PRICE,
+    Behaviour,
     FakeChain,
     FakeMiner,
     FakeNetwork,
-    Ways,
     key_of,
 )
 
 UNIT_FUEL_MAX = 300_000_000
-"""Some ten milliseconds: what the tests call long does not take long."""
+"""Tens of milliseconds, so that the tests' long calls are still quick."""
 
 
 class WorldAccess:
-    """What a session reads of a chain."""
+    """The part of `RpcAccess` that a job thread uses."""
 
     url = "memory:"
     chain_id, genesis_root = DOMAIN.chain_id, DOMAIN.genesis_root
@@ -75,12 +75,14 @@ class WorldNetwork(FakeNetwork):
 
 
 class World:
-    """Miners of one program, a chain that pins it unless told otherwise, and what is needed to reach them."""
+    """Miners, their transport, and a chain that pins their program by default."""
 
-    def __init__(self, ways: list[Ways], money: int, program: ProgramSource, is_pinned: bool) -> None:
+    def __init__(
+        self, behaviour: list[Behaviour], money: int, program: ProgramSource, is_pinned: bool
+    ) -> None:
         self.runs = PoolExecution(program, compiled_folder(), workers=2)
         self.miners = []
-        for number, way in enumerate(ways):
+        for number, way in enumerate(behaviour):
             way.run = way.run or self.runs.run
             way.program, way.pinned = program.id, is_pinned
             self.miners.append(FakeMiner(number, way))
@@ -92,7 +94,7 @@ class World:
     async def transport(self) -> WorldNetwork:
         return WorldNetwork(self)
 
-    def job_chain(self, wallet: Wallet) -> FakeChain:
+    def job_contract(self, wallet: Wallet) -> FakeChain:
         self.chain.requester = wallet.address
         return self.chain
 
@@ -113,7 +115,7 @@ class World:
 def world(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
-    ways: list[Ways] | None = None,
+    behaviour: list[Behaviour] | None = None,
     money: int = 100 * NOR,
     program: ProgramSource | None = None,
     is_pinned: bool = True,
@@ -121,7 +123,12 @@ def world(
     if program is None:
         runtime = python_runtime()
         program = ProgramSource(runtime.program_id, runtime.path)
-    made = World(ways or [Ways(workers=1), Ways(workers=1), Ways(workers=1)], money, program, is_pinned)
+    made = World(
+        behaviour or [Behaviour(workers=1), Behaviour(workers=1), Behaviour(workers=1)],
+        money,
+        program,
+        is_pinned,
+    )
 
     async def connect(node: str | None) -> Connected:
         return cast(Connected, made)
@@ -129,9 +136,9 @@ def world(
     async def nothing(*_: Any) -> list[Any]:
         return []
 
-    monkeypatch.setattr(session, "connect", connect)
-    monkeypatch.setattr(session, "fund", nothing)
-    monkeypatch.setattr(session, "close_leftovers", nothing)
+    monkeypatch.setattr(job_thread, "connect", connect)
+    monkeypatch.setattr(job_thread, "fund", nothing)
+    monkeypatch.setattr(job_thread, "close_orphaned_jobs", nothing)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     try:
         yield made
@@ -149,4 +156,4 @@ def executor(**settings: Any) -> Executor:
 
 
 def loop_of(made: Executor) -> asyncio.AbstractEventLoop:
-    return made._session._loop
+    return made._job_thread._loop

@@ -1,4 +1,4 @@
-"""The installed Python runtime, without which tests of the executor make no sense."""
+"""The installed Python runtime, which the executor tests require."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from noria.work.runtimes import Runtime, RuntimeProblem, installed
 
 
 def python_runtime() -> Runtime:
-    """The runtime; the test is skipped where it is not installed."""
+    """Return the runtime, or skip the test if it is not installed."""
     try:
         return installed()
     except RuntimeProblem as problem:

@@ -6,18 +6,18 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Sample:
-    """Something of the user's own."""
+    """A user-defined class."""
 
     name: str
     values: list[int]
 
 
 class Unlucky(Exception):
-    """An error of the user's own."""
+    """A user-defined exception."""
 
 
 class Big:
-    """Ordinary, and can be referenced weakly."""
+    """An object that supports weak references."""
 
     def __init__(self, number: int) -> None:
         self.number = number

@@ -1,4 +1,4 @@
-"""Calls that are joined: how many, and what becomes of those that fail together."""
+"""Chunk sizes, and the splitting of chunks that fail."""
 
 from concurrent.futures import CancelledError
 from typing import Any
@@ -20,7 +20,7 @@ def out_of_fuel() -> OutOfFuel:
 
 
 class Units:
-    """Runs chunks at once, as a miner would: no more than so many calls fit one unit."""
+    """Runs chunks immediately, with a limit on the calls per unit."""
 
     def __init__(self, fits: int = 10**6) -> None:
         self.fits = fits
@@ -109,7 +109,7 @@ def test_an_endless_call_is_paid_for_once_and_found_with_little_fuel() -> None:
     assert grew.count(10**12) == 1
 
 
-def test_what_cannot_be_sent_is_the_error_of_its_place() -> None:
+def test_an_unserialisable_call_raises_in_place_of_its_result() -> None:
     def refuse(calls: Calls, /, *, is_next: bool, may_grow: bool) -> AnyNetworkFuture:
         raise TypeError("cannot be sent")
 

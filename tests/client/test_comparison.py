@@ -1,4 +1,4 @@
-"""Results of the sandbox beside those of this interpreter."""
+"""Comparing sandbox results with this interpreter's results."""
 
 import os
 import signal
@@ -80,7 +80,7 @@ def test_nothing_changes_in_this_process(capfd: pytest.CaptureFixture[str]) -> N
 
     given: list[int] = []
     found = compare_calls(change, [SampleCall(given, 1, None, 0.0), SampleCall(given, 1, None, 0.0)])
-    # An earlier call left something behind, which no call in the sandbox sees.
+    # Native calls see state from earlier calls; sandbox calls do not.
     assert [(each.argument, each.native) for each in found.differences] == [("[1]", "2")]
     assert (given, COUNTED) == ([], [])
     assert capfd.readouterr() == ("", "")

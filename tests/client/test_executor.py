@@ -154,7 +154,7 @@ def test_an_item_that_cannot_be_sent_raises_where_its_result_would_be(executor: 
         next(results)
 
 
-def test_map_times_out_and_stops_what_is_left(own: LocalExecutor) -> None:
+def test_map_times_out_and_stops_the_remaining_calls(own: LocalExecutor) -> None:
     list(own.map(tasks.spin, range(4)))
     results = own.map(tasks.spin, [10, 10, 10**12, 10**12, 10**12], timeout=3.0)
     assert [next(results), next(results)] == [13, 13]
@@ -163,7 +163,7 @@ def test_map_times_out_and_stops_what_is_left(own: LocalExecutor) -> None:
     assert own.submit(tasks.multiply, 2, 3).result(PATIENCE) == 6
 
 
-def test_leaving_a_map_stops_what_is_left(own: LocalExecutor) -> None:
+def test_leaving_a_map_stops_the_remaining_calls(own: LocalExecutor) -> None:
     for first in own.map(tasks.spin, [1, *[10**12] * 100]):
         assert first == 0
         break
@@ -305,7 +305,7 @@ def test_cancel_before_and_stop_while_a_call_runs(own: LocalExecutor) -> None:
     with pytest.raises(CancelledError):
         running[0].result(PATIENCE)
     assert running[0].cancelled()
-    with pytest.raises(InvalidStateError, match="never ran to an end"):
+    with pytest.raises(InvalidStateError, match="never completed"):
         _ = running[0].fuel
     assert running[1].running()
     assert running[1].stop()
@@ -322,7 +322,7 @@ def test_nothing_is_taken_after_shutdown(own: LocalExecutor) -> None:
     own.shutdown()
 
 
-def test_shutdown_waits_for_calls_and_for_maps_that_nobody_has_taken() -> None:
+def test_shutdown_waits_for_calls_and_for_unread_maps() -> None:
     with LocalExecutor(2, runtime=python_runtime()) as executor:
         futures = [executor.submit(tasks.spin, 1000) for _ in range(20)]
         results = executor.map(tasks.spin, range(100))
@@ -338,7 +338,7 @@ def test_shutdown_without_waiting_finishes_everything(own: LocalExecutor) -> Non
     assert list(results) == [tasks.spin(number) for number in range(50)]
 
 
-def test_shutdown_may_cancel_what_has_not_begun(own: LocalExecutor) -> None:
+def test_shutdown_may_cancel_queued_calls(own: LocalExecutor) -> None:
     futures = [own.submit(tasks.spin, SHORT) for _ in range(50)]
     results = own.map(tasks.spin, range(1000))
     own.shutdown(cancel_futures=True)
@@ -350,13 +350,13 @@ def test_shutdown_may_cancel_what_has_not_begun(own: LocalExecutor) -> None:
         list(results)
 
 
-def test_a_call_cancelled_right_before_shutdown_hinders_nobody(own: LocalExecutor) -> None:
+def test_a_call_cancelled_right_before_shutdown_blocks_nothing(own: LocalExecutor) -> None:
     own.submit(int).result(PATIENCE)
     own.submit(int).cancel()
     own.shutdown()
 
 
-def test_results_outlive_an_executor_that_nobody_holds() -> None:
+def test_results_outlive_a_garbage_collected_executor() -> None:
     executor = LocalExecutor(2, runtime=python_runtime())
     results = executor.map(abs, range(-5, 5))
     last = executor.submit(tasks.multiply, 2, 3)

@@ -1,4 +1,4 @@
-"""What comes back from a call: values, errors by name, logs, fuel, receipts; and what users do wrong."""
+"""Values, errors, logs, fuel and receipts of calls, and common user mistakes."""
 
 import threading
 import traceback
@@ -140,7 +140,7 @@ def test_a_long_result_is_refused_by_name(executor: LocalExecutor) -> None:
         executor.submit(spoils).result(PATIENCE)
 
 
-def test_leaving_the_interpreter_is_no_success(executor: LocalExecutor) -> None:
+def test_leaving_the_interpreter_is_not_a_success(executor: LocalExecutor) -> None:
     def leaves() -> None:
         raise SystemExit(0)
 
@@ -173,7 +173,7 @@ def test_each_status_has_its_own_error(status: Status) -> None:
 # ---------------------------------------------------------------- mistakes
 
 
-def test_functions_that_cannot_travel_say_why_at_once(executor: LocalExecutor) -> None:
+def test_functions_that_cannot_be_sent_say_why_at_once(executor: LocalExecutor) -> None:
     with Path(__file__).open() as handle, pytest.raises(CannotTravel, match="pass its text"):
         executor.submit(lambda: handle.read())
     with pytest.raises(CannotTravel, match="lock"):
@@ -182,7 +182,7 @@ def test_functions_that_cannot_travel_say_why_at_once(executor: LocalExecutor) -
         executor.submit(eval("lambda: 1"))
 
 
-def test_arguments_that_cannot_travel_say_which(executor: LocalExecutor) -> None:
+def test_arguments_that_cannot_be_sent_say_which(executor: LocalExecutor) -> None:
     with pytest.raises(UnencodableValue, match=r"arguments\[0\]\['key'\]"):
         executor.submit(len, {"key": threading.Lock()})
     with pytest.raises(UnencodableValue, match="generator"):

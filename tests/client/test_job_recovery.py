@@ -1,4 +1,4 @@
-"""Jobs that programs left behind."""
+"""Recovery of orphaned jobs."""
 
 import time
 from dataclasses import replace
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from noria.client import job_recovery as leftovers
+from noria.client import job_recovery
 from noria.client.job_recovery import ATTEMPTS, JOBS_MAX, close_orphaned_jobs
 from noria.client.wallet import Wallet
 from noria.market.access import CallReverted, Head
@@ -57,9 +57,9 @@ class Chain:
         self.calls: list[str] = []
         self.refuses = False
         self.taken_back = 0
-        """So many of the next calls are in blocks that are taken back."""
+        """Number of upcoming transactions that a reorganisation reverts."""
         self.comes_again = False
-        """Whether the first of them is in a block again when the next one is made, which is refused then."""
+        """Whether the reverted transaction is included again just before its retry, which then fails."""
         self.final = 0
         self.opened_in: int | None = None
         self.searched: list[tuple[int, int]] = []
@@ -116,16 +116,16 @@ async def tidy(
     async def read_rules(access: Any) -> MarketRules:
         return MarketRules(challenge_blocks=4, close_blocks=4, fee_basis_points=500)
 
-    monkeypatch.setattr(leftovers, "read_job", read_job)
-    monkeypatch.setattr(leftovers, "read_rules", read_rules)
-    monkeypatch.setattr(leftovers, "JobChain", lambda access, sender: chain)
+    monkeypatch.setattr(job_recovery, "read_job", read_job)
+    monkeypatch.setattr(job_recovery, "read_rules", read_rules)
+    monkeypatch.setattr(job_recovery, "JobContract", lambda access, sender: chain)
     access: Any = chain
     [done] = await close_orphaned_jobs(access, WALLET, journal)
     assert done.state == journal.jobs()[0].state
     return done.state, chain.calls
 
 
-async def test_what_is_in_a_block_again_is_not_done_twice(
+async def test_a_reincluded_transaction_is_not_repeated(
     monkeypatch: pytest.MonkeyPatch, journal: JobJournal
 ) -> None:
     chain = Chain(a_job(JobState.ASSIGNED))
@@ -155,7 +155,7 @@ async def test_a_job_at_work_is_closed_and_paid_back_later(
         (a_job(JobState.CLOSING, closing_block=20), 25, "refund", 1),
     ],
 )
-async def test_what_a_reorganisation_takes_back_is_not_called_done(
+async def test_a_reverted_close_is_not_reported_as_done(
     monkeypatch: pytest.MonkeyPatch, journal: JobJournal, job: Job, block: int, call: str, count: int
 ) -> None:
     chain = Chain(job, block)
@@ -202,7 +202,7 @@ async def test_a_program_that_goes_on_has_its_former_jobs_paid_back(
     chain = Chain(a_job(JobState.ASSIGNED))
     await tidy(monkeypatch, journal, chain)
     journal.set_state(journal.jobs()[0].id, "closed")
-    # The same, of a process that is still there: it is left to end its job by itself.
+    # A live process is left to close its own job.
     row = journal.create(ROOT, WALLET.address, SESSION.secret, title="", node="", budget=1)
     journal.update(row, number=7, state="closing", view=b"{}")
     chain.job, chain.calls = a_job(JobState.ASSIGNED), []
@@ -215,9 +215,7 @@ async def test_a_program_that_goes_on_has_its_former_jobs_paid_back(
     assert "refund" in chain.calls
 
 
-async def test_what_cannot_be_ended_now_is_tried_again(
-    monkeypatch: pytest.MonkeyPatch, journal: JobJournal
-) -> None:
+async def test_a_failed_close_is_retried(monkeypatch: pytest.MonkeyPatch, journal: JobJournal) -> None:
     chain = Chain(a_job(JobState.ASSIGNED))
     chain.refuses = True
     assert await tidy(monkeypatch, journal, chain) == ("running", [])
@@ -225,15 +223,15 @@ async def test_what_cannot_be_ended_now_is_tried_again(
 
 @pytest.fixture
 def many(monkeypatch: pytest.MonkeyPatch, journal: JobJournal) -> list[int]:
-    """More jobs than are seen to in one go, whose programs are gone; the chain closes none of them now."""
+    """Create more orphaned jobs than one pass handles, on a chain that closes none of them."""
     chain = Chain(a_job(JobState.ASSIGNED))
     chain.refuses = True
 
     async def read_job(access: Any, asked: int) -> Job | None:
         return replace(chain.job, number=asked) if chain.job is not None else None
 
-    monkeypatch.setattr(leftovers, "read_job", read_job)
-    monkeypatch.setattr(leftovers, "JobChain", lambda access, sender: chain)
+    monkeypatch.setattr(job_recovery, "read_job", read_job)
+    monkeypatch.setattr(job_recovery, "JobContract", lambda access, sender: chain)
     rows = []
     for number in range(JOBS_MAX + 4):
         row = journal.create(ROOT, WALLET.address, SESSION.secret, title="", node="", budget=1)
@@ -269,7 +267,7 @@ async def test_a_job_of_another_container_is_closed_once_it_is_silent(
     access: Any = Chain(None)
     assert row not in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}
     journal._do("update jobs set updated = ? where id = ?", (time.time() - RECENT_SECONDS, row))
-    # It could not be ended: what was noted of that is no sign of life.
+    # Recording the failed attempt must not count as a heartbeat.
     for _ in range(2):
         assert row in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}
 
@@ -296,7 +294,7 @@ async def test_jobs_of_others_are_left_alone(monkeypatch: pytest.MonkeyPatch, jo
     assert alive != row
 
 
-# ---------------------------------------------------------------- openings that no block has
+# ------------------------------------------------------------ pending openings
 
 
 def left_while_opening(monkeypatch: pytest.MonkeyPatch, journal: JobJournal, chain: Chain) -> int:
@@ -307,10 +305,10 @@ def left_while_opening(monkeypatch: pytest.MonkeyPatch, journal: JobJournal, cha
     async def read_job(access: Any, asked: int) -> Job | None:
         return chain.job if chain.job is not None and chain.job.number == asked else None
 
-    monkeypatch.setattr(leftovers, "read_job", read_job)
-    monkeypatch.setattr(leftovers, "JobChain", lambda access, sender: chain)
+    monkeypatch.setattr(job_recovery, "read_job", read_job)
+    monkeypatch.setattr(job_recovery, "JobContract", lambda access, sender: chain)
     monkeypatch.setattr(
-        leftovers, "decode_event", lambda _: Opened(7, WALLET.address, ZERO_HASH, ZERO_HASH, Wei(1))
+        job_recovery, "decode_event", lambda _: Opened(7, WALLET.address, ZERO_HASH, ZERO_HASH, Wei(1))
     )
     return row
 
@@ -326,7 +324,7 @@ async def test_an_opening_that_may_still_come_is_looked_for_again(
         [done] = await close_orphaned_jobs(access, WALLET, journal)
         assert (done.id, done.number, done.state) == (row, None, "opening")
         assert "may still come" in done.message
-    # A block has taken it meanwhile.
+    # A block has included it meanwhile.
     chain.job, chain.opened_in, chain.block = a_job(JobState.OPEN), 24, 25
     [done] = await close_orphaned_jobs(access, WALLET, journal)
     assert (done.number, done.state, chain.calls) == (7, "closed", ["close"])
@@ -366,7 +364,7 @@ async def test_an_opening_is_found_however_long_ago_it_was(
 ) -> None:
     chain = Chain(a_job(JobState.OPEN), block=120_000)
     left_while_opening(monkeypatch, journal, chain)
-    # Earlier than the head was: a reorganisation.
+    # A reorganisation put it below the earlier head.
     chain.opened_in = 15
     access: Any = chain
     [done] = await close_orphaned_jobs(access, WALLET, journal)

@@ -1,4 +1,4 @@
-"""A map's calls, whatever the order in which they end and their results are taken."""
+"""A map works for any order in which calls end and results are read."""
 
 import threading
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ PROGRAM = ProgramSource(ProgramId(ZERO_HASH), Path("nowhere"))
 
 
 class Calls:
-    """What a run has asked for; a test decides when each ends."""
+    """The calls that a map submitted; the test decides when each ends."""
 
     def __init__(self) -> None:
         self.pending: list[tuple[int, CallFuture[int]]] = []
@@ -91,7 +91,7 @@ def test_all_items_may_be_bad() -> None:
     assert Calls().run(iter([-1] * 1000), 3).results(None)
 
 
-def test_cancelling_drops_what_has_not_begun() -> None:
+def test_cancelling_drops_queued_calls() -> None:
     calls = Calls()
     run = calls.run(iter(range(6)), 2)
     run.cancel()

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from noria import Executor
-from noria.client import job_thread as session
+from noria.client import job_thread
 from noria.client.errors import OutOfFuel
 from noria.client.job_thread import BudgetRunsOut
 from noria.client.network_executor import UnitsWithoutWeight
@@ -25,7 +25,7 @@ from noria.work.functions import CannotTravel, RemoteTraceback
 from noria.work.guest.kinds import UnencodableValue
 from tests.client import tasks
 from tests.client.network_world import World, executor, world
-from tests.market.requester.fakes import Ways
+from tests.market.requester.fakes import Behaviour
 from tests.market.requester.test_job import flip_a_bit
 
 PATIENCE = 60.0
@@ -84,7 +84,7 @@ def test_exceptions_come_back_with_type_and_traceback(shared: Executor) -> None:
 
 @pytest.mark.parametrize("chunksize", [None, 1])
 def test_map_raises_where_the_result_would_be(shared: Executor, chunksize: int | None) -> None:
-    # So many that they are joined by the time of the one that raises.
+    # Enough calls that the failing one is part of a chunk.
     items = [*([2] * 60), 0, *([2] * 5)]
     results = shared.map(divmod, [1] * len(items), items, chunksize=chunksize)
     assert [next(results) for _ in range(60)] == [(0, 1)] * 60
@@ -138,7 +138,7 @@ def test_a_callback_may_submit(shared: Executor) -> None:
     assert second.result(PATIENCE) == 24
 
 
-def test_map_times_out_and_stops_what_is_left(own: World) -> None:
+def test_map_times_out_and_stops_the_remaining_calls(own: World) -> None:
     with executor(fuel_limit=10**12) as made:
         assert list(made.map(tasks.spin, [10], chunksize=1)) == [13]
         results = made.map(tasks.spin, [10, 10, 10**12, 10**12], timeout=4.0, chunksize=1)
@@ -162,7 +162,7 @@ def test_cancel_and_stop_reach_the_miners(own: World) -> None:
         with pytest.raises(CancelledError):
             running.result(PATIENCE)
         assert running.cancelled()
-        with pytest.raises(InvalidStateError, match="never ran to an end"):
+        with pytest.raises(InvalidStateError, match="never completed"):
             _ = running.fuel
         while own.units():
             assert time.monotonic() < deadline
@@ -213,7 +213,7 @@ def test_an_interrupt_stops_everything_and_ends_the_job(own: World) -> None:
 
 
 def test_an_interrupt_while_no_block_opens_the_job(own: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(session, "HURRY_SECONDS", 0.5)
+    monkeypatch.setattr(job_thread, "HURRY_SECONDS", 0.5)
     own.chain.takes_openings = False
     made = executor()
     future = made.submit(tasks.multiply, 1, 1)
@@ -224,13 +224,13 @@ def test_an_interrupt_while_no_block_opens_the_job(own: World, monkeypatch: pyte
     made.shutdown(stop_running=True)
     assert future.cancelled()
     assert made.job.state == "opening"
-    assert made._session.summary() == [OPENING_MAY_COME]
-    # This process is still there, and has nothing to do with it any more.
+    assert made._job_thread.summary() == [OPENING_MAY_COME]
+    # This process is alive but has released the job.
     [left] = JobJournal().leftovers(own.domain.genesis_root)
     assert (left.number, left.state) == (None, "opening")
 
 
-def test_results_outlive_an_executor_that_nobody_holds(own: World) -> None:
+def test_results_outlive_a_garbage_collected_executor(own: World) -> None:
     made = executor()
     results = made.map(abs, range(-5, 5))
     last = made.submit(tasks.multiply, 2, 3)
@@ -256,10 +256,10 @@ def test_an_executor_that_was_never_used_opens_nothing(own: World) -> None:
     assert "first call" in str(made.job.explain()) or made.job.state == "closed"
 
 
-# ---------------------------------------------------------------- more than that
+# ------------------------------------------------------------ extensions
 
 
-def test_what_is_known_of_a_call(shared: Executor, tmp_path: Path) -> None:
+def test_the_attributes_of_a_future(shared: Executor, tmp_path: Path) -> None:
     future = shared.submit(tasks.total, tasks.Sample("primes", [2, 3, 5]))
     assert future.result(PATIENCE) == tasks.Sample("primes", [10])
     assert future.log == "adding primes\n"
@@ -294,8 +294,8 @@ def test_the_job_is_noted_and_explains_itself(own: World, tmp_path: Path) -> Non
 
 
 def test_liars_are_banned_and_remembered(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    ways = [Ways(workers=1), Ways(workers=1, lie=flip_a_bit), Ways(workers=1)]
-    with world(monkeypatch, tmp_path, ways) as made:
+    behaviour = [Behaviour(workers=1), Behaviour(workers=1, lie=flip_a_bit), Behaviour(workers=1)]
+    with world(monkeypatch, tmp_path, behaviour) as made:
         with executor() as first:
             assert list(first.map(tasks.multiply, range(12), range(12), chunksize=1)) == [
                 n * n for n in range(12)
@@ -316,7 +316,7 @@ def test_a_call_that_needs_more_than_carries_weight_gets_it(own: World) -> None:
             assert future.result(PATIENCE) == tasks.spin(2_000_000)
         assert [each.category for each in told] == [UnitsWithoutWeight]
         assert future.fuel > 300_000_000
-        # This machine has told what it needs: no attempt is paid for in vain.
+        # The local probe measured the fuel, so no attempt is wasted.
         assert future.cost == 2 * future.fuel * 1_000_000
 
 
@@ -358,7 +358,7 @@ def test_confidence_chooses_replicas(own: World) -> None:
         assert made.stats().replicas == made.choice.replicas
 
 
-def test_an_estimate_tells_fuel_and_money(own: World) -> None:
+def test_an_estimate_reports_fuel_and_money(own: World) -> None:
     with executor() as made:
         estimate = made.estimate(tasks.spin, [1000, 2000, 3000])
     assert estimate.fuel.mean > 1000
@@ -387,3 +387,13 @@ def test_an_estimate_tells_fuel_and_money(own: World) -> None:
 def test_numbers_that_make_no_sense(own: World, settings: dict[str, Any], words: str) -> None:
     with pytest.raises(ValueError, match=words):
         executor(**settings)
+
+
+def test_the_job_thread_leaves_a_unit_s_callbacks_unchanged(own: World) -> None:
+    with executor() as made:
+        future = made.submit(tasks.spin, 10**7)
+        unit = future.unit
+        future.stop()
+    assert unit is not None
+    assert (unit.on_start, unit.on_error) == (future.begin, future.fail)
+    assert future.cancelled()

@@ -23,7 +23,7 @@ from noria.market.requester.local_execution import PoolExecution
 from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.workers import InputTooLarge, InvalidProgram, ProgramSource
 from tests.client.network_world import UNIT_FUEL_MAX, World, world
-from tests.market.requester.fakes import PRICE, Ways, key_of
+from tests.market.requester.fakes import PRICE, Behaviour, key_of
 from tests.market.requester.test_job import flip_a_bit
 from tests.work.modules import ECHO, ENDLESS, FLOOD, TRAP, command
 
@@ -34,16 +34,16 @@ Opened = Callable[..., AbstractContextManager[World]]
 
 @pytest.fixture
 def opened(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Opened:
-    """Opens a world of miners that have, or are yet to be brought, one program."""
+    """Return a factory for miners that have one program or need it uploaded."""
 
     @contextmanager
     def open_world(
-        module: bytes, *, is_pinned: bool = False, ways: list[Ways] | None = None
+        module: bytes, *, is_pinned: bool = False, behaviour: list[Behaviour] | None = None
     ) -> Iterator[World]:
         path = tmp_path / "program.wasm"
         path.write_bytes(module)
         source = ProgramSource(program_id(module), path)
-        with world(monkeypatch, tmp_path, ways, program=source, is_pinned=is_pinned) as made:
+        with world(monkeypatch, tmp_path, behaviour, program=source, is_pinned=is_pinned) as made:
             yield made
 
     return open_world
@@ -89,7 +89,7 @@ def test_a_pinned_program_is_not_brought_and_carries_weight(opened: Opened, name
 
 @pytest.fixture
 def uninformed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This machine does not try the first unit: miners find out what it needs."""
+    """Disable the local probe, so that miners measure the first unit."""
 
     async def is_ready(_: PoolExecution) -> bool:
         return False
@@ -98,7 +98,7 @@ def uninformed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("uninformed")
-def test_one_is_told_once_that_a_program_carries_no_weight(opened: Opened) -> None:
+def test_it_warns_once_that_a_program_carries_no_weight(opened: Opened) -> None:
     with opened(ENDLESS), warnings.catch_warnings(record=True) as told:
         warnings.simplefilter("always")
         with ProgramExecutor(ENDLESS, wallet=Wallet(key_of(4_711)), progress=False) as program:
@@ -139,9 +139,9 @@ def test_a_miner_that_has_lost_the_program_is_brought_it_again(opened: Opened) -
 
 
 def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
-    # Its sandbox takes another program than everybody's: whatever it is brought is not that.
-    with opened(ECHO, ways=[Ways(workers=1), Ways(workers=1), Ways(workers=1)]) as made:
-        made.miners[1].ways.program = ProgramId(program_id(TRAP))
+    # This miner expects a different program, so it rejects every upload.
+    with opened(ECHO, behaviour=[Behaviour(workers=1), Behaviour(workers=1), Behaviour(workers=1)]) as made:
+        made.miners[1].behaviour.program = ProgramId(program_id(TRAP))
         with executor(ECHO) as program:
             assert list(program.map_inputs([b"1", b"2"])) == [b"1", b"2"]
             deadline = time.monotonic() + PATIENCE
@@ -151,7 +151,7 @@ def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
             assert assignment.reason.startswith("program")
 
 
-def test_long_inputs_travel_by_themselves(opened: Opened) -> None:
+def test_long_inputs_are_uploaded_separately(opened: Opened) -> None:
     data = bytes(range(256)) * (INLINE_BYTES_MAX // 256 + 5)
     with opened(ECHO), executor(ECHO) as program:
         future = program.submit_input(data)
@@ -162,15 +162,15 @@ def test_long_inputs_travel_by_themselves(opened: Opened) -> None:
             program.submit_input(bytes(BLOB_BYTES_MAX + 1))
 
 
-def test_liars_are_found_by_replicas_and_own_runs(opened: Opened) -> None:
-    ways = [Ways(workers=1), Ways(workers=1, lie=flip_a_bit), Ways(workers=1)]
-    with opened(ECHO, ways=ways), executor(ECHO) as program:
+def test_liars_are_found_by_replicas_and_local_runs(opened: Opened) -> None:
+    behaviour = [Behaviour(workers=1), Behaviour(workers=1, lie=flip_a_bit), Behaviour(workers=1)]
+    with opened(ECHO, behaviour=behaviour), executor(ECHO) as program:
         assert list(program.map_inputs([b"%d" % n for n in range(12)])) == [b"%d" % n for n in range(12)]
         assert [assignment.state for assignment in program.stats().places] == ["ready", "banned", "ready"]
 
 
-def test_own_runs_find_a_liar_who_is_alone(opened: Opened) -> None:
-    with opened(ECHO, ways=[Ways(lie=flip_a_bit), Ways()]) as made:
+def test_local_runs_find_a_dishonest_single_replica(opened: Opened) -> None:
+    with opened(ECHO, behaviour=[Behaviour(lie=flip_a_bit), Behaviour()]) as made:
         made.chain.spare = []
         with executor(ECHO, replicas=1, miners=2, sample=1.0) as program:
             assert list(program.map_inputs([b"%d" % n for n in range(8)])) == [b"%d" % n for n in range(8)]
@@ -180,9 +180,9 @@ def test_own_runs_find_a_liar_who_is_alone(opened: Opened) -> None:
 @pytest.mark.parametrize(
     ("module", "kind", "words"),
     [
-        (TRAP, ProgramFailed, "exited with an error, or did what WebAssembly forbids: my last words"),
+        (TRAP, ProgramFailed, "exited with an error or trapped: my last words"),
         (ENDLESS, OutOfFuel, "larger fuel_limit"),
-        (RECURSION, StackLimitReached, "recursion without end"),
+        (RECURSION, StackLimitReached, "infinite recursion"),
         (FLOOD, OutputLimitReached, "write less"),
     ],
 )
@@ -228,7 +228,7 @@ def test_numbers_that_make_no_sense(opened: Opened, settings: dict[str, Any], wo
         executor(ECHO, **settings)
 
 
-def test_what_needs_the_module_says_so(opened: Opened) -> None:
+def test_local_features_require_the_module(opened: Opened) -> None:
     with opened(ECHO, is_pinned=True):
         with pytest.raises(ValueError, match="name the module's file"):
             executor(program_id(ECHO), sample=0.5)
@@ -256,7 +256,7 @@ def test_an_estimate_has_the_royalty(opened: Opened) -> None:
         assert str(estimate).startswith("0x")
 
 
-def test_leaving_a_map_stops_what_is_left(opened: Opened) -> None:
+def test_leaving_a_map_stops_the_remaining_calls(opened: Opened) -> None:
     with opened(ENDLESS) as made, executor(ENDLESS, fuel_limit=10**12) as program:
         with pytest.raises(TimeoutError):
             next(program.map_inputs([b""] * 5, timeout=2.0))

@@ -99,7 +99,7 @@ def test_the_first_compilation_is_shown() -> None:
     assert "45 %" in written.getvalue()
 
 
-def test_what_is_over_soon_is_not_shown() -> None:
+def test_short_work_is_not_shown() -> None:
     console, written = terminal()
     work = Work(1)
     bar = ProgressBar(work, console)
@@ -109,7 +109,7 @@ def test_what_is_over_soon_is_not_shown() -> None:
     assert written.getvalue() == ""
 
 
-def test_nothing_is_shown_where_nobody_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_shown_without_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     assert is_wanted(terminal()[0])
     assert not is_wanted(Console(file=io.StringIO()))
     monkeypatch.setenv("TERM", "dumb")

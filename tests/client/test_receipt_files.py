@@ -1,4 +1,4 @@
-"""Receipt files: what holds, and every way in which one does not."""
+"""Valid receipt files, and each way in which verification fails."""
 
 from pathlib import Path
 from typing import Any
@@ -15,8 +15,8 @@ from noria.client.receipt_files import (
     verify_receipt,
     verify_receipt_file,
 )
-from noria.market.requester.claim_checks import receipt_seal
-from noria.market.requester.verified_result import Proven, SignedReceipt, VerifiedResult
+from noria.market.requester.claim_checks import result_commitment
+from noria.market.requester.verified_result import InclusionProof, SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Wei
 from noria.work.batches import build_batch
@@ -51,10 +51,10 @@ def signed(k: int) -> SignedReceipt:
         receipt=own,
         signature=key_of(k).sign(own.leaf().hash),
         nonce=nonce,
-        seal=receipt_seal(own, nonce),
+        seal=result_commitment(own, nonce),
         milliseconds=1,
         price=Wei(500),
-        find_proof=lambda: Proven(batch.commitment, batch.proof(2)),
+        find_proof=lambda: InclusionProof(batch.commitment, batch.proof(2)),
     )
 
 
@@ -142,7 +142,7 @@ def test_one_miner_has_one_voice() -> None:
         verify_receipt(msgspec.json.encode(file))
 
 
-def test_files_that_are_none() -> None:
+def test_invalid_files() -> None:
     for wrong in (b"", b"[]", b"{}", b"[" * 100_000, b"\xff", b" " * (FILE_BYTES_MAX + 1)):
         with pytest.raises(InvalidReceiptFile):
             verify_receipt(wrong)

@@ -1,4 +1,4 @@
-"""A chain over JSON-RPC: what a node says, and what it should not have said."""
+"""The JSON-RPC client with valid and invalid answers."""
 
 import asyncio
 import json
@@ -44,7 +44,7 @@ RECEIPT = {
 
 
 class Node:
-    """A node that says what a test wants."""
+    """A node with scripted answers."""
 
     def __init__(self) -> None:
         self.answers: dict[str, Any] = {
@@ -110,7 +110,7 @@ async def access(node: Node) -> AsyncIterator[RpcAccess]:
         yield access
 
 
-async def test_what_the_chain_is(access: RpcAccess) -> None:
+async def test_chain_facts(access: RpcAccess) -> None:
     assert access.chain_id == 31337
     assert access.genesis_root == Hash32(b"\x11" * 32)
     assert access.facts.number("unit_fuel_max") == 100
@@ -157,7 +157,7 @@ async def test_reading(node: Node, access: RpcAccess) -> None:
     assert await access.contact(WHO) is None
 
 
-async def test_heads_are_told(node: Node, access: RpcAccess) -> None:
+async def test_heads_are_reported(node: Node, access: RpcAccess) -> None:
     assert (await access.wait_head(4, 1.0)).number == 5
     waiting = asyncio.ensure_future(access.wait_head(5, 10.0))
     await asyncio.sleep(0)
@@ -249,9 +249,7 @@ Ask = Callable[[RpcAccess], Any]
         ("noria_contact", {"peer": 5, "addresses": []}, lambda a: a.contact(WHO)),
     ],
 )
-async def test_answers_that_are_none(
-    node: Node, access: RpcAccess, method: str, answer: object, ask: Ask
-) -> None:
+async def test_invalid_answers(node: Node, access: RpcAccess, method: str, answer: object, ask: Ask) -> None:
     node.answers[method] = answer
     with pytest.raises(NotANode):
         await ask(access)
@@ -276,7 +274,7 @@ async def test_nonsense_ends_the_connection(node: Node, access: RpcAccess) -> No
         await access.call(WHO, b"")
 
 
-async def test_nobody_there() -> None:
+async def test_an_unreachable_node() -> None:
     async with serve(Node().handle, "127.0.0.1", 0) as server:
         [socket] = server.sockets
         port = socket.getsockname()[1]

@@ -56,7 +56,7 @@ def test_a_password_of_one_s_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 class Bank:
-    """A chain on which one development account has something."""
+    """A chain with one funded development account."""
 
     chain_id = 31_337
 
@@ -79,7 +79,7 @@ async def test_the_faucet_gives_where_there_is_something(monkeypatch: pytest.Mon
     bank: Any = Bank(200 * NOR)
     assert await faucet(bank, receiver, Wei(5 * NOR)) == "sent"  # type: ignore[comparison-overlap]
     assert sent == [(dev_accounts()[3].address, receiver, 5 * NOR)]
-    with pytest.raises(NoFaucet, match="local networks alone"):
+    with pytest.raises(NoFaucet, match="only local networks"):
         await faucet(bank, receiver, Wei(500 * NOR))
 
 
@@ -90,7 +90,7 @@ NETWORK = '{"nodes": [{"name": "node-1", "rpc_port": 4001}, {"name": "node-2", "
 URLS = ["http://127.0.0.1:4001", "http://127.0.0.1:4002"]
 
 
-def test_what_is_named_counts_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_named_node_overrides_the_search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "network.json").write_text(NETWORK)
     monkeypatch.setenv(NODE_VARIABLE, "http://elsewhere:1")
     assert find_nodes("http://named:2") == ["http://named:2"]

@@ -1,5 +1,5 @@
-"""What programs use to have their work done; for now by this machine alone.
+"""The client library: executors, the wallet and access to a node.
 
-`noria.client.executor.LocalExecutor` runs ordinary Python functions in the sandbox, behind the interface of
-`concurrent.futures`.
+`LocalExecutor` runs Python functions in the sandbox on this machine, and `Executor` runs them on miners. Both
+implement `concurrent.futures.Executor`. `ProgramExecutor` runs WebAssembly programs on miners.
 """

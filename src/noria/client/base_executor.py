@@ -1,4 +1,4 @@
-"""What executors over miners have in common: one job, the units of its calls, a bar, and an end in order."""
+"""The shared core of `Executor` and `ProgramExecutor`: job, unit submission, progress bar and shutdown."""
 
 from __future__ import annotations
 
@@ -22,31 +22,31 @@ from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.amounts import format_amount
 
 FUEL_LIMIT_LONG: Final = 10**12
-"""For a call that does not end within the fuel that carries weight; as `LocalExecutor` has it."""
+"""Fuel limit for calls that exceed the limit for weight; equals `LocalExecutor`'s default."""
 WINDOW: Final = 512
-"""Units of a map that wait or run at any time."""
+"""Maximum number of queued or running units per map."""
 
 
 class UnitsWithoutWeight(UserWarning):
-    """Calls that earn miners no weight, for their fuel or their program: they run for the price alone."""
+    """Calls earn miners their price but no weight: they burn too much fuel, or the program is unpinned."""
 
 
 class BaseExecutor:
-    """One job, behind whatever makes units of a user's calls.
+    """Runs an executor's units as one job.
 
     Parameters
     ----------
     settings
-        What the job shall be.
+        The user's validated options.
     fuel_limit
-        Most fuel of a unit; None for what carries weight, and then more for a call that needs it.
+        Maximum fuel per unit. None uses the limit for weight and raises it for calls that need more.
     console
-        Where a bar is shown; None for nowhere.
+        Shows the progress bar; None for no bar.
 
     Raises
     ------
     NoNode, WalletError, ChainAccessError, JobError
-        Where the job could not even begin.
+        If the node, the wallet or the program is unavailable.
     """
 
     def __init__(self, settings: JobThreadSettings, fuel_limit: int | None, console: Console | None) -> None:
@@ -55,25 +55,25 @@ class BaseExecutor:
         self._console = console
         self._is_shut = False
         self._warned = False
-        self.tally = CallCounter()
+        self.counter = CallCounter()
         self.runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
-        self.session = JobThread(settings)
-        self.job = JobHandle(self.session.view)
-        self._weight_limit = self.session.facts.number("unit_fuel_max")
+        self.job_thread = JobThread(settings)
+        self.job = JobHandle(self.job_thread.view)
+        self._weight_limit = self.job_thread.facts.number("unit_fuel_max")
         self._bar: ProgressBar | None = None
         if console is not None:
-            self._bar = ProgressBar(_look(self.tally, self.session), console)
-        # An executor that nobody holds any more finishes what it has, and its job is ended.
+            self._bar = ProgressBar(_progress_reader(self.counter, self.job_thread), console)
+        # A garbage-collected executor finishes its calls and closes its job.
         weakref.finalize(
-            self, self.session.close, wait=False, cancel_waiting=False, stop_running=False
+            self, self.job_thread.close, wait=False, cancel_waiting=False, stop_running=False
         ).atexit = False
         finish_at_exit(self)
 
     def check_open(self) -> None:
-        """Refuse calls after `shutdown`, and of other processes."""
+        """Raise `RuntimeError` after `shutdown` or in a forked process."""
         if os.getpid() != self.owner:
             raise RuntimeError(
-                f"this executor belongs to process {self.owner}; make one of your own after a fork"
+                f"this executor belongs to process {self.owner}; create a new one after a fork"
             )
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
@@ -84,124 +84,125 @@ class BaseExecutor:
         calls: int = 1,
         *,
         is_expected: bool = False,
-        is_own: bool = False,
+        is_bounded: bool = False,
         counts: bool = True,
         kind: Hashable = None,
         joins: int = 1,
         is_next: bool = False,
         may_grow: bool = True,
     ) -> AnyNetworkFuture:
-        """Make and queue one unit.
+        """Build and queue one unit.
 
         Parameters
         ----------
         make
-            Makes future and input; raises what is wrong with the call.
+            Returns the future and the input; raises if the call is invalid.
         calls
-            How many calls it is.
+            Number of calls that the unit represents in the progress bar.
         is_expected
-            Whether they are counted already.
-        is_own
-            Whether the caller itself sees to it that few of its units wait.
+            Whether the bar's total already includes these calls.
+        is_bounded
+            Whether the caller limits its own queued units, so that this method need not block.
         counts
-            Whether their end is counted here.
+            Whether to count the calls as finished when the unit ends.
         kind
-            What it has in common with units that need similar amounts of fuel.
+            Groups units with similar fuel use.
         joins
-            How many calls of this kind it joins, if they are as many as fit.
+            Number of calls in an automatically sized chunk.
         is_next
-            Whether it continues work that has begun.
+            Whether the unit continues started work and so has priority.
         may_grow
-            Whether it gets more fuel if it needs more than carries weight, and the user has set no limit.
+            Whether the unit may exceed the fuel limit for weight, if the user set no limit.
         """
         if not is_expected:
-            self.tally.expect(calls)
+            self.counter.expect(calls)
         try:
             future, parts = make()
             limit = self._fuel_limit or self._weight_limit
             long_limit = FUEL_LIMIT_LONG if may_grow and self._fuel_limit is None else None
 
-            def settled(result: VerifiedResult) -> None:
+            def on_result(result: VerifiedResult) -> None:
                 if long_limit is not None and result.fuel > limit:
                     self._warn_of_long_calls(f"a call needs {result.fuel:,} fuel")
                 future.settle(result)
 
-            def again(result: VerifiedResult) -> None:
+            def on_retry(result: VerifiedResult) -> None:
                 future.charge(result)
                 price = format_amount(result.cost)
                 self._warn_of_long_calls(
-                    f"a call did not end within {limit:,} fuel. That attempt costs {price}, and it runs again"
+                    f"a call did not end within {limit:,} fuel. That attempt cost {price}; retrying with "
+                    "more fuel"
                 )
 
             unit = WorkUnit(
-                self.session.program.id,
+                self.job_thread.program.id,
                 parts,
                 limit,
-                settled=settled,
-                failed=future.fail,
-                started=future.begin,
+                on_result=on_result,
+                on_error=future.fail,
+                on_start=future.begin,
                 long_limit=long_limit,
-                again=again,
+                on_retry=on_retry,
                 kind=kind,
                 calls=joins,
                 is_next=is_next,
             )
-            future.keeper, future.unit = self.session, unit
-            self.session.add(unit, future, is_bounded=is_own)
+            future.canceller, future.unit = self.job_thread, unit
+            self.job_thread.add(unit, future, is_bounded=is_bounded)
         except BaseException:
             if counts:
-                self.tally.end(calls)
+                self.counter.end(calls)
             raise
         if counts:
-            future.add_done_callback(CountOnDone(self.tally, calls))
+            future.add_done_callback(CountOnDone(self.counter, calls))
         if self._bar is not None:
             self._bar.start()
         return future
 
-    def _warn_of_long_calls(self, what: str) -> None:
-        # What carries no weight anyway loses none.
-        if not self._warned and self.session.program.is_pinned:
+    def _warn_of_long_calls(self, reason: str) -> None:
+        # Unpinned programs never earn weight, so no warning.
+        if not self._warned and self.job_thread.program.is_pinned:
             self._warned = True
             warnings.warn(
-                f"{what}. Units above {self._weight_limit:,} fuel earn miners no weight, so that fewer "
-                "take them: split the work if you can",
+                f"{reason}. Units above {self._weight_limit:,} fuel earn no weight, so fewer miners accept "
+                "them: split the work if you can",
                 UnitsWithoutWeight,
                 stacklevel=2,
             )
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
-        """Take no more calls, and close the job when those that are there have ended."""
+        """Refuse new calls and close the job when the submitted calls have ended."""
         self._is_shut = True
         cancel_futures = cancel_futures or stop_running
         if cancel_futures:
             for run in list(self.runs):
                 run.cancel()
         try:
-            self.session.close(wait=wait, cancel_waiting=cancel_futures, stop_running=stop_running)
+            self.job_thread.close(wait=wait, cancel_waiting=cancel_futures, stop_running=stop_running)
         except BaseException:
-            # Interrupted while it waits: nothing may go on behind the user's back.
+            # The wait was interrupted: leave nothing running in the background.
             for run in list(self.runs):
                 run.cancel()
-            self.session.close(wait=False, cancel_waiting=True, stop_running=True)
+            self.job_thread.close(wait=False, cancel_waiting=True, stop_running=True)
             raise
         finally:
             if wait and self._bar is not None:
                 self._bar.stop()
         if wait and self._console is not None:
-            for line in self.session.summary():
+            for line in self.job_thread.summary():
                 self._console.print(line, highlight=False)
             self._console = None
 
 
 def console_for(progress: bool | None) -> Console | None:
-    """Return where a bar is shown, if one is wanted."""
+    """Return the console for the progress bar; None if no bar should be shown."""
     console = Console(stderr=True)
     return console if progress or (progress is None and is_wanted(console)) else None
 
 
-def _look(tally: CallCounter, session: JobThread) -> Callable[[], ProgressState]:
-    def look() -> ProgressState:
-        view = session.view()
-        return ProgressState(tally.ended, tally.expected, view.fuel, None, session.note())
+def _progress_reader(counter: CallCounter, job_thread: JobThread) -> Callable[[], ProgressState]:
+    def read_state() -> ProgressState:
+        view = job_thread.view()
+        return ProgressState(counter.ended, counter.expected, view.fuel, None, job_thread.note())
 
-    return look
+    return read_state

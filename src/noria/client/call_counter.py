@@ -1,4 +1,4 @@
-"""How many calls there are, and how many have ended."""
+"""Count submitted and finished calls for the progress bar."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import threading
 
 
 class CallCounter:
-    """Counts calls; any thread may use it."""
+    """A thread-safe counter of calls."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -16,11 +16,11 @@ class CallCounter:
         self.ended = 0
 
     def next_index(self) -> int:
-        """Return the number of a call, from 0."""
+        """Return the next call index, starting at 0."""
         return next(self._indices)
 
     def expect(self, calls: int) -> None:
-        """Count calls that are to come; a negative number those that are not wanted any more."""
+        """Add calls to the expected total. A negative number removes cancelled calls."""
         with self._lock:
             self.expected += calls
 
@@ -31,12 +31,12 @@ class CallCounter:
 
 
 class CountOnDone:
-    """Counts the calls of a unit when it has ended: a callback of its future."""
+    """A future's callback that counts its calls as finished."""
 
-    def __init__(self, tally: CallCounter, calls: int) -> None:
-        self.tally = tally
+    def __init__(self, counter: CallCounter, calls: int) -> None:
+        self.counter = counter
         self.calls = calls
 
     def __call__(self, _: object) -> None:
-        """Count them."""
-        self.tally.end(self.calls)
+        """Count the calls."""
+        self.counter.end(self.calls)

@@ -1,4 +1,4 @@
-"""Which calls are alike: those of one function need similar amounts of fuel, whatever data they get."""
+"""Group calls by function, on the assumption that they need similar amounts of fuel."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 def kind_of(function: Callable[..., Any]) -> Hashable:
-    """Return what all calls of a function have in common: its code, or its name where it has none."""
+    """Return a function's code object, or its qualified name if it has none."""
     found: Any = function
     while isinstance(found, partial):
         found = found.func

@@ -1,4 +1,4 @@
-"""From a user's function to units of the Python runtime, and back."""
+"""Convert function calls to units of the Python runtime, and their outputs to results."""
 
 from __future__ import annotations
 
@@ -24,47 +24,49 @@ def _call_each(function: Callable[..., T], calls: Iterable[tuple[Any, ...]]) -> 
 CALL_EACH: Final = FunctionType(
     _call_each.__code__, {"__name__": "noria_calls", "__builtins__": builtins}, "call_each"
 )
-"""Calls a function several times in one unit. Functions of this package do not travel, so it has a module of
-its own, which exists nowhere but there."""
+"""Calls a function several times in one unit.
+
+This package's functions cannot be sent, so it belongs to a module that exists only in the sandbox.
+"""
 
 
 def prepare(function: Callable[..., Any], calls_per_unit: int = 1) -> tuple[str, CapturedFunction]:
-    """Capture a function, once for many calls.
+    """Capture a function once for many calls.
 
     Parameters
     ----------
     function
-        The user's.
+        The function to run in the sandbox.
     calls_per_unit
-        If more than one, its argument is a list of tuples of arguments and its result a list.
+        If above 1, the captured function takes a list of argument tuples and returns a list.
 
     Returns
     -------
     str, CapturedFunction
-        The function's name, for people, and what travels.
+        The function's display name and its serialised form.
 
     Raises
     ------
     CannotTravel
-        If it cannot travel.
+        If the function cannot be serialised.
     """
     if calls_per_unit > 1:
         return prepare_with(CALL_EACH, function)
     try:
         captured = capture(function)
     except UnencodableValue as error:
-        # How it was found out tells the user nothing.
+        # The serialiser's frames would not help the user.
         raise error.with_traceback(None) from None
     return captured.name, captured
 
 
 def prepare_with(caller: Callable[..., Any], function: Callable[..., Any]) -> tuple[str, CapturedFunction]:
-    """Capture a function together with what calls it several times: `CALL_EACH` and its like.
+    """Capture a function inside a wrapper that calls it repeatedly, such as `CALL_EACH`.
 
     Raises
     ------
     CannotTravel
-        If it cannot travel.
+        If the function cannot be serialised.
     """
     try:
         return capture(function).name, capture(partial(caller, function))
@@ -73,25 +75,14 @@ def prepare_with(caller: Callable[..., Any], function: Callable[..., Any]) -> tu
 
 
 def encode(captured: CapturedFunction, positional: Sequence[object], named: Mapping[str, object]) -> Call:
-    """Encode the arguments of a call.
-
-    Parameters
-    ----------
-    captured
-        The function.
-    positional, named
-        The arguments.
-
-    Returns
-    -------
-    Call
+    """Encode the arguments of a call to a captured function.
 
     Raises
     ------
     UnencodableValue, CannotTravel
-        If an argument cannot be sent; the message says which.
+        If an argument cannot be serialised; the message names it.
     ArchiveTooLarge
-        If all together are too long.
+        If the function and its arguments are too large together.
     """
     try:
         return captured.call(positional, named)
@@ -100,7 +91,7 @@ def encode(captured: CapturedFunction, positional: Sequence[object], named: Mapp
 
 
 def conclusion(name: str, call: Call) -> Callable[[Outcome], Any]:
-    """Return what makes the result of a call, or its exception, of how the unit ended."""
+    """Return a function that decodes a unit's outcome: it returns the call's result or raises its error."""
     classes = call.classes
 
     def conclude(outcome: Outcome) -> Any:

@@ -1,4 +1,4 @@
-"""What a job needs before it can begin: a node, money, a peer, a program."""
+"""Prepare a job: connect to a node, fund the wallet, start a peer and resolve the program."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.requester.budget import first_share
 from noria.market.requester.claim_checks import ClaimRules
 from noria.market.requester.errors import JobError
-from noria.market.requester.job import JobSetting
+from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, slots_to_wait
 from noria.market.requester.local_execution import PoolExecution
 from noria.market.sending import TransactionSender
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 RUNTIME: Final = "python"
 GAS_WEI: Final = Wei(NOR)
-"""Kept beside the budget for fees."""
+"""Balance needed for transaction fees, on top of the budget."""
 
 
 class ProgramUnknown(JobError):
@@ -48,18 +48,18 @@ class ProgramUnknown(JobError):
 
 @dataclass(frozen=True, slots=True)
 class JobProgram:
-    """What a job's units are of.
+    """The program that a job runs.
 
     Attributes
     ----------
     id
-        Of the program.
+        The program id.
     is_pinned
-        Whether the chain pins it: every miner has it, and its work carries weight.
+        Whether the chain pins it. Every miner then has it, and its units can carry weight.
     source
-        Where it lies on this machine; None where it does not.
+        Its location on this machine; None if it is not available locally.
     module
-        What miners must be brought; None where they have it.
+        The bytes to upload; None if the miners already have the program.
     """
 
     id: ProgramId
@@ -70,17 +70,17 @@ class JobProgram:
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """A node, and what follows from its chain."""
+    """A connection to a node, with factories for objects that depend on its chain."""
 
     access: RpcAccess
 
     @property
     def domain(self) -> Domain:
-        """For which chain things are signed."""
+        """The chain's EIP-712 domain."""
         return Domain(self.access.chain_id, self.access.genesis_root)
 
     async def transport(self) -> Transport:
-        """Start a peer that asks miners and serves nobody."""
+        """Start a peer that dials miners and does not listen."""
         protocol = work_protocol(self.access.genesis_root)
         config = TransportConfig(
             network=self.access.genesis_root.hex(),
@@ -92,8 +92,8 @@ class Connected:
         )
         return await Transport.start(secrets.token_bytes(32), config)
 
-    def job_chain(self, wallet: Wallet) -> JobContract:
-        """Return the chain as a requester's jobs see it."""
+    def job_contract(self, wallet: Wallet) -> JobContract:
+        """Return the job contract, bound to the wallet's account."""
         return JobContract(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
 
     async def _until_draw_is_safe(self) -> None:
@@ -102,15 +102,15 @@ class Connected:
         try:
             slot = await self.access.ask("noria_slot", kind=int)
         except ChainAccessError:
-            return  # opening the job tells what is wrong with the node
+            return  # Opening the job will report the node's failure.
         await asyncio.sleep(slots_to_wait(slot, facts.number("epoch_slots")) * facts.number("slot_seconds"))
 
     async def floor_price(self) -> int:
-        """Return the price at which work counts in full, wei per fuel."""
+        """Return the floor price in wei per fuel."""
         return await read_floor_price(self.access)
 
     async def royalty(self, program: ProgramId) -> int:
-        """Return what the program's developer asks, wei per fuel; 0 where it has none."""
+        """Return a program's royalty in wei per fuel; 0 if it is not published."""
         found = await read_program(self.access, program)
         return 0 if found is None else found.royalty
 
@@ -121,14 +121,14 @@ async def connect(node: str | None) -> Connected:
     Parameters
     ----------
     node
-        As for `find_nodes`.
+        A URL or a network's folder; see `find_nodes`.
 
     Raises
     ------
     NoNode
-        Where none does.
+        If no node answers.
     ChainAccessError
-        Where what answers is no node of this protocol.
+        If the server is not a Noria node.
     """
     urls = find_nodes(node)
     reason: Exception | None = None
@@ -148,23 +148,23 @@ async def connect(node: str | None) -> Connected:
 
 
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
-    """See to it that the wallet can pay a budget, where that can be had for the asking."""
+    """Fund the wallet from the faucet, if it cannot pay the budget and the chain has a faucet."""
     if await connected.access.balance(wallet.address) >= budget + GAS_WEI:
         return
     try:
         await faucet(connected.access, wallet.address, Wei(max(FAUCET_WEI, 2 * budget)))
     except NoFaucet:
-        # Whoever opens the job says what is missing.
+        # Opening the job will report the shortfall.
         return
 
 
 def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramId, Runtime | None]:
-    """Return the Python runtime's program, and where it lies if it is installed here.
+    """Return the Python runtime's program id and, if it is installed, the runtime.
 
     Raises
     ------
     ProgramUnknown
-        Where the chain pins another one, or none.
+        If the chain does not pin this runtime.
     """
     if runtime is None:
         try:
@@ -182,14 +182,14 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramI
 
 
 def job_program(facts: ChainFacts, given: GivenProgram | None, runtime: Runtime | None) -> JobProgram:
-    """Return what a job is of: the program that was named, or the Python runtime.
+    """Resolve a job's program: the given one, or else the Python runtime.
 
     Raises
     ------
     ProgramUnknown
-        Where the chain does not pin it, and the module is not here.
+        If the chain does not pin the program and its module is unavailable.
     ProgramTooLarge
-        Where no miner takes so long a module.
+        If the module exceeds the chain's size limit.
     """
     if given is None:
         program, runtime = pinned_program(facts, runtime)
@@ -218,13 +218,13 @@ def _installed_source(program: ProgramId) -> ProgramSource | None:
     return None
 
 
-def own_runs_of(source: ProgramSource | None) -> PoolExecution | None:
-    """Return what runs units here; None where the program is not."""
+def local_execution_for(source: ProgramSource | None) -> PoolExecution | None:
+    """Return a local runner for a program; None if the program is not on this machine."""
     return None if source is None else PoolExecution(source, compiled_folder())
 
 
-async def setting_of(connected: Connected, program: JobProgram, settings: JobThreadSettings) -> JobSetting:
-    """Make of what the user said, and of what the chain is, what a job is opened with."""
+async def job_config(connected: Connected, program: JobProgram, settings: JobThreadSettings) -> JobConfig:
+    """Combine the user's settings and the chain's parameters into a job's configuration."""
     facts = connected.access.facts
     usual_price = await connected.floor_price()
     unit_price = facts.number("unit_fuel_max") * usual_price
@@ -250,7 +250,7 @@ async def setting_of(connected: Connected, program: JobProgram, settings: JobThr
         public=settings.public,
         output_bytes_max=facts.number("output_bytes_max"),
     )
-    return JobSetting(
+    return JobConfig(
         plan=plan,
         sample=settings.choice.sample,
         session_key=PrivateKey.generate(),

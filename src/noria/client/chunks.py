@@ -1,4 +1,4 @@
-"""Several calls of a map in one unit, as many as are worth it; results and errors as if each stood alone."""
+"""Group a map's short calls into units, while each call keeps its own result or exception."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ T = TypeVar("T")
 
 Arguments: TypeAlias = tuple[Any, ...]
 Chunk: TypeAlias = tuple[list[Any], Exception | None]
-"""Results of the first calls, and the exception of the one after them, if any raised."""
+"""The results up to the first failing call, and that call's exception, if any."""
 
 TARGET_SECONDS: Final = 0.075
-"""Of a unit: long beside what it costs to hand one out, short beside anybody's patience."""
+"""Target duration of a unit: long compared with its overhead, but too short for a user to notice."""
 FUEL_PER_SECOND: Final = 1e10
-"""Assumed until miners have said how long units take."""
+"""Assumed speed until miners report running times."""
 FUEL_PER_SECOND_BOUNDS: Final = (1e9, 4e10)
 CHUNK_MAX: Final = 4096
 WINDOW_UNKNOWN: Final = 8
 WINDOW: Final = 256
-"""Units of a map that wait or run at any time, before and after something is known of them."""
+"""Maximum number of queued or running units per map, before and after the first measurement."""
 FUEL_SHARE: Final = 2
-"""A unit is aimed at this part of the largest fuel limit that carries weight."""
-MEMORY: Final = 0.7
-"""How much of what was known of a call's fuel stays when another chunk has ended."""
+"""A unit aims for at most the fuel limit for weight divided by this."""
+SMOOTHING: Final = 0.7
+"""Weight of the previous value in the moving averages."""
 
 
 def _call_some(function: Callable[..., T], calls: Iterable[Arguments], fuel: int) -> tuple[list[T], bool]:
-    # Where this runs, clocks count fuel: one nanosecond for each.
+    # Sandbox clocks advance one nanosecond per fuel.
     from time import perf_counter_ns
 
     end = perf_counter_ns() + fuel
@@ -55,8 +55,10 @@ def _call_some(function: Callable[..., T], calls: Iterable[Arguments], fuel: int
 CALL_SOME: Final = FunctionType(
     _call_some.__code__, {"__name__": "noria_calls", "__builtins__": builtins}, "call_some"
 )
-"""Calls a function several times in one unit: up to the first that raises, or until so much fuel has burned.
-Returns the results, and whether the next call raised. It has a module of its own."""
+"""Calls a function repeatedly in one unit, until a call raises or the given fuel is burned.
+
+Returns the results and whether the next call raised. Like `CALL_EACH`, it has its own module.
+"""
 
 
 class ChunkSizer:
@@ -82,24 +84,24 @@ class ChunkSizer:
         self._rate = FUEL_PER_SECOND
 
     def note(self, calls: int, fuel: int, milliseconds: int) -> None:
-        """Take note of a unit that has ended."""
+        """Update the averages with a finished unit."""
         each = fuel / calls
         with self._lock:
-            self._fuel = each if self._fuel is None else MEMORY * self._fuel + (1 - MEMORY) * each
-            self._worst = max(self._worst * MEMORY, each)
+            self._fuel = each if self._fuel is None else SMOOTHING * self._fuel + (1 - SMOOTHING) * each
+            self._worst = max(self._worst * SMOOTHING, each)
             if milliseconds > 0:
                 rate = min(
                     max(1000 * fuel / milliseconds, FUEL_PER_SECOND_BOUNDS[0]), FUEL_PER_SECOND_BOUNDS[1]
                 )
-                self._rate = MEMORY * self._rate + (1 - MEMORY) * rate
+                self._rate = SMOOTHING * self._rate + (1 - SMOOTHING) * rate
 
     def window(self) -> int:
-        """Return how many units may wait or run: few until it is known how long they should be."""
+        """Return how many units may be queued or running: few until the first measurement."""
         with self._lock:
             return WINDOW_UNKNOWN if self._fuel is None else WINDOW
 
     def size(self) -> int:
-        """Return how many calls the next unit should have: 1 until something is known."""
+        """Return the number of calls for the next unit: 1 until the first measurement."""
         with self._lock:
             if self._fuel is None:
                 return 1
@@ -114,34 +116,34 @@ class StartUnit(Protocol):
     def __call__(
         self, calls: list[Arguments], /, *, is_next: bool, may_grow: bool
     ) -> NetworkFuture[tuple[list[Any], bool]]:
-        """Queue it.
+        """Queue the unit.
 
         Parameters
         ----------
         calls
             Arguments of each call.
         is_next
-            Whether it continues a chunk that has begun.
+            Whether the unit continues a started chunk.
         may_grow
-            Whether it gets more fuel if it needs more than carries weight.
+            Whether the unit may exceed the fuel limit for weight.
         """
         ...
 
 
 class ChunkFuture(Future[Chunk]):
-    """Calls in one unit; what fails together is tried again apart.
+    """Runs calls in one unit, and splits them if they fail together.
 
-    Results that are too long together, say, are divided. A call that raises is run alone, so that its
-    exception, its log and its traceback are its own. Of calls that burned all fuel, one fails.
+    For example, it splits calls whose combined results are too large. A call that raises is rerun alone, so
+    that it has its own exception, log and traceback. If the calls run out of fuel, one of them fails.
 
     Parameters
     ----------
     calls
         Arguments of each call, at least one.
     start
-        Queues some of the calls.
+        Queues a subset of the calls as a unit.
     note
-        Told how many calls a unit has run, when it has ended.
+        Called when a unit ends, with the number of calls that it ran and its future.
     """
 
     def __init__(
@@ -159,7 +161,7 @@ class ChunkFuture(Future[Chunk]):
         self._is_stopping = False
         self._has_begun = False
         self._exhausted: OutOfFuel | None = None
-        """What the calls burned together, while the one that did is looked for."""
+        """The error of a chunk that ran out of fuel, kept while searching for the responsible call."""
         self._next()
 
     def cancel(self) -> bool:
@@ -178,7 +180,7 @@ class ChunkFuture(Future[Chunk]):
         return inner.stop() if inner is not None else self.cancelled()
 
     def _next(self) -> None:
-        """Start what is left; the first of it first."""
+        """Start the next group of remaining calls."""
         with self._lock:
             if self._is_stopping:
                 self._end_cancelled()
@@ -217,7 +219,7 @@ class ChunkFuture(Future[Chunk]):
             return
         self._note(len(calls), inner)
         if isinstance(error, OutOfFuel) and len(calls) == 1:
-            # If it was looked for, what it burned is known, and paid for, already.
+            # After a search, report the chunk's larger fuel, which is already paid for.
             self._end(max(error, self._exhausted or error, key=lambda each: each.fuel))
         elif len(calls) > 1 and isinstance(error, UnitFailed | UnencodableValue):
             if isinstance(error, OutOfFuel):
@@ -249,11 +251,11 @@ class ChunkFuture(Future[Chunk]):
 
 
 class UnexpectedChunk(ValueError):
-    """A unit of several calls did not give their results."""
+    """A unit returned an impossible number of results."""
 
 
 def each_result(chunks: Iterable[Chunk]) -> Iterable[Any]:
-    """Yield the results of chunks one by one, and raise where one call raised; hold on to none."""
+    """Yield each chunk's results without retaining them, then raise its exception, if any."""
     for results, error in chunks:
         results.reverse()
         while results:

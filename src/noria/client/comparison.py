@@ -1,4 +1,4 @@
-"""Whether calls give the same results in the sandbox as in the user's own interpreter."""
+"""Compare results from the sandbox with results from the user's own interpreter."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from noria.work.results import RemoteError, printable
 from noria.work.workers import MachineFailure
 
 WAIT_SECONDS: Final = 60.0
-"""Longest time for one call outside the sandbox, beside a multiple of what it took inside."""
+"""A native call may take this long, plus `WAIT_FACTOR` times its time in the sandbox."""
 WAIT_FACTOR: Final = 10
 SHOWN: Final = 10
-"""Differences that are printed."""
+"""Maximum number of differences to print."""
 SHOWN_LETTERS: Final = 200
-"""Characters of a result that are shown."""
+"""Maximum number of characters to print per value."""
 
 _short = Repr()
 _short.maxstring = _short.maxother = _short.maxlong = SHOWN_LETTERS // 2
@@ -39,18 +39,18 @@ _short.maxstring = _short.maxother = _short.maxlong = SHOWN_LETTERS // 2
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A call that gave different results in the sandbox and in this interpreter.
+    """A call that gave different results in the sandbox and in this interpreter. Values are abbreviated.
 
     Parameters
     ----------
     argument
-        What the function was called with, shortened like all that follows.
+        The call's argument.
     native, sandbox
         The two results, or ``raises …`` for an exception.
     place
         Where the results first differ, such as ``result['x'][3]``; empty if they differ as a whole.
     native_part, sandbox_part
-        What they have there.
+        The two values at that position.
     """
 
     argument: str
@@ -69,12 +69,12 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Results from the sandbox beside those of the same calls in this interpreter.
+    """The outcome of repeating sandbox calls in this interpreter.
 
     Parameters
     ----------
     compared
-        Calls that were compared: fewer than ran if one of them did not end here.
+        Number of compared calls. The comparison stops after a native call that hangs or exits.
     differences
         The calls whose results differ.
     """
@@ -91,23 +91,23 @@ class Comparison:
             lines.append(f"  and {len(self.differences) - SHOWN} more")
         lines.append(
             "Results may differ because the function uses time, random numbers, files, the environment, or "
-            "what an earlier call left behind."
+            "state from an earlier call."
         )
         return "\n".join(lines)
 
 
 @dataclass(frozen=True, slots=True)
 class SampleCall:
-    """A call that has ended in the sandbox.
+    """A call that has finished in the sandbox.
 
     Parameters
     ----------
     argument
-        What the function was called with.
+        The call's argument.
     result, error
-        What it returned, or raised.
+        Its return value or exception.
     seconds
-        How long it ran.
+        Its running time.
     """
 
     argument: object
@@ -117,7 +117,7 @@ class SampleCall:
 
 
 def sample_call(argument: object, future: CallFuture[Any]) -> SampleCall:
-    """Return what the sandbox gave for an argument.
+    """Wait for a call in the sandbox and return its outcome.
 
     Raises
     ------
@@ -131,27 +131,16 @@ def sample_call(argument: object, future: CallFuture[Any]) -> SampleCall:
 
 
 def compare_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall]) -> Comparison:
-    """Make the same calls in a copy of this process, and compare the results.
+    """Repeat the calls, in order, in a fork of this process and compare the results.
 
-    The copy is a fork, so that the function finds everything as it is here, and what it changes in memory, or
-    an endless loop, does no harm. What it prints is dropped.
-
-    Parameters
-    ----------
-    function
-        The user's.
-    calls
-        What the sandbox gave, in the order in which the calls are made again.
-
-    Returns
-    -------
-    Comparison
+    In a fork the function sees the current state, but cannot change this process's memory or hang it. Its
+    printed output is discarded.
     """
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)
     process = context.Process(target=_make_calls, args=(function, calls, sender), name="noria-compare")
     with warnings.catch_warnings():
-        # Python warns that other threads may hold locks that the copy needs: every wait below has a limit.
+        # Python warns that the child may deadlock on another thread's lock. Every wait below has a timeout.
         warnings.simplefilter("ignore", DeprecationWarning)
         process.start()
     sender.close()
@@ -175,7 +164,7 @@ def compare_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall]) -
 def _next_answer(
     process: BaseProcess, receiver: Connection, call: SampleCall
 ) -> tuple[Difference | None, bool]:
-    """Wait for the comparison of one call; also tell whether others can follow."""
+    """Wait for the comparison of one call; also return whether the child can continue."""
     limit = WAIT_SECONDS + WAIT_FACTOR * call.seconds
     ready = wait([receiver, process.sentinel], limit)
     if receiver in ready or receiver.poll():
@@ -191,9 +180,9 @@ def _next_answer(
 
 
 def _make_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall], sender: Connection) -> None:
-    """Make the calls in the copy of the process, and send how each compares."""
+    """Run the calls in the child process and send each comparison to the parent."""
     try:
-        # What was garbage in the other process must not be finalized here.
+        # Do not finalise the parent's garbage in the child.
         gc.freeze()
         _drop_output()
         for call in calls:
@@ -212,7 +201,7 @@ def _make_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall], sen
                 answer = msgspec.json.encode(shown)
             sender.send_bytes(answer)
     finally:
-        # Nothing that the other process has registered for its end may run here.
+        # Skip the parent's exit handlers.
         os._exit(0)
 
 
@@ -242,7 +231,7 @@ def _difference(
 
 
 def _is_kind(error: BaseException, remote: RemoteError) -> bool:
-    """Whether an exception is the one of which only kind and text came back."""
+    """Return whether an exception has the type name and message of a `RemoteError`."""
     kind = f"{type(error).__module__}:{type(error).__qualname__}"
     return (remote.kind, remote.message) == (kind, printable(str(error)))
 

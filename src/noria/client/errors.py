@@ -1,4 +1,4 @@
-"""How a call can end other than by returning or raising: each by its own name."""
+"""Errors for calls that the sandbox terminated."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from noria.work.results import printable
 
 LOG_LINES: Final = 5
 """Lines of the log that are shown with an error."""
-LINE_LETTERS: Final = 150
+LINE_LENGTH: Final = 150
 
 
 class UnitFailed(Exception):
-    """The sandbox ended a call. This is a result like any other, with a receipt; base of the errors below.
+    """Base class for calls that the sandbox terminated. Such a failure is a result and has a receipt.
 
     Attributes
     ----------
     function
-        Qualified name, or that of the program.
+        Qualified name of the function, or name of the program.
     status
-        How it ended.
+        The unit's status.
     fuel
         Fuel burned.
     log
-        What it printed until then.
+        Text printed before the failure.
     """
 
     def __init__(self, message: str, function: str, status: Status, fuel: int, log: str) -> None:
@@ -35,12 +35,12 @@ class UnitFailed(Exception):
         self.log = log
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Let it travel between the user's own processes."""
+        """Support pickling between the user's processes."""
         return type(self), (*self.args, self.function, self.status, self.fuel, self.log)
 
 
 class OutOfFuel(UnitFailed):
-    """The call burned all the fuel that it may."""
+    """The call reached its fuel limit."""
 
 
 class StackLimitReached(UnitFailed):
@@ -52,11 +52,11 @@ class OutputLimitReached(UnitFailed):
 
 
 class MemoryLimitReached(UnitFailed):
-    """The program needs more memory at its start than there may be."""
+    """The program's initial memory exceeds the sandbox's limit."""
 
 
 class ProgramFailed(UnitFailed):
-    """The interpreter itself could not go on; or a WebAssembly program ended with an error."""
+    """The interpreter crashed, or a WebAssembly program exited with an error."""
 
 
 KINDS: Final[dict[Status, type[UnitFailed]]] = {
@@ -68,63 +68,50 @@ KINDS: Final[dict[Status, type[UnitFailed]]] = {
 
 
 def failure(function: str, status: Status, fuel: int, seconds: float, log: bytes) -> UnitFailed:
-    """Return the error for a unit whose status is not ok.
-
-    Parameters
-    ----------
-    function
-        Qualified name.
-    status, fuel, seconds, log
-        Of the unit.
-
-    Returns
-    -------
-    UnitFailed
-        One of its kinds; the last lines of the log are its note.
-    """
+    """Return the error for a failed call of `function`, with the last lines of its log as a note."""
     text = printable(log.decode("utf-8", errors="replace"))
     lines = text.splitlines()
-    last = lines[-1][:LINE_LETTERS] if lines else "it left no word"
+    last = lines[-1][:LINE_LENGTH] if lines else "the log is empty"
     kind = KINDS.get(status, ProgramFailed)
     if status == Status.OUT_OF_FUEL:
         message = (
-            f"{function} burned all of its {fuel:,} fuel in {seconds:.1f} seconds; does it end at all? If it "
-            "only needs more, give LocalExecutor a larger fuel_limit, or split the work"
+            f"{function} burned all of its {fuel:,} fuel in {seconds:.1f} seconds; check for an endless "
+            "loop, give LocalExecutor a larger fuel_limit, or split the work"
         )
     elif status == Status.STACK_LIMIT:
         message = f"{function} is nested too deeply for the sandbox; use a loop, or recurse less deeply"
     elif status == Status.OUTPUT_LIMIT:
         message = f"{function} returned more than 64 MiB; return less, or split the work"
     elif status == Status.MEMORY_LIMIT:
-        message = f"the runtime of {function} needs more memory at its start than the sandbox gives"
+        message = f"the runtime of {function} needs more initial memory than the sandbox allows"
     else:
         message = f"the interpreter ended within {function}: {last}"
     return _with_log(kind(message, function, status, fuel, text), lines)
 
 
 def program_failure(program: str, status: Status, fuel: int, seconds: float, log: bytes) -> UnitFailed:
-    """Return the error for a unit of a WebAssembly program whose status is not ok; see `failure`."""
+    """Like `failure`, for a unit of a WebAssembly program."""
     text = printable(log.decode("utf-8", errors="replace"))
     lines = text.splitlines()
     if status == Status.OUT_OF_FUEL:
         message = (
-            f"{program} burned all of its {fuel:,} fuel in {seconds:.1f} seconds; does it end at all? If it "
-            "only needs more, give a larger fuel_limit, or split the work"
+            f"{program} burned all of its {fuel:,} fuel in {seconds:.1f} seconds; check for an endless "
+            "loop, set a larger fuel_limit, or split the work"
         )
     elif status == Status.STACK_LIMIT:
-        message = f"{program} nests its calls too deeply for the sandbox: look for a recursion without end"
+        message = f"{program} nests its calls too deeply for the sandbox: look for infinite recursion"
     elif status == Status.OUTPUT_LIMIT:
         message = f"{program} wrote more than 64 MiB; write less, or split the work"
     elif status == Status.MEMORY_LIMIT:
-        message = f"{program} begins with more memory or table entries than the sandbox gives"
+        message = f"{program} begins with more memory or table entries than the sandbox allows"
     else:
-        last = lines[-1][:LINE_LETTERS] if lines else "it left no word"
-        message = f"{program} exited with an error, or did what WebAssembly forbids: {last}"
+        last = lines[-1][:LINE_LENGTH] if lines else "the log is empty"
+        message = f"{program} exited with an error or trapped: {last}"
     return _with_log(KINDS.get(status, ProgramFailed)(message, program, status, fuel, text), lines)
 
 
 def _with_log(error: UnitFailed, lines: list[str]) -> UnitFailed:
     if lines:
-        shown = "\n".join(line[:LINE_LETTERS] for line in lines[-LOG_LINES:])
+        shown = "\n".join(line[:LINE_LENGTH] for line in lines[-LOG_LINES:])
         error.add_note(f"The last lines that it printed:\n{shown}")
     return error

@@ -1,4 +1,4 @@
-"""What many calls of a function would take, judged by a few that really ran."""
+"""Estimate the fuel and time of many calls from a sample."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from noria.client.comparison import Comparison
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """How a quantity is spread over a sample.
+    """Summary statistics of a sample.
 
     Parameters
     ----------
     least, median, mean, most
-        Of the sample.
+        Minimum, median, mean and maximum.
     deviation
         Standard deviation; 0 for a sample of one.
     """
@@ -41,22 +41,22 @@ class Spread:
 
 @dataclass(frozen=True, slots=True)
 class Estimate:
-    """What a call of a function takes.
+    """The measured fuel and time per call of a function.
 
     Parameters
     ----------
     function
-        Qualified name.
+        The function's qualified name.
     calls
-        How many ran for this.
+        Size of the sample.
     fuel
         Fuel of one call, the same on every machine.
     seconds
         Time of one call on one core of this machine.
     workers
-        How many run at once here.
+        Number of calls that this machine runs at once.
     comparison
-        How the results compare with those of this interpreter; None if that was not asked for.
+        Comparison with this interpreter's results; None unless requested.
     """
 
     function: str
@@ -67,11 +67,11 @@ class Estimate:
     comparison: Comparison | None = None
 
     def total_fuel(self, calls: int) -> float:
-        """Return the fuel that so many calls would burn, if they are like the sample."""
+        """Return the expected fuel of `calls` calls like the sample."""
         return calls * self.fuel.mean
 
     def total_seconds(self, calls: int) -> float:
-        """Return how long so many calls would take on this machine with all workers."""
+        """Return the expected time of `calls` calls on this machine with all workers."""
         return calls * self.seconds.mean / min(self.workers, max(1, calls))
 
     def __str__(self) -> str:

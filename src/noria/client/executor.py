@@ -8,7 +8,7 @@
         for area in executor.map(simulate, grids):
             print(area)
 
-Functions are ordinary ones; `docs/executor.md` tells what is different.
+It runs ordinary functions. `docs/executor.md` lists the differences from the standard library.
 """
 
 from __future__ import annotations
@@ -42,35 +42,35 @@ T = TypeVar("T")
 FUEL_LIMIT: Final = 10**12
 """A minute or two of plain Python on one core."""
 WINDOW_PER_WORKER: Final = 4
-"""Calls of a map that wait or run at any time, for each worker."""
+"""Maximum number of a map's queued or running calls per worker."""
 
 
 class LocalExecutor(Executor):
-    """Runs plain Python functions in the sandbox, each call with a receipt.
+    """Runs plain Python functions in the sandbox, with a receipt for each call.
 
     Parameters
     ----------
     max_workers
-        Calls at once, each in a process of its own; as many as this process may use cores if left out.
+        Number of worker processes; defaults to the number of cores available to this process.
     fuel_limit
-        Most fuel that a call may burn.
+        Maximum fuel per call.
     progress
-        Whether to show a bar; in terminals and notebooks if left out.
+        Whether to show a progress bar; by default only in terminals and notebooks.
     runtime
-        The Python runtime; the installed one if left out.
+        The Python runtime; defaults to the installed one.
     cache
-        Folder of compiled code; the user's own if left out.
+        Folder of compiled code; defaults to the user's cache.
     engine
-        As for `noria._core.Sandbox`.
+        Name of the WebAssembly engine; see `noria._core.Sandbox`.
     wall_seconds
-        Longest time for a call, on the clock: a machine that takes longer has failed.
+        Wall-clock limit per call. Exceeding it counts as a machine failure.
 
     Raises
     ------
     ValueError
-        If a number makes no sense.
+        If an argument is out of range.
     RuntimeMissing, RuntimeDamaged
-        If the runtime is not installed; the message says how to.
+        If the runtime is unavailable; the message explains how to install it.
     """
 
     def __init__(
@@ -95,15 +95,15 @@ class LocalExecutor(Executor):
         self._pool = WorkerPool(
             workers, cache=cache or compiled_folder(), engine=engine, wall_seconds=wall_seconds
         )
-        # Dask and others ask an executor for this attribute, which those of the standard library have.
+        # Dask and other libraries read this attribute of the standard executors.
         self._max_workers = workers
-        self._tally = CallCounter()
+        self._counter = CallCounter()
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self._is_shut = False
         console = Console(stderr=True)
         self._bar: ProgressBar | None = None
         if progress or (progress is None and is_wanted(console)):
-            self._bar = ProgressBar(_look(self._tally, self._pool), console)
+            self._bar = ProgressBar(_progress_reader(self._counter, self._pool), console)
             weakref.finalize(self, self._bar.stop)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[T]:
@@ -135,31 +135,31 @@ class LocalExecutor(Executor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[T]:
-        """Return the results of ``fn`` over the items, in order, as the builtin ``map`` does.
+        """Apply ``fn`` to the items and yield the results in order, like the builtin ``map``.
 
-        The function is copied once. Calls begin at once; however many there are, only a few wait at any time.
-        A caller that stops taking results, or takes none in time, stops the calls that are left.
+        The function is serialised once. Calls start immediately, but only a few are queued at a time.
+        Abandoning the iterator, or a timeout, stops the remaining calls.
 
         Parameters
         ----------
         fn
-            The function, which gets one item of each iterable.
+            Called with one item from each iterable.
         iterables
-            Taken whole at once, unless there is a `buffersize`.
+            Consumed immediately, unless `buffersize` is set.
         timeout
-            Seconds from now, after which `TimeoutError` is raised where a result is still missing.
+            Seconds from now after which a missing result raises `TimeoutError`.
         chunksize
-            Calls in one unit: more are quicker for functions that take less than some ten milliseconds. An
-            exception then takes the place of its whole chunk, and a receipt is one of a chunk.
+            Calls per unit. Use more for calls shorter than a few tens of milliseconds. An exception then
+            replaces its whole chunk, and each receipt covers a chunk.
         buffersize
-            Most units of which the result has not been taken; items are taken only as results are.
+            Maximum number of units with unread results. Items are then consumed as results are read.
 
         Raises
         ------
         CannotTravel
-            If the function cannot be sent. An item that cannot be raises where its result would be.
+            If the function cannot be serialised. An unserialisable item raises in place of its result.
         TypeError
-            If a size is no integer, or `timeout` no number.
+            If a size is not an integer or `timeout` is not a number.
         ValueError
             If a size is below 1.
         """
@@ -169,7 +169,7 @@ class LocalExecutor(Executor):
         items: Iterator[tuple[Any, ...]] = zip(*iterables, strict=False)
         if buffersize is None:
             everything = list(items)
-            self._tally.expect(len(everything))
+            self._counter.expect(len(everything))
             items = iter(everything)
 
         def start(calls: list[tuple[Any, ...]]) -> CallFuture[Any]:
@@ -179,7 +179,7 @@ class LocalExecutor(Executor):
             )
 
         def drop(chunks: list[list[tuple[Any, ...]]]) -> None:
-            self._tally.expect(-sum(len(calls) for calls in chunks))
+            self._counter.expect(-sum(len(calls) for calls in chunks))
 
         run = MapRun(
             start,
@@ -193,30 +193,26 @@ class LocalExecutor(Executor):
         return results if chunksize == 1 else each_of(results)
 
     def estimate(self, fn: Callable[..., Any], sample: Iterable[Any], *, compare: bool = False) -> Estimate:
-        """Run ``fn`` over a sample and tell what a call takes.
+        """Run ``fn`` on a sample and return the fuel and time per call.
 
         Parameters
         ----------
         fn
             A function of one argument.
         sample
-            Arguments that stand for all; some ten are enough where calls are alike.
+            Representative arguments; about ten are enough if the calls are similar.
         compare
-            Whether to call ``fn`` outside the sandbox, too, and report results that differ. This happens in a
-            fork of this process, so that nothing changes in this one. An exception is then a result.
-
-        Returns
-        -------
-        Estimate
+            Also call ``fn`` outside the sandbox and report results that differ. These calls run in a fork, so
+            they do not change this process. Exceptions then count as results.
 
         Raises
         ------
         ValueError
             If the sample is empty.
         UnitFailed
-            If the sandbox ended a call.
+            If the sandbox terminated a call.
         Exception
-            What a call raises, unless results are compared.
+            Any exception from ``fn``, unless `compare` is set.
         """
         self._check_open()
         name, captured = prepare(fn)
@@ -236,7 +232,7 @@ class LocalExecutor(Executor):
             for future in futures:
                 future.stop()
         if not futures:
-            raise ValueError("the sample is empty: give some arguments that stand for all")
+            raise ValueError("the sample is empty: pass some representative arguments")
         return Estimate(
             function=name,
             calls=len(futures),
@@ -247,22 +243,22 @@ class LocalExecutor(Executor):
         )
 
     def stats(self) -> PoolStats:
-        """Return what the workers have done so far."""
+        """Return the worker pool's statistics."""
         return self._pool.stats()
 
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
     ) -> None:
-        """Take no more calls and end the workers when those that are there have ended.
+        """Refuse new calls and stop the workers when the submitted calls have ended.
 
         Parameters
         ----------
         wait
-            Return when all of this is done and no process is left.
+            Block until all worker processes have exited.
         cancel_futures
-            Cancel the calls that have not begun.
+            Cancel the calls that have not started.
         stop_running
-            Stop those that run, too.
+            Also stop running calls.
         """
         self._is_shut = True
         cancel_futures = cancel_futures or stop_running
@@ -272,7 +268,7 @@ class LocalExecutor(Executor):
         try:
             self._pool.close(wait=wait, cancel_queued=cancel_futures, stop_running=stop_running)
         except BaseException:
-            # Interrupted while it waits: nothing may go on behind the user's back.
+            # The wait was interrupted: leave nothing running in the background.
             self._drop_everything()
             raise
         finally:
@@ -285,7 +281,7 @@ class LocalExecutor(Executor):
         exc_val: BaseException | None,
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
-        """Shut down: at once after Ctrl-C and the like, otherwise after the last call."""
+        """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
         is_interrupted = exc_type is not None and not issubclass(exc_type, Exception)
         self.shutdown(stop_running=is_interrupted)
         return False
@@ -310,9 +306,9 @@ class LocalExecutor(Executor):
         is_expected: bool = False,
         is_bounded: bool = False,
     ) -> CallFuture[Any]:
-        """Queue one unit of so many calls, unless they are counted already."""
+        """Queue one unit of `calls` calls; `is_expected` means that the bar's total already includes them."""
         if not is_expected:
-            self._tally.expect(calls)
+            self._counter.expect(calls)
         try:
             call = encode(captured, positional, named)
             future: CallFuture[Any] = CallFuture(
@@ -320,20 +316,20 @@ class LocalExecutor(Executor):
                 call.archive,
                 self._fuel_limit,
                 conclusion(name, call),
-                self._tally.next_index(),
+                self._counter.next_index(),
             )
             self._pool.put(future, is_bounded=is_bounded)
         except BaseException:
-            self._tally.end(calls)
+            self._counter.end(calls)
             raise
-        future.add_done_callback(CountOnDone(self._tally, calls))
+        future.add_done_callback(CountOnDone(self._counter, calls))
         if self._bar is not None:
             self._bar.start()
         return future
 
 
-def _look(tally: CallCounter, pool: WorkerPool) -> Callable[[], ProgressState]:
-    def look() -> ProgressState:
-        return ProgressState(tally.ended, tally.expected, pool.stats().fuel, pool.loading())
+def _progress_reader(counter: CallCounter, pool: WorkerPool) -> Callable[[], ProgressState]:
+    def read_state() -> ProgressState:
+        return ProgressState(counter.ended, counter.expected, pool.stats().fuel, pool.loading())
 
-    return look
+    return read_state

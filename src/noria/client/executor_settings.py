@@ -1,4 +1,4 @@
-"""What users say of a job, read and checked."""
+"""Parse and validate the user's options for a job."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from noria.client.job_thread import JobThreadSettings
 from noria.client.programs import GivenProgram
 from noria.client.wallet import Wallet
 from noria.market.contracts import MINERS_MAX
-from noria.market.requester import verification_policy as guarantee
+from noria.market.requester import verification_policy
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import FUEL_MAX, Address, Wei
@@ -22,7 +22,7 @@ MINERS_MIN: Final = 4
 
 
 class JobOptions(TypedDict, total=False):
-    """What may be said of any job; `noria.client.network_executor.Executor` tells what each means."""
+    """Options common to all jobs; `noria.client.network_executor.Executor` documents them."""
 
     node: str | None
     replicas: int | None
@@ -45,19 +45,19 @@ def settings_of(
     *,
     program: GivenProgram | None = None,
     runtime: Runtime | None = None,
-    tells_waits: bool,
+    warns_of_waits: bool,
 ) -> JobThreadSettings:
-    """Read what a user said of a job; raise `ValueError` where it makes no sense."""
+    """Apply defaults to the user's options; raise `ValueError` if one is invalid."""
     fuel_limit, miners = options.get("fuel_limit"), options.get("miners")
     deadline, max_price = options.get("deadline"), options.get("max_price")
     patience = options.get("patience", PATIENCE_SECONDS)
     if fuel_limit is not None and not 0 < fuel_limit <= FUEL_MAX:
         raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
-    choice = chosen(
+    choice = choose_policy(
         options.get("replicas"),
         options.get("confidence"),
         options.get("sample"),
-        options.get("liars", guarantee.LIARS),
+        options.get("liars", verification_policy.LIARS),
     )
     named = () if miners is None or isinstance(miners, int) else tuple(miners)
     count = miners if isinstance(miners, int) else len(named) or max(MINERS_MIN, choice.replicas + 1)
@@ -83,23 +83,23 @@ def settings_of(
         title=options.get("title") or program_name(),
         program=program,
         patience_seconds=patience,
-        tells_waits=tells_waits,
+        warns_of_waits=warns_of_waits,
     )
 
 
-def chosen(
+def choose_policy(
     replicas: int | None, wanted: float | None, sample: float | None, liars: float
-) -> guarantee.VerificationPolicy:
-    """Return how results are checked; raise `ValueError` where that makes no sense."""
+) -> verification_policy.VerificationPolicy:
+    """Return the verification policy; raise `ValueError` if the options are invalid or conflict."""
     if wanted is not None:
         if replicas is not None or sample is not None:
             raise ValueError("confidence chooses replicas and sample: give one or the other")
-        return guarantee.choose(wanted, liars=liars, replicas_min=REPLICAS)
-    return guarantee.evaluate(REPLICAS if replicas is None else replicas, sample or 0.0, liars)
+        return verification_policy.choose(wanted, liars=liars, replicas_min=REPLICAS)
+    return verification_policy.evaluate(REPLICAS if replicas is None else replicas, sample or 0.0, liars)
 
 
 def amount_of(name: str, value: str | int) -> Wei:
-    """Read an amount of money; raise `ValueError` where it is none."""
+    """Parse an amount of money; raise `ValueError` unless it is valid and positive."""
     amount = parse_amount(value) if isinstance(value, str) else Wei(value)
     if amount <= 0:
         raise ValueError(f"{name} must be above 0, not {value}")
@@ -107,5 +107,5 @@ def amount_of(name: str, value: str | int) -> Wei:
 
 
 def program_name() -> str:
-    """Return what the user's program is called."""
+    """Return the name of the running script."""
     return Path(sys.argv[0]).name[:100] if sys.argv and sys.argv[0] else "interactive"

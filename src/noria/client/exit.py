@@ -1,8 +1,8 @@
-"""The end of the interpreter waits for the calls that were submitted, as for those of a process pool."""
+"""Wait for submitted calls when the interpreter exits, as a process pool does."""
 
 from __future__ import annotations
 
-# Its own end must come after the one below: an event loop resolves names and starts threads with it.
+# Imported first so that its exit hook runs after ours: the event loop needs its threads, for example for DNS.
 import concurrent.futures.thread  # noqa: F401
 import os
 import threading
@@ -13,31 +13,31 @@ from noria.client.job_thread import open_job_threads
 from noria.primitives.interpreter_exit import interruptible
 
 
-class Front(Protocol):
-    """An executor's calls, bar and job."""
+class ClosableExecutor(Protocol):
+    """An executor that can be shut down at exit."""
 
     owner: int
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
-        """End the job after its calls."""
+        """Close the job after its calls."""
 
 
-_FRONTS: Final[weakref.WeakSet[Front]] = weakref.WeakSet()
+_EXECUTORS: Final[weakref.WeakSet[ClosableExecutor]] = weakref.WeakSet()
 
 
-def finish_at_exit(front: Front) -> None:
-    """Have an executor's calls finished before the interpreter ends, if they are not by then."""
-    _FRONTS.add(front)
+def finish_at_exit(executor: ClosableExecutor) -> None:
+    """Register an executor whose calls must finish before the interpreter exits."""
+    _EXECUTORS.add(executor)
 
 
 def _finish_all(*, stop: bool) -> None:
-    for front in list(_FRONTS):
+    for executor in list(_EXECUTORS):
         # A forked process has only a copy.
-        if front.owner == os.getpid():
-            front.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
-    for session in open_job_threads():
-        session.close(wait=True, cancel_waiting=stop, stop_running=stop)
+        if executor.owner == os.getpid():
+            executor.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
+    for job_thread in open_job_threads():
+        job_thread.close(wait=True, cancel_waiting=stop, stop_running=stop)
 
 
-# `atexit` is too late: `concurrent.futures` has ended by then. It registers its own end in the same way.
+# `atexit` runs after `concurrent.futures` has shut down, so use the same hook as that package.
 threading._register_atexit(interruptible(_finish_all))  # type: ignore[attr-defined]

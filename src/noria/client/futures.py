@@ -1,4 +1,4 @@
-"""The future of a call: a result, and what is known of the unit that brought it."""
+"""The future of a local call, with its receipt, log and fuel."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord
 T = TypeVar("T")
 
 LOCAL_JOB: Final = 0
-"""Number of no job on any chain."""
+"""A job number that no chain uses."""
 
 
 class CallFuture(UnitFuture[T]):
-    """What `LocalExecutor.submit` returns: a `concurrent.futures.Future` with a receipt.
+    """A `concurrent.futures.Future` with a receipt, returned by `LocalExecutor.submit`.
 
-    `result`, `exception`, `cancel` and the rest behave as in the standard library; `stop` cancels even a call
-    that runs. The attributes below are there once the call has ended, with a result or an exception; before,
-    and after a call that never ran to an end, they raise `concurrent.futures.InvalidStateError`.
+    The standard methods behave as usual, and `stop` also cancels a running call. The properties are available
+    once the call has returned or raised. Before that, or if the call never completed, they raise
+    `concurrent.futures.InvalidStateError`.
 
     Parameters
     ----------
     program, input, fuel_limit, conclude
-        As for `UnitFuture`.
+        See `UnitFuture`.
     index
-        Which of the executor's calls this is, from 0.
+        The call's position among the executor's calls, from 0.
     """
 
     def __init__(
@@ -45,10 +45,10 @@ class CallFuture(UnitFuture[T]):
 
     @property
     def receipt(self) -> Receipt:
-        """The receipt of the unit.
+        """The unit's receipt.
 
-        Chain, job and miner are zero: nobody ordered the work and nobody is paid for it, so that it weighs
-        nothing either. The index counts the executor's calls. What remains is what a miner would claim.
+        Chain, job, miner and weight are zero, because local work is neither ordered nor paid. The index
+        counts the executor's calls. The other fields match a miner's receipt for the same unit.
         """
         record = self._known()
         return Receipt(
@@ -66,7 +66,7 @@ class CallFuture(UnitFuture[T]):
 
     @property
     def log(self) -> str:
-        """What the function printed, cut at 64 KiB; control characters are written out."""
+        """The function's printed output, truncated to 64 KiB, with control characters escaped."""
         return printable(self._known().log.decode("utf-8", errors="replace"))
 
     @property
@@ -84,4 +84,4 @@ class CallFuture(UnitFuture[T]):
             return self.record
         if not self.done():
             raise InvalidStateError("the call has not ended yet; wait for result() first")
-        raise InvalidStateError("the call never ran to an end, so there is nothing to tell of it")
+        raise InvalidStateError("the call never completed, so it has no receipt, log or fuel")

@@ -1,4 +1,4 @@
-"""A job as its owner sees it: where it stands, and why."""
+"""Read-only access to the status of an executor's job."""
 
 from __future__ import annotations
 
@@ -8,35 +8,29 @@ from noria.market.requester.status import Explanation, JobView, explain
 
 
 class JobHandle:
-    """The job behind an `Executor`; any thread may ask it.
+    """The job behind an `Executor`. Thread-safe. `snapshot` returns the job's current view."""
 
-    Parameters
-    ----------
-    look
-        Returns the job's snapshot of now.
-    """
-
-    def __init__(self, look: Callable[[], JobView]) -> None:
-        self._look = look
+    def __init__(self, snapshot: Callable[[], JobView]) -> None:
+        self._snapshot = snapshot
 
     @property
     def id(self) -> int | None:
         """Number of the job on its chain; None until it is open."""
-        return self._look().job
+        return self._snapshot().job
 
     @property
     def state(self) -> str:
         """``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``."""
-        return self._look().state
+        return self._snapshot().state
 
     def view(self) -> JobView:
-        """Return everything that is known: money, places, units."""
-        return self._look()
+        """Return a snapshot of the job's money, assignments and units."""
+        return self._snapshot()
 
     def explain(self) -> Explanation:
-        """Return why the job is where it is, for people: print it."""
-        return explain(self._look())
+        """Return a printable explanation of the job's status and any delays."""
+        return explain(self._snapshot())
 
     def __repr__(self) -> str:
-        view = self._look()
+        view = self._snapshot()
         return f"<job {'not open' if view.job is None else view.job}, {view.state}>"

@@ -1,4 +1,4 @@
-"""Jobs that their programs left behind: ended, and what is left of their money brought back."""
+"""Close orphaned jobs, whose processes have exited, and refund their remaining budgets."""
 
 from __future__ import annotations
 
@@ -28,30 +28,30 @@ from noria.market.sending import TransactionReverted, TransactionSender
 from noria.primitives.keys import PrivateKey
 
 LOG_BLOCKS: Final = 50_000
-"""So many blocks are searched at a time for a job whose number was not noted."""
+"""Blocks per log query when searching for a job whose number was not recorded."""
 REORGANISED_BLOCKS: Final = 64
-"""By so much a job's block may be earlier than the head was when it was sent."""
+"""How far a reorganisation may move a job's opening below the head at the time of sending."""
 JOBS_MAX: Final = 16
-"""Jobs in one go: first those that were seen to longest ago, so that none is left out for ever."""
-GOES_ON: Final = (JobState.OPEN, JobState.ASSIGNED)
+"""Maximum number of jobs per pass. The least recently updated go first, so that none starves."""
+ACTIVE_STATES: Final = (JobState.OPEN, JobState.ASSIGNED)
 ATTEMPTS: Final = 3
-"""To end one job, where blocks are taken back."""
-NOT_YET: Final = "the block with its end was taken back: the next command looks again"
+"""Attempts to close one job if reorganisations revert the transaction."""
+CLOSE_REVERTED: Final = "a reorganisation reverted its closing: the next command will retry"
 
 
 @dataclass(frozen=True, slots=True)
 class OrphanedJob:
-    """What was done about a job.
+    """The outcome of recovering one job.
 
     Attributes
     ----------
     id, number
-        In the journal, and on the chain; None where it was never opened.
+        Its row id in the journal and its number on chain. The number is None if it was never opened.
     state
-        As noted now: ``closing`` until it can be paid back, then ``closed``; as before while its opening may
-        still come into a block.
+        ``closing`` until the refund is possible, then ``closed``; unchanged while a block may still include
+        its opening.
     message
-        What was done, or why nothing could be.
+        The action taken, or the reason why none was possible.
     """
 
     id: int
@@ -63,28 +63,28 @@ class OrphanedJob:
 async def close_orphaned_jobs(
     access: RpcAccess, wallet: Wallet, journal: JobJournal | None = None, *, first: int | None = None
 ) -> list[OrphanedJob]:
-    """End jobs whose programs are gone, and have those paid back whose time has come.
+    """Close orphaned jobs and claim the refunds that are due.
 
     Parameters
     ----------
     access
-        The chain; jobs of others are left alone.
+        Connection to a node. Jobs on other chains are ignored.
     wallet
-        Who opened them; jobs of other accounts are left alone.
+        The requester's account. Jobs of other accounts are ignored.
     journal
-        Where they are noted; the user's own if left out.
+        Lists the jobs; defaults to the user's journal.
     first
-        The row of a job that must be among those that are seen to, if it is left.
+        Row id of a job to handle first, if it is orphaned.
 
     Returns
     -------
-    list of Leftover
-        One for each of `JOBS_MAX` at most; none of them raises.
+    list of OrphanedJob
+        At most `JOBS_MAX` outcomes. A failure to close a job is an outcome, not an exception.
 
     Raises
     ------
     JournalError
-        Where the journal cannot be read.
+        If the journal cannot be read.
     """
     own = journal is None
     journal = journal or JobJournal()
@@ -96,12 +96,12 @@ async def close_orphaned_jobs(
         for stored in found[:JOBS_MAX]:
             try:
                 if not stored.is_alive:
-                    # What is noted below must not look like a sign of life of its process.
+                    # The update below must not look like a heartbeat of the job's process.
                     journal.release(stored.id)
                 state, message, number = await _end(access, chain, stored)
             except (ChainAccessError, JournalError) as error:
                 state, message, number = stored.state, f"it could not be ended: {error}", stored.number
-            # Also where nothing could be done: others come before it next time.
+            # Update the row even after a failure, so that other jobs go first next time.
             with suppress(JournalError):
                 journal.set_state(stored.id, state, number)
             done.append(OrphanedJob(stored.id, number, state, message))
@@ -116,25 +116,25 @@ async def _end(access: RpcAccess, chain: JobContract, stored: StoredJob) -> tupl
     if job is None and not stored.is_alive:
         if not await _is_past(access, stored):
             return stored.state, OPENING_MAY_COME, None
-        # What used the nonce may be the opening, in a block that came after the search.
+        # The opening itself may have used the nonce, in a block after the search.
         job = await _find(access, stored)
-    if stored.is_alive and (job is None or job.state in GOES_ON):
+    if stored.is_alive and (job is None or job.state in ACTIVE_STATES):
         return stored.state, "its program is about to end it", stored.number
     if job is None:
         return "closed", "it was never opened: nothing is locked", None
     number = job.number
     for _ in range(ATTEMPTS):
-        # A block that is taken back takes the job's end with it.
-        if job.state not in GOES_ON:
+        # A reorganisation can revert the closing transaction.
+        if job.state not in ACTIVE_STATES:
             break
         head = await access.head()
         is_late = job.state is JobState.OPEN and head.number > job.opened_block + ASSIGN_WITHIN_BLOCKS
         try:
             await (chain.refund if is_late else chain.close)(number)
         except (CallReverted, TransactionReverted):
-            # What was sent before may be in a block again by now.
+            # A new block may have included the earlier transaction again.
             job = await read_job(access, number) or job
-            if job.state in GOES_ON:
+            if job.state in ACTIVE_STATES:
                 raise
         else:
             job = await read_job(access, number) or job
@@ -147,18 +147,18 @@ async def _end(access: RpcAccess, chain: JobContract, stored: StoredJob) -> tupl
         await chain.refund(number)
         job = await read_job(access, number) or job
     if job.state is not JobState.ENDED:
-        return "closing", NOT_YET, number
+        return "closing", CLOSE_REVERTED, number
     return "closed", "it is over, and the rest is paid back", number
 
 
 async def _is_past(access: RpcAccess, stored: StoredJob) -> bool:
-    """Tell whether a job that no block has can never come: a final block has its opening's nonce."""
+    """Return whether a missing job can never open: it was never sent, or a final block used its nonce."""
     nonce = stored.opening_nonce
     return nonce is None or await access.final_nonce(stored.requester) > nonce
 
 
 async def _find(access: RpcAccess, stored: StoredJob) -> Job | None:
-    """Return a stored job as the chain has it, by its session key: a number may have been another's."""
+    """Find a job on chain by its session key, since its stored number may now belong to another job."""
     key = PrivateKey(stored.session_key).address
     if stored.number is not None:
         job = await read_job(access, stored.number)

@@ -1,6 +1,6 @@
-"""A job in the background: an event loop in a thread of its own, behind methods that any thread may call.
+"""Run a job on an event loop in a background thread, behind thread-safe methods.
 
-Results are made in a second thread: what users do in callbacks must not hold up the loop.
+A second thread delivers the results, so that user callbacks cannot block the loop.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from noria.client.chain_setup import Connected, connect, fund, job_program, own_runs_of, setting_of
+from noria.client.chain_setup import Connected, connect, fund, job_config, job_program, local_execution_for
 from noria.client.job_recovery import close_orphaned_jobs
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.programs import GivenProgram
 from noria.client.wallet import Wallet, open_wallet
 from noria.market.access import ChainAccessError
 from noria.market.requester.errors import OPENING_MAY_COME, JobError
+from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.local_execution import PoolExecution
-from noria.market.requester.needs import Needs
 from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import WorkUnit
@@ -45,13 +45,13 @@ T = TypeVar("T")
 
 QUEUE_UNITS_MAX: Final = 10_000
 QUEUE_BYTES_MAX: Final = 512 << 20
-"""Units and bytes of their inputs that may wait; who submits more waits with them."""
+"""Limits on queued units and their input bytes. Further submissions block."""
 CONNECT_SECONDS: Final = 60.0
 TOP_UP_SECONDS: Final = 120.0
 CLOSE_SECONDS: Final = 60.0
-"""For the end of a job after its last unit."""
+"""Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
-TIDY_SECONDS: Final = 1.0
+RECOVERY_POLL_SECONDS: Final = 1.0
 JOIN_SECONDS: Final = 5.0
 
 LOGGER: Final = logging.getLogger("noria.jobs")
@@ -62,7 +62,7 @@ class BudgetRunsOut(UserWarning):
 
 
 class MachineTrouble(UserWarning):
-    """Something does not work on this machine, such as a full disk. The job goes on without it."""
+    """A local failure, such as a full disk, that does not stop the job."""
 
 
 class JobWaits(UserWarning):
@@ -71,9 +71,9 @@ class JobWaits(UserWarning):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobThreadSettings:
-    """What a job shall be, as the user said it; see `noria.client.network_executor.Executor`.
+    """The user's validated options; see `noria.client.network_executor.Executor`.
 
-    `program` is what its units are of; None for the Python runtime.
+    `program` is None for the Python runtime.
     """
 
     budget: Wei
@@ -89,22 +89,25 @@ class JobThreadSettings:
     title: str
     program: GivenProgram | None = None
     patience_seconds: float = PATIENCE_SECONDS
-    tells_waits: bool = True
-    """Whether the user is warned when nothing happens; where a bar is shown, it says so."""
+    warns_of_waits: bool = True
+    """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Submission:
+    """The job's copy of a submitted unit, and the future that waits for it."""
+
+    queued: WorkUnit
+    owner: AnyNetworkFuture
 
 
 class JobThread:
-    """One job, and the thread that it runs in.
-
-    Parameters
-    ----------
-    settings
-        What it shall be.
+    """One job and the thread that runs it.
 
     Raises
     ------
     NoNode, WalletError, ChainAccessError
-        Where it could not even begin.
+        If the node or the wallet is unavailable.
     """
 
     def __init__(self, settings: JobThreadSettings) -> None:
@@ -114,7 +117,7 @@ class JobThread:
         self._room = threading.Condition(self._lock)
         self._waiting_units = 0
         self._waiting_bytes = 0
-        self._live: dict[WorkUnit, AnyNetworkFuture] = {}
+        self._live: dict[WorkUnit, _Submission] = {}
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
         self._none_left = threading.Condition(self._lock)
@@ -126,7 +129,7 @@ class JobThread:
         self._error: Exception | None = None
         self._is_closed = False
         self._final: JobView | None = None
-        self.needs = Needs()
+        self.estimates = FuelEstimates()
         self._results: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self.wallet = settings.wallet or open_wallet()
         self._loop = asyncio.new_event_loop()
@@ -147,28 +150,27 @@ class JobThread:
     # ------------------------------------------------------------ units
 
     def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
-        """Queue a unit; wait while too much is queued.
+        """Queue a unit, blocking while the queue is full.
 
         Parameters
         ----------
         unit
-            What to run.
+            The unit to run. It is not modified: the job gets a copy whose callbacks forward to it.
         owner
-            Who waits for it.
+            The future that waits for the unit.
         is_bounded
-            Whether the caller itself sees to it that few of its units wait.
+            Whether the caller limits its own queued units, so that this method need not block.
 
         Raises
         ------
         RuntimeError
-            Where the session is closed.
+            After `close`.
         """
-        settled, failed, started, again = unit.settled, unit.failed, unit.started, unit.again
         size = sum(len(part.data) for part in unit.parts if part.blob is None)
         waits = [True]
 
-        def left() -> None:
-            """Count it as no longer waiting, once."""
+        def dequeue() -> None:
+            """Free the unit's space in the queue, once."""
             if waits:
                 waits.clear()
                 with self._room:
@@ -176,54 +178,58 @@ class JobThread:
                     self._waiting_bytes -= size
                     self._room.notify_all()
 
-        def on_started() -> bool:
-            left()
-            return started()
+        def on_start() -> bool:
+            dequeue()
+            return unit.on_start()
 
-        def on_settled(result: VerifiedResult) -> None:
-            self._results.put(lambda: self._ended(unit, lambda: settled(result)))
+        def on_result(result: VerifiedResult) -> None:
+            self._results.put(lambda: self._ended(unit, lambda: unit.on_result(result)))
 
-        def on_failed(error: Exception) -> None:
-            left()
-            self._results.put(lambda: self._ended(unit, lambda: failed(error)))
+        def on_error(error: Exception) -> None:
+            dequeue()
+            self._results.put(lambda: self._ended(unit, lambda: unit.on_error(error)))
 
-        def on_again(result: VerifiedResult) -> None:
-            self._results.put(lambda: again(result))
+        def on_retry(result: VerifiedResult) -> None:
+            self._results.put(lambda: unit.on_retry(result))
 
-        unit.settled, unit.failed, unit.started, unit.again = on_settled, on_failed, on_started, on_again
-        is_own = threading.current_thread() in (self._thread, self._finisher)
+        queued = unit.with_callbacks(
+            on_result=on_result, on_error=on_error, on_start=on_start, on_retry=on_retry
+        )
+        is_internal = threading.current_thread() in (self._thread, self._finisher)
         with self._room:
-            while not (self._is_closed or is_own or is_bounded or self._has_room(size)):
+            while not (self._is_closed or is_internal or is_bounded or self._has_room(size)):
                 self._room.wait()
-            if self._is_closed and not is_own:
+            if self._is_closed and not is_internal:
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._waiting_units += 1
             self._waiting_bytes += size
-            self._live[unit] = owner
-        self._loop.call_soon_threadsafe(self._add, unit)
+            self._live[unit] = _Submission(queued, owner)
+        self._loop.call_soon_threadsafe(self._add, queued)
 
     def _has_room(self, size: int) -> bool:
         units = self._waiting_units
         return not units or (units < QUEUE_UNITS_MAX and self._waiting_bytes + size <= QUEUE_BYTES_MAX)
 
-    def _ended(self, unit: WorkUnit, tell: Callable[[], None]) -> None:
+    def _ended(self, unit: WorkUnit, deliver: Callable[[], None]) -> None:
         try:
-            tell()
+            deliver()
         finally:
             with self._none_left:
                 self._live.pop(unit, None)
                 self._none_left.notify_all()
 
     def stop_unit(self, unit: WorkUnit) -> None:
-        """Let nobody run a unit any more."""
-        self._soon(lambda: self._stop(unit))
+        """Cancel a unit, even if it is running."""
+        # No lock: the lookup is atomic, and a finaliser may call this while its thread holds the lock.
+        if (submission := self._live.get(unit)) is not None:
+            self._soon(lambda: self._stop(submission.queued))
 
     def _stop(self, unit: WorkUnit) -> None:
         if self._runner is not None:
             self._runner.stop(unit)
         elif unit in self._early:
             self._early.remove(unit)
-            unit.failed(CancelledError())
+            unit.on_error(CancelledError())
 
     def _add(self, unit: WorkUnit) -> None:
         if self._running is None:
@@ -236,24 +242,24 @@ class JobThread:
     # ------------------------------------------------------------ the job
 
     async def _run(self) -> None:
-        """Open the job with the first unit."""
+        """Open and run the job. The first unit starts this task."""
         settings, connected = self.settings, self._connected
         try:
             self._journal = JobJournal()
             await fund(connected, self.wallet, settings.budget)
             self._transport = await connected.transport()
-            self._local_runs = own_runs_of(self.program.source)
-            setting = await setting_of(connected, self.program, settings)
+            self._local_runs = local_execution_for(self.program.source)
+            config = await job_config(connected, self.program, settings)
             self._runner = JobRunner(
-                connected.job_chain(self.wallet),
+                connected.job_contract(self.wallet),
                 self._transport,
-                setting,
+                config,
                 local_runs=self._local_runs,
                 journal=self._journal,
-                needs=self.needs,
-                warn=lambda message: self._warn(message, BudgetRunsOut),
-                warn_here=lambda message: self._warn(message, MachineTrouble),
-                tell_wait=self._tell_wait,
+                estimates=self.estimates,
+                warn_budget=lambda message: self._warn(message, BudgetRunsOut),
+                warn_machine=lambda message: self._warn(message, MachineTrouble),
+                warn_waiting=self._warn_waiting,
             )
         except Exception as error:
             self._error = error
@@ -262,31 +268,31 @@ class JobThread:
             self._running = None
             return
         self._add_early(self._runner)
-        tidying = self._loop.create_task(self._tidy(self._journal))
+        recovery = self._loop.create_task(self._recover_orphans(self._journal))
         try:
             await self._runner.run()
         finally:
-            tidying.cancel()
+            recovery.cancel()
 
     def _fail_early(self, error: Exception) -> None:
         early, self._early = self._early, []
         for unit in early:
-            unit.started()
-            unit.failed(error)
+            unit.on_start()
+            unit.on_error(error)
 
     def _add_early(self, runner: JobRunner) -> None:
         early, self._early = self._early, []
         for unit in early:
             runner.add(unit)
 
-    async def _tidy(self, journal: JobJournal) -> None:
-        """See to jobs that earlier programs left behind, once this one has its miners."""
+    async def _recover_orphans(self, journal: JobJournal) -> None:
+        """Close the orphaned jobs of earlier programs, once this job has its miners."""
         while self._runner is not None and self._runner.state in ("new", "opening", "assigning"):
-            await asyncio.sleep(TIDY_SECONDS)
+            await asyncio.sleep(RECOVERY_POLL_SECONDS)
         try:
             await close_orphaned_jobs(self._connected.access, self.wallet, journal)
         except (JournalError, ChainAccessError) as error:
-            LOGGER.info("what earlier programs left could not be seen to: %s", error)
+            LOGGER.info("could not close orphaned jobs: %s", error)
 
     def view(self) -> JobView:
         """Return the job's snapshot."""
@@ -309,16 +315,16 @@ class JobThread:
         )
 
     def _warn(self, message: str, kind: type[UserWarning]) -> None:
-        """Tell the user in the thread in which results are told."""
+        """Issue a warning from the result thread."""
         self._results.put(lambda: warnings.warn(message, kind, stacklevel=1))
 
-    def _tell_wait(self, message: str) -> None:
+    def _warn_waiting(self, message: str) -> None:
         LOGGER.info("nothing has happened for a while: %s", message)
-        if self.settings.tells_waits:
+        if self.settings.warns_of_waits:
             self._warn(f"nothing has happened for a while. {message}", JobWaits)
 
     def note(self) -> str:
-        """Return what is waited for, for a progress bar; empty while results come."""
+        """Return a status text for the progress bar; empty once results arrive."""
         view = self.view()
         if view.state in ("new", "opening"):
             return "opening the job"
@@ -330,40 +336,40 @@ class JobThread:
         return ""
 
     def usual_price(self) -> int:
-        """Return what a miner's fuel costs with royalty, wei: of this job's miners, or as is usual."""
+        """Return wei per fuel, including the royalty: the mean of this job's miners, or else the floor."""
         prices = [int(assignment.price) for assignment in self.view().places]
         if prices:
             return round(sum(prices) / len(prices))
         return self._ask(self._connected.floor_price(), CONNECT_SECONDS) + self.royalty()
 
     def royalty(self) -> int:
-        """Return what the program's developer asks of jobs that are opened now, wei per fuel."""
+        """Return the program's royalty for new jobs in wei per fuel."""
         return self._ask(self._connected.royalty(self.program.id), CONNECT_SECONDS)
 
     def top_up(self, amount: int) -> None:
-        """Add to the budget."""
+        """Add `amount` wei to the budget."""
         runner = self._runner
         if runner is None:
-            raise JobError("the job is not open yet: it is opened with the first call; try again then")
+            raise JobError("the job is not open yet: submit the first call, then try again")
         self._ask(runner.top_up(amount), TOP_UP_SECONDS)
 
-    # ------------------------------------------------------------ the end
+    # ------------------------------------------------------------ closing
 
     def close(self, *, wait: bool, cancel_waiting: bool, stop_running: bool) -> None:
-        """Take no more units, and end the job when those that are there have ended.
+        """Refuse new units and close the job when the submitted units have ended.
 
         Parameters
         ----------
         wait
-            Return when all of this is done.
+            Block until the job is closed.
         cancel_waiting
-            Cancel those that no miner has.
+            Cancel the units not yet sent to a miner.
         stop_running
-            Stop those that run, too.
+            Also stop running units.
         """
         with self._room:
             was_closed, self._is_closed = self._is_closed, True
-            live = list(self._live.values())
+            live = [submission.owner for submission in self._live.values()]
             self._room.notify_all()
         if cancel_waiting:
             for owner in live:
@@ -390,13 +396,13 @@ class JobThread:
             if not self._thread.is_alive():
                 return
             try:
-                self._ask(self._leave(hurry), HURRY_SECONDS if hurry else CLOSE_SECONDS)
+                self._ask(self._shut_down(hurry), HURRY_SECONDS if hurry else CLOSE_SECONDS)
             except TimeoutError:
-                LOGGER.warning("job %s could not be ended in time; it will be with the next", self.view().job)
+                LOGGER.warning("job %s did not close in time; the next job will close it", self.view().job)
             finally:
                 self._end_threads()
 
-    async def _leave(self, hurry: bool) -> None:
+    async def _shut_down(self, hurry: bool) -> None:
         if self._runner is not None and self._running is not None:
             await self._runner.close(hurry=hurry)
             await asyncio.gather(self._running, return_exceptions=True)
@@ -406,7 +412,7 @@ class JobThread:
         if self._local_runs is not None:
             self._local_runs.close()
         if self._transport is not None:
-            # The last of its threads cannot be awaited when the interpreter ends.
+            # The transport's last thread cannot be awaited during interpreter shutdown.
             with suppress(RuntimeError):
                 await self._transport.close()
         await self._connected.access.close()
@@ -414,7 +420,7 @@ class JobThread:
             self._journal.close()
 
     def summary(self) -> list[str]:
-        """Return what was done and what it cost, for people; empty if nothing was."""
+        """Return printable lines about the work done and its cost; empty if there were no units."""
         view = self.view()
         if not view.units:
             return []
@@ -426,8 +432,8 @@ class JobThread:
             f"job {view.job}: {view.done:,} units by {miners} miners in {view.seconds:.1f} s, "
             f"{spent:.4g} of {budget:.4g} NOR"
         )
-        liars = [assignment for assignment in view.places if assignment.state == "banned"]
-        return [line, *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in liars)]
+        banned = [assignment for assignment in view.places if assignment.state == "banned"]
+        return [line, *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned)]
 
     # ------------------------------------------------------------ threads
 
@@ -444,7 +450,7 @@ class JobThread:
             try:
                 finish()
             except BaseException:
-                # What a callback of the user does must not end this thread.
+                # A user's callback must not kill this thread.
                 LOGGER.critical("a callback of a call failed", exc_info=True)
             del finish
 
@@ -452,11 +458,11 @@ class JobThread:
         try:
             self._loop.call_soon_threadsafe(call)
         except RuntimeError:
-            # The loop has ended, and with it whatever this was about.
+            # The loop has stopped, so the call is no longer needed.
             return
 
     def _ask(self, work: Coroutine[Any, Any, T], timeout_seconds: float) -> T:
-        """Have the loop do something, and wait for it."""
+        """Run a coroutine on the loop and wait for its result."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result(timeout_seconds)
@@ -475,9 +481,9 @@ class JobThread:
 
 
 _OPEN: Final[set[JobThread]] = set()
-"""Sessions that are not over: nobody need hold them."""
+"""Keeps open job threads alive even if their executors are garbage-collected."""
 
 
 def open_job_threads() -> list[JobThread]:
-    """Return the sessions of this process that are not over."""
-    return [session for session in _OPEN if session.owner == os.getpid()]
+    """Return this process's open job threads."""
+    return [job_thread for job_thread in _OPEN if job_thread.owner == os.getpid()]

@@ -1,4 +1,4 @@
-"""Which node a program talks to when nobody has said so: the network that runs on this machine."""
+"""Find a node: the one that the user names, or else a network on this machine."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ NODE_VARIABLE: Final = "NORIA_NODE"
 """Environment variable that names a node's URL, or the folder of a network."""
 FILE: Final = "network.json"
 HERE: Final = "noria-network"
-"""Folder in which a network is made unless another is named."""
+"""Default folder of a local network."""
 POINTER: Final = "local-network"
 """File in the user's state folder that names the folder of the network that was started last."""
 FILE_BYTES_MAX: Final = 1 << 20
 
 
 class NoNode(ValueError):
-    """There is no node to talk to; the message says how to start one."""
+    """No node is available; the message explains how to start one."""
 
 
 class _Node(msgspec.Struct):
@@ -34,27 +34,27 @@ class _File(msgspec.Struct):
 
 
 def pointer_file() -> Path:
-    """Return the file in which `noria network up` notes its folder for the user's other programs."""
+    """Return the file in which `noria network up` records its folder for the user's other programs."""
     from platformdirs import user_state_path
 
     return user_state_path("noria", appauthor=False) / POINTER
 
 
 def find_nodes(node: str | None = None) -> list[str]:
-    """Return the URLs of nodes to try, the best first.
+    """Return the URLs of nodes to try, best first.
 
-    What is named counts alone: the argument, then `NODE_VARIABLE`. Otherwise the network in
-    ``./noria-network`` or the one that was started last by this user, and then `DEFAULT_URL`.
+    The argument, or else `NODE_VARIABLE`, overrides the search. Without either, the order is the network in
+    ``./noria-network``, the user's most recently started network, then `DEFAULT_URL`.
 
     Parameters
     ----------
     node
-        A URL, or the folder of a network.
+        A URL or a network's folder.
 
     Raises
     ------
     NoNode
-        Where what is named is neither.
+        If the named node is neither.
     """
     named = node or os.environ.get(NODE_VARIABLE)
     if named:
@@ -67,7 +67,7 @@ def find_nodes(node: str | None = None) -> list[str]:
 
 
 def nobody(urls: list[str], reason: object) -> NoNode:
-    """Return the error for when none of the URLs answers."""
+    """Return the error to raise if none of the URLs answers."""
     return NoNode(
         f"no node answers at {', '.join(urls[:4])} ({reason}): start a network with `noria network up`, "
         f"or name a node: node=…, --node or {NODE_VARIABLE}"

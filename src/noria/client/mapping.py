@@ -1,4 +1,4 @@
-"""One `map` of an executor: many calls, of which only a few exist at any time."""
+"""The engine of an executor's `map`: many calls, with only a few in flight at a time."""
 
 from __future__ import annotations
 
@@ -18,40 +18,40 @@ A = TypeVar("A")
 
 
 class MapFuture(Protocol[T_co]):
-    """What a map needs of the future of a call."""
+    """The methods of a future that a map uses."""
 
     def result(self, timeout: float | None = None) -> T_co:
         """Wait for the result."""
         ...
 
     def add_done_callback(self, fn: Callable[[Any], object], /) -> None:
-        """Have something called when it has ended."""
+        """Call `fn` when the future is done."""
         ...
 
     def cancel(self) -> bool:
-        """Cancel it if it has not begun."""
+        """Cancel the call if it has not started."""
         ...
 
     def stop(self) -> bool:
-        """Cancel it even if it runs."""
+        """Cancel the call even if it is running."""
         ...
 
 
 class MapRun(Generic[A, T]):
-    """Feeds calls to the workers as earlier ones end, and keeps their results in order.
+    """Submits calls as earlier ones end, and yields their results in order.
 
     Parameters
     ----------
     submit
-        Makes and queues the call for one item; raises what is wrong with the item.
+        Queues the call for one item; raises if the item is invalid.
     items
         The arguments of the calls.
     window
-        Most calls that wait or run at any time, or what tells it.
+        Maximum number of queued or running calls, or a function that returns it.
     drop
-        Told the items that are left when no more calls are wanted.
+        Called with the unsubmitted items when the map is cancelled.
     is_lazy
-        Take items as results are taken, in the thread that takes them, rather than as calls end.
+        Consume items as results are read, in the reading thread, instead of as calls end.
     """
 
     def __init__(
@@ -68,10 +68,10 @@ class MapRun(Generic[A, T]):
         self._window = window if callable(window) else lambda: window
         self._drop = drop
         self._is_lazy = is_lazy
-        # Reentrant, because a call that ended already calls back at once.
+        # Reentrant, because a finished future runs a new callback immediately.
         self._changed = threading.Condition(threading.RLock())
         self._futures: deque[MapFuture[T] | Exception] = deque()
-        self._under_way = 0
+        self._in_flight = 0
         self._is_feeding = False
         self._is_exhausted = False
         self.feed()
@@ -90,7 +90,7 @@ class MapRun(Generic[A, T]):
                 self._changed.notify_all()
 
     def _has_room(self) -> bool:
-        return (len(self._futures) if self._is_lazy else self._under_way) < self._window()
+        return (len(self._futures) if self._is_lazy else self._in_flight) < self._window()
 
     def _next(self) -> None:
         try:
@@ -104,21 +104,21 @@ class MapRun(Generic[A, T]):
         try:
             future = self._submit(item)
         except Exception as error:
-            # It is raised where the item's result would stand, as if the call itself had failed.
+            # Raise the error in place of the item's result, as if the call had failed.
             self._futures.append(error.with_traceback(None))
             return
         self._futures.append(future)
-        self._under_way += 1
+        self._in_flight += 1
         future.add_done_callback(self._ended)
 
     def _ended(self, _: object) -> None:
         with self._changed:
-            self._under_way -= 1
+            self._in_flight -= 1
         if not self._is_lazy:
             self.feed()
 
     def results(self, timeout: float | None) -> Iterator[T]:
-        """Yield the results in the order of the items; stop what is left when nobody wants it any more."""
+        """Yield the results in item order. Closing the iterator stops the remaining calls."""
         end = None if timeout is None else time.monotonic() + timeout
         return self._results(end)
 
@@ -130,7 +130,7 @@ class MapRun(Generic[A, T]):
                     return
                 if self._is_lazy:
                     self.feed()
-                # Neither the future nor its result may be held here while somebody works on it.
+                # Keep no reference to the future or its result while the consumer runs.
                 yield _outcome(taken, end)
         finally:
             self.cancel(stop_running=True)
@@ -151,7 +151,7 @@ class MapRun(Generic[A, T]):
         with self._changed:
             if not self._is_exhausted:
                 self._is_exhausted = True
-                # Whoever still takes results finds that there are fewer.
+                # A consumer that keeps reading must learn that results are missing.
                 self._futures.append(CancelledError())
                 self._drop([] if self._is_lazy else list(self._items))
             futures = [future for future in self._futures if not isinstance(future, Exception)]
@@ -164,7 +164,7 @@ class MapRun(Generic[A, T]):
 
 
 def _outcome(taken: list[MapFuture[T] | Exception], end: float | None) -> T:
-    """Return the result of the only future in a list, which is emptied."""
+    """Pop the only future from a list and return its result."""
     future = taken.pop()
     if isinstance(future, Exception):
         raise future
@@ -172,20 +172,19 @@ def _outcome(taken: list[MapFuture[T] | Exception], end: float | None) -> T:
         try:
             return future.result(None if end is None else end - time.monotonic())
         finally:
-            # It would end too late to be of use.
+            # After a timeout or an interrupt, the result is no longer needed.
             future.stop()
     finally:
         del future
 
 
 def check_arguments(*, timeout: object, chunksize: object = 1, buffersize: object = None) -> None:
-    """Refuse what `concurrent.futures` refuses for a map, before any call begins.
+    """Validate a map's arguments as `concurrent.futures` does, before any call starts.
 
     Raises
     ------
     TypeError
-        If `timeout` is neither a number nor None, `chunksize` no integer, or `buffersize` neither an integer
-        nor None.
+        If `timeout` is not a number or a size is not an integer. `timeout` and `buffersize` may be None.
     ValueError
         If a size is below 1.
     """
@@ -202,7 +201,7 @@ def check_arguments(*, timeout: object, chunksize: object = 1, buffersize: objec
 
 
 def chunked(items: Iterator[A], size: Callable[[], int]) -> Iterator[list[A]]:
-    """Yield the items in lists, each as long as it is said to be when it is made."""
+    """Yield the items in lists, calling `size` for the length of each list."""
     while chunk := list(itertools.islice(items, size())):
         yield chunk
 

@@ -1,4 +1,4 @@
-"""What many calls of a function would cost, judged by a few that ran on this machine."""
+"""Estimate the cost of many calls from a sample that ran locally."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ SECONDS_PER_HOUR = 3600
 
 @dataclass(frozen=True, slots=True)
 class NetworkEstimate:
-    """What a call of a function takes and costs.
+    """The fuel, time and price per call of a function.
 
     Parameters
     ----------
     local
-        What the sample took here.
+        Measurements of the sample on this machine.
     price
-        Wei per fuel of one miner, royalty included.
+        Wei per fuel for one miner, including the royalty.
     replicas
-        Miners that run each call.
+        Number of miners that run each call.
     workers
-        Units that the job's miners run at once; 0 while no miner is known.
+        Number of units that the job's miners run at once; 0 while no miner is known.
     """
 
     local: Estimate
@@ -45,28 +45,28 @@ class NetworkEstimate:
 
     @property
     def comparison(self) -> Comparison | None:
-        """How the results compare with those of this interpreter; None if that was not asked for."""
+        """Comparison with this interpreter's results; None unless requested."""
         return self.local.comparison
 
     @property
     def cost(self) -> Wei:
-        """What one call costs, all replicas together."""
+        """Price of one call, including all replicas."""
         return self.total_cost(1)
 
     @property
     def cost_per_core_hour(self) -> Wei:
-        """What one hour of a core costs, as fast as this machine's, all replicas together."""
+        """Price of one hour on a core as fast as this machine's, including all replicas."""
         if not self.seconds.mean:
             return Wei(0)
         fuel_per_hour = self.fuel.mean / self.seconds.mean * SECONDS_PER_HOUR
         return Wei(round(fuel_per_hour * self.price * self.replicas))
 
     def total_cost(self, calls: int) -> Wei:
-        """Return what so many calls would cost, if they are like the sample."""
+        """Return the expected price of `calls` calls like the sample."""
         return Wei(round(calls * self.fuel.mean * self.price * self.replicas))
 
     def total_seconds(self, calls: int) -> float:
-        """Return how long so many calls would take, if miners' cores are like this machine's."""
+        """Return the expected time of `calls` calls, assuming cores as fast as this machine's."""
         at_once = max(1, (self.workers or self.local.workers) // self.replicas)
         return calls * self.seconds.mean / min(at_once, max(1, calls))
 

@@ -8,8 +8,8 @@
         for area in executor.map(simulate, grids):
             print(area)
 
-Functions are ordinary ones; `docs/executor.md` tells what is different, `docs/guarantee.md` what a result is
-worth.
+It runs ordinary functions. `docs/executor.md` lists the differences from the standard library, and
+`docs/guarantee.md` explains how results are verified.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.wallet import Wallet
-from noria.market.requester import verification_policy as guarantee
+from noria.market.requester import verification_policy
 from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, make_part
@@ -48,60 +48,61 @@ T = TypeVar("T")
 __all__ = ["Executor", "UnitsWithoutWeight"]
 
 CALLS_AT_ONCE: Final = 64
-"""What libraries are told that ask how many workers there are: so many calls keep a job's miners busy."""
+"""The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
 
 
 class Executor(futures.Executor):
-    """Runs plain Python functions on miners' machines, each result checked before it is returned.
+    """Runs plain Python functions on miners and verifies each result before returning it.
 
-    The node is asked at once; the job is opened when the first call is submitted. On a local network nothing
-    need be set up: a wallet is made and filled there.
+    The constructor connects to the node, and the first call opens the job. A local network needs no setup:
+    Noria creates and funds a wallet for you.
 
     Parameters
     ----------
     budget
-        Most that all calls together may cost: ``"2 NOR"``, or wei as an integer. What is not used comes back.
+        Maximum total cost: ``"2 NOR"``, or wei as an integer. The unused part is refunded.
     node
-        URL of a node, or folder of a local network; `noria.client.local_network.find_nodes` tells what is
-        taken if left out.
+        URL of a node or folder of a local network. See `noria.client.local_network.find_nodes` for the
+        default.
     replicas
-        Miners that run each call, 2 if left out. They seal their results before any is shown.
+        Number of miners that run each call; 2 by default. They commit to their results before any is
+        revealed.
     confidence
-        Least probability that a result is right; chooses `replicas` and `sample` as cheaply as possible.
+        Minimum probability that a result is correct. Selects the cheapest `replicas` and `sample`.
     liars
-        Share of miners that may lie, for `confidence`.
+        Share of dishonest miners that `confidence` assumes, 0 to 1.
     sample
-        Share of calls that this machine runs again, chosen at random.
+        Share of the calls to re-execute locally, chosen at random, 0 to 1.
     max_price
-        Most that a miner may ask for, wei per fuel (``"0.01 gwei"`` or an integer); some times what is usual
-        if left out.
+        Highest price per fuel: ``"0.01 gwei"``, or wei as an integer. Defaults to 8 times the floor price.
     miners
-        How many to draw, or accounts of miners to hire by name. Named miners earn no weight.
+        Number of miners to draw, or addresses of miners to hire directly. Named miners earn no weight.
     deadline
-        Seconds from now after which anybody may close the job.
+        Seconds from now after which any account may close the job.
     patience
-        Seconds in which nothing happens, and no miner is at work, after which the calls that wait fail with
-        `JobStalled`; ``math.inf`` to wait for ever.
+        Seconds without progress or a working miner after which waiting calls fail with `JobStalled`;
+        ``math.inf`` waits for ever.
     fuel_limit
-        Most fuel of a call. If left out, the most that carries weight, and again with more for a call that
-        needs it.
+        Maximum fuel per call. By default a call gets the limit for weight, or more if it needs more.
     runtime
-        The Python runtime; the installed one if left out.
+        The Python runtime; defaults to the installed one.
     progress
-        Whether to show a bar, and a summary at the end; in terminals and notebooks if left out.
+        Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     wallet
-        Who pays; the user's own if left out.
+        The paying account; defaults to the user's wallet.
     public
-        Whether inputs may be shown to whoever checks the miners' work. Without it the work earns no weight.
+        Whether other nodes may see inputs to check the miners' work. Private work earns no weight.
+    title
+        The job's display name; defaults to the script's name.
 
     Raises
     ------
     ValueError
-        If a number makes no sense.
+        If an argument is out of range.
     NoNode
-        If no node answers; the message says how to start one.
+        If no node answers; the message explains how to start one.
     WalletError, ChainAccessError
-        If there is no wallet, or the node is none.
+        If the wallet is unusable or the server is not a Noria node.
     """
 
     def __init__(
@@ -111,7 +112,7 @@ class Executor(futures.Executor):
         node: str | None = None,
         replicas: int | None = None,
         confidence: float | None = None,
-        liars: float = guarantee.LIARS,
+        liars: float = verification_policy.LIARS,
         sample: float | None = None,
         max_price: str | int | None = None,
         miners: int | Sequence[Address] | None = None,
@@ -140,14 +141,14 @@ class Executor(futures.Executor):
             public=public,
             title=title,
         )
-        settings = settings_of(budget, options, runtime=runtime, tells_waits=console is None)
+        settings = settings_of(budget, options, runtime=runtime, warns_of_waits=console is None)
         self.choice = settings.choice
         self._fuel_limit, self._runtime = fuel_limit, runtime
         self._max_workers = CALLS_AT_ONCE
         self._shared: weakref.WeakKeyDictionary[CapturedFunction, Part] = weakref.WeakKeyDictionary()
-        self._front = BaseExecutor(settings, fuel_limit, console)
-        self._session = self._front.session
-        self.job = self._front.job
+        self._base = BaseExecutor(settings, fuel_limit, console)
+        self._job_thread = self._base.job_thread
+        self.job = self._base.job
 
     # ------------------------------------------------------------ concurrent.futures
 
@@ -168,7 +169,7 @@ class Executor(futures.Executor):
         RuntimeError
             After `shutdown`.
         """
-        self._front.check_open()
+        self._base.check_open()
         name, captured = prepare(fn)
         return self._start(name, captured, args, kwargs, kind=kind_of(fn))
 
@@ -180,53 +181,52 @@ class Executor(futures.Executor):
         chunksize: int | None = None,
         buffersize: int | None = None,
     ) -> Iterator[T]:
-        """Return the results of ``fn`` over the items, in order, as the builtin ``map`` does.
+        """Apply ``fn`` to the items and yield the results in order, like the builtin ``map``.
 
-        The function is copied once. Calls begin at once; however many there are, only some wait at any time.
-        A caller that stops taking results, or takes none in time, stops the calls that are left.
+        The function is serialised once. Calls start immediately, but only some are queued at a time.
+        Abandoning the iterator, or a timeout, stops the remaining calls.
 
         Parameters
         ----------
         fn
-            The function, which gets one item of each iterable.
+            Called with one item from each iterable.
         iterables
-            Taken whole at once, unless there is a `buffersize`.
+            Consumed immediately, unless `buffersize` is set.
         timeout
-            Seconds from now, after which `TimeoutError` is raised where a result is still missing.
+            Seconds from now after which a missing result raises `TimeoutError`.
         chunksize
-            Calls in one unit. If left out, as many as make a unit worth handing out, and each result,
-            exception and traceback is as if its call had been alone. If given, an exception takes the place
-            of its chunk.
+            Calls per unit. By default the size adapts to the calls, and each call keeps its own result,
+            exception and traceback. With an explicit size, an exception replaces its whole chunk.
         buffersize
-            Most units of which the result has not been taken; items are taken only as results are.
+            Maximum number of units with unread results. Items are then consumed as results are read.
 
         Raises
         ------
         CannotTravel
-            If the function cannot be sent. An item that cannot be raises where its result would be.
+            If the function cannot be serialised. An unserialisable item raises in place of its result.
         TypeError
-            If a size is no integer, or `timeout` no number.
+            If a size is not an integer or `timeout` is not a number.
         ValueError
             If a size is below 1.
         """
-        self._front.check_open()
+        self._base.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         items: Iterator[Arguments] = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
         if not is_lazy:
             everything = list(items)
-            self._front.tally.expect(len(everything))
+            self._base.counter.expect(len(everything))
             items = iter(everything)
 
         def drop(chunks: list[list[Arguments]]) -> None:
-            self._front.tally.expect(-sum(len(calls) for calls in chunks))
+            self._base.counter.expect(-sum(len(calls) for calls in chunks))
 
         run: MapRun[list[Arguments], Any]
         if chunksize is None:
             start, sizer = self._chunk_starter(fn, is_expected=not is_lazy)
             run = MapRun(start, chunked(items, sizer.size), buffersize or sizer.window, drop, is_lazy=is_lazy)
-            self._front.runs.add(run)
+            self._base.runs.add(run)
             chunks: Iterator[Chunk] = run.results(timeout)
             return iter(each_result(chunks))
         name, captured = prepare(fn) if chunksize == 1 else prepare_with(CALL_EACH, fn)
@@ -235,66 +235,66 @@ class Executor(futures.Executor):
         def start_unit(calls: list[Arguments]) -> AnyNetworkFuture:
             arguments = calls[0] if chunksize == 1 else (calls,)
             return self._start(
-                name, captured, arguments, {}, len(calls), kind=kind, is_expected=not is_lazy, is_own=True
+                name, captured, arguments, {}, len(calls), kind=kind, is_expected=not is_lazy, is_bounded=True
             )
 
         run = MapRun(
             start_unit, chunked(items, lambda: chunksize), buffersize or WINDOW, drop, is_lazy=is_lazy
         )
-        self._front.runs.add(run)
+        self._base.runs.add(run)
         results = run.results(timeout)
         return results if chunksize == 1 else each_of(results)
 
     @property
     def program(self) -> ProgramId:
-        """The Python runtime, of which the job's units are."""
-        return self._session.program.id
+        """Program id of the Python runtime that runs the job's units."""
+        return self._job_thread.program.id
 
     def submit_archive(
         self, name: str, archive: bytes, conclude: Callable[[Outcome], T], shared: bytes = b""
     ) -> NetworkFuture[T]:
-        """Schedule a unit whose input was made elsewhere, as `noria.work.scripts` makes it.
+        """Schedule a unit with a prebuilt input, such as an archive from `noria.work.scripts`.
 
         Parameters
         ----------
         name
-            Of what is called, for people.
+            Display name of the function.
         archive
-            The input.
+            The unit's complete input.
         conclude
-            Makes the result of how the unit ended.
+            Converts the unit's outcome to the future's result.
         shared
-            The function part of the archive, which travels once for all units that have it.
+            The archive's function part, which is uploaded once for all units that share it.
 
         Raises
         ------
         RuntimeError
             After `shutdown`.
         """
-        self._front.check_open()
+        self._base.check_open()
 
         def make() -> tuple[NetworkFuture[T], tuple[Part, ...]]:
             first = join(shared, b"") if shared else b""
             parts = (make_part(first, is_shared=True), make_part(archive[len(first) :])) if first else None
             return NetworkFuture(name, conclude), parts or (make_part(archive),)
 
-        return self._front.start(make, is_own=True, kind=(name, shared))
+        return self._base.start(make, is_bounded=True, kind=(name, shared))
 
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
     ) -> None:
-        """Take no more calls, and close the job when those that are there have ended.
+        """Refuse new calls and close the job when the submitted calls have ended.
 
         Parameters
         ----------
         wait
-            Return when all of this is done.
+            Block until the job is closed.
         cancel_futures
-            Cancel the calls that no miner has yet.
+            Cancel the calls not yet sent to a miner.
         stop_running
-            Stop those that run, too: miners charge nothing for what has not ended.
+            Also stop running calls. Miners do not charge for unfinished calls.
         """
-        self._front.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        self._base.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
 
     def __exit__(
         self,
@@ -302,78 +302,75 @@ class Executor(futures.Executor):
         exc_val: BaseException | None,
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
-        """Shut down: at once after Ctrl-C and the like, otherwise after the last call."""
+        """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
         is_interrupted = exc_type is not None and not issubclass(exc_type, Exception)
         self.shutdown(stop_running=is_interrupted)
         return False
 
-    # ------------------------------------------------------------ more than the standard library has
+    # ------------------------------------------------------------ extensions
 
     def estimate(
         self, fn: Callable[..., Any], sample: Iterable[Any], *, compare: bool = False
     ) -> NetworkEstimate:
-        """Run ``fn`` over a sample on this machine, and tell what a call takes and costs.
+        """Run ``fn`` locally on a sample and return the fuel, time and price per call.
 
         Parameters
         ----------
         fn
             A function of one argument.
         sample
-            Arguments that stand for all; some ten are enough where calls are alike.
+            Representative arguments; about ten are enough if the calls are similar.
         compare
-            Whether to call ``fn`` outside the sandbox, too, and report results that differ, as
-            `LocalExecutor.estimate` does.
+            Also call ``fn`` outside the sandbox and report results that differ; see `LocalExecutor.estimate`.
 
         Raises
         ------
         ValueError
             If the sample is empty.
         RuntimeMissing
-            If the Python runtime is not installed here.
+            If the Python runtime is unavailable on this machine.
         UnitFailed
-            If the sandbox ended a call.
+            If the sandbox terminated a call.
         Exception
-            What a call raises, unless results are compared.
+            Any exception from ``fn``, unless `compare` is set.
         """
         with LocalExecutor(
             fuel_limit=self._fuel_limit or FUEL_LIMIT_LONG, runtime=self._runtime, progress=False
         ) as local:
-            taken = local.estimate(fn, sample, compare=compare)
-        self._session.needs.learn(kind_of(fn), round(taken.fuel.least))
-        self._session.needs.learn(kind_of(fn), round(taken.fuel.most))
+            measured = local.estimate(fn, sample, compare=compare)
+        self._job_thread.estimates.learn(kind_of(fn), round(measured.fuel.least))
+        self._job_thread.estimates.learn(kind_of(fn), round(measured.fuel.most))
         return NetworkEstimate(
-            local=taken,
-            price=self._session.usual_price(),
+            local=measured,
+            price=self._job_thread.usual_price(),
             replicas=self.choice.replicas,
-            workers=sum(assignment.workers for assignment in self._session.view().places),
+            workers=sum(assignment.workers for assignment in self._job_thread.view().places),
         )
 
     def stats(self) -> JobView:
-        """Return what has been done so far: units, fuel, money, places."""
-        return self._session.view()
+        """Return a snapshot of the job's units, fuel, money and assignments."""
+        return self._job_thread.view()
 
     def top_up(self, amount: str | int) -> None:
-        """Add to the budget: ``"1 NOR"``, or wei as an integer.
-
-        Returns when a block has it.
+        """Add to the budget (``"1 NOR"``, or wei as an integer) and wait until a block includes the payment.
 
         Raises
         ------
         InvalidAmount
-            If it is no amount.
+            If the amount is malformed.
         JobError, ChainAccessError
-            If the account has less, or the job is over.
+            If the balance is too low or the job is not open.
         """
-        self._session.top_up(amount_of("amount", amount))
+        self._job_thread.top_up(amount_of("amount", amount))
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
     def _chunk_starter(
         self, fn: Callable[..., Any], *, is_expected: bool
     ) -> tuple[Callable[[list[Arguments]], ChunkFuture], ChunkSizer]:
         name, captured = prepare_with(CALL_SOME, fn)
         kind = kind_of(fn)
-        sizer = ChunkSizer(self._session.facts.number("unit_fuel_max"))
+        sizer = ChunkSizer(self._job_thread.facts.number("unit_fuel_max"))
 
         def start_unit(calls: list[Arguments], /, *, is_next: bool, may_grow: bool) -> AnyNetworkFuture:
             return self._start(
@@ -385,7 +382,7 @@ class Executor(futures.Executor):
                 kind=kind,
                 joins=len(calls),
                 is_expected=True,
-                is_own=True,
+                is_bounded=True,
                 counts=False,
                 is_next=is_next,
                 may_grow=may_grow,
@@ -398,9 +395,9 @@ class Executor(futures.Executor):
 
         def start(calls: list[Arguments]) -> ChunkFuture:
             if not is_expected:
-                self._front.tally.expect(len(calls))
+                self._base.counter.expect(len(calls))
             future = ChunkFuture(calls, start_unit, note)
-            future.add_done_callback(CountOnDone(self._front.tally, len(calls)))
+            future.add_done_callback(CountOnDone(self._base.counter, len(calls)))
             return future
 
         return start, sizer
@@ -416,22 +413,22 @@ class Executor(futures.Executor):
         kind: Hashable,
         joins: int = 1,
         is_expected: bool = False,
-        is_own: bool = False,
+        is_bounded: bool = False,
         counts: bool = True,
         is_next: bool = False,
         may_grow: bool = True,
     ) -> AnyNetworkFuture:
-        """Queue one unit of so many calls."""
+        """Queue one unit of `calls` calls; see `BaseExecutor.start`."""
 
         def make() -> tuple[AnyNetworkFuture, tuple[Part, ...]]:
             call = encode(captured, positional, named)
             return NetworkFuture(name, conclusion(name, call)), self._parts(captured, call.archive)
 
-        return self._front.start(
+        return self._base.start(
             make,
             calls,
             is_expected=is_expected,
-            is_own=is_own,
+            is_bounded=is_bounded,
             counts=counts,
             kind=kind,
             joins=joins,
@@ -440,7 +437,7 @@ class Executor(futures.Executor):
         )
 
     def _parts(self, captured: CapturedFunction, archive: bytes) -> tuple[Part, ...]:
-        """Divide an archive: the function travels once, the arguments with their unit."""
+        """Split an archive into the function, which is uploaded once, and the unit's own arguments."""
         shared = self._shared.get(captured)
         if shared is None:
             shared = self._shared[captured] = make_part(join(captured.part, b""), is_shared=True)

@@ -1,4 +1,4 @@
-"""The future of a call that miners run: a result, and everything that shows where it comes from."""
+"""The future of a call that runs on miners, with its receipts and cost."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from noria.work.workers import Outcome
 T = TypeVar("T")
 
 
-class UnitKeeper(Protocol):
-    """The part of a session that a future needs."""
+class UnitCanceller(Protocol):
+    """The part of a `JobThread` that a future uses."""
 
     def stop_unit(self, unit: WorkUnit) -> None:
-        """Let nobody run a unit any more; its `failed` is told `CancelledError` unless it has ended."""
+        """Cancel a unit: it fails with `CancelledError` unless it has ended."""
 
 
 class NetworkFuture(Future[T]):
-    """What `Executor.submit` returns: a `concurrent.futures.Future` with receipts.
+    """A `concurrent.futures.Future` with receipts, returned by `Executor.submit`.
 
-    `result`, `exception`, `cancel` and the rest behave as in the standard library; `stop` cancels even a call
-    that runs. The attributes below are there once the call has ended, with a result or an exception; before,
-    and after a call that never ran to an end, they raise `concurrent.futures.InvalidStateError`.
+    The standard methods behave as usual, and `stop` also cancels a running call. The properties are available
+    once the call has returned or raised. Before that, or if the call never completed, they raise
+    `concurrent.futures.InvalidStateError`.
     """
 
     def __init__(self, name: str, conclude: Callable[[Outcome], T]) -> None:
@@ -39,86 +39,80 @@ class NetworkFuture(Future[T]):
         self._earlier_cost = 0
         self._is_stopping = False
         self._is_announced = False
-        # Set by the executor, before anybody else has the future.
-        self.keeper: UnitKeeper | None = None
+        # The executor sets these before it returns the future.
+        self.canceller: UnitCanceller | None = None
         self.unit: WorkUnit | None = None
 
     @property
     def receipt(self) -> JobReceipt:
-        """The claims of all miners that ran the call, signed; it can be saved and checked without a node."""
+        """The miners' signed receipts, which can be saved and verified without a node."""
         return JobReceipt(self._name, self._known())
 
     @property
     def log(self) -> str:
-        """What the function printed, cut at 64 KiB; control characters are written out."""
+        """The function's printed output, truncated to 64 KiB, with control characters escaped."""
         return printable(self._known().log.decode("utf-8", errors="replace"))
 
     @property
     def fuel(self) -> int:
-        """Fuel that the call burned, as each of its miners was paid for."""
+        """Fuel that the call burned. Each of its miners is paid for this amount."""
         return self._known().fuel
 
     @property
     def cost(self) -> Wei:
-        """Wei that the call cost, of all miners together and with an attempt that ran out of fuel."""
+        """Total price in wei, including all replicas and any attempt that ran out of fuel."""
         return Wei(self._known().cost + self._earlier_cost)
 
     @property
     def seconds(self) -> float:
-        """From the moment at which the first miner was given the call to its result."""
+        """Time from the first order to the result."""
         return self._known().seconds
 
     def cancel(self) -> bool:
-        """Cancel the call if no miner has it yet, as the standard library does.
+        """Cancel the call if no miner has it yet.
 
-        Returns
-        -------
-        bool
-            Whether it is cancelled. False if it runs, which only `stop` ends, or has ended.
+        Returns False if the call has ended or is running. Use `stop` for a running call.
         """
         cancelled = super().cancel()
         if cancelled:
-            self._let_go()
+            self._cancel_unit()
         return cancelled
 
     def stop(self) -> bool:
-        """Cancel the call even if it runs: miners stop and charge nothing for what has not ended.
+        """Cancel the call even if it is running. Miners do not charge for unfinished calls.
 
-        Returns
-        -------
-        bool
-            Whether it is, or is about to be, cancelled. False if it has ended.
+        Returns True if the call is or will be cancelled, and False if it has already ended.
         """
         if self.cancel():
             return True
         if self.done():
             return self.cancelled()
         self._is_stopping = True
-        self._let_go()
+        self._cancel_unit()
         return True
 
     def cancelled(self) -> bool:
-        """Whether the call was cancelled before it ran, or stopped while it did."""
+        """Return whether the call was cancelled or stopped."""
         if super().cancelled():
             return True
         return self._is_stopping and self.done() and isinstance(super().exception(), CancelledError)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Return the exception, as the standard library does; that of a stopped call is raised."""
+        """Return the call's exception; raise `CancelledError` if it was cancelled or stopped."""
         error = super().exception(timeout)
         if isinstance(error, CancelledError) and self._is_stopping:
             raise error
         return error
 
-    def _let_go(self) -> None:
-        if self.keeper is not None and self.unit is not None:
-            self.keeper.stop_unit(self.unit)
+    def _cancel_unit(self) -> None:
+        if self.canceller is not None and self.unit is not None:
+            self.canceller.stop_unit(self.unit)
 
-    # ------------------------------------------------------------ for the executor alone
+    # ------------------------------------------------------------ used by the executor
 
     @property
     def settled(self) -> VerifiedResult | None:
-        """How it ended, if it ran to an end."""
+        """The verified result; None unless the call completed."""
         return self._settled
 
     @property
@@ -127,20 +121,20 @@ class NetworkFuture(Future[T]):
         return self._is_stopping
 
     def begin(self) -> bool:
-        """Note that miners are about to get it; tell whether it is still wanted."""
+        """Mark the call as running; return False if it was cancelled."""
         if self._is_announced:
             return not super().cancelled()
         self._is_announced = True
         return self.set_running_or_notify_cancel()
 
     def charge(self, settled: VerifiedResult) -> None:
-        """Count an attempt that is made again with more fuel."""
+        """Add the cost of an attempt that is repeated with more fuel."""
         self._earlier_cost += settled.cost
 
     def settle(self, settled: VerifiedResult) -> None:
-        """Make the result."""
+        """Complete the future from a verified result."""
         conclude, self._conclude = self._conclude, None
-        self.unit = self.keeper = None
+        self.unit = self.canceller = None
         if conclude is None or self.done():
             return
         self._settled = settled
@@ -148,16 +142,16 @@ class NetworkFuture(Future[T]):
         try:
             result = conclude(outcome)
         except Exception as error:
-            # Frames of this package would tell nobody anything.
+            # This package's frames would not help the user.
             self.set_exception(error.with_traceback(None))
         else:
             self.set_result(result)
 
     def fail(self, error: BaseException) -> None:
-        """End without a result."""
-        self.unit = self.keeper = self._conclude = None
+        """Complete the future with an error."""
+        self.unit = self.canceller = self._conclude = None
         if not self._is_announced:
-            # Whoever waits for a cancelled call is told only here.
+            # Only this step notifies the waiters of a cancelled future.
             self.begin()
         if not self.done():
             self.set_exception(error)
@@ -167,7 +161,7 @@ class NetworkFuture(Future[T]):
             return self._settled
         if not self.done():
             raise InvalidStateError("the call has not ended yet; wait for result() first")
-        raise InvalidStateError("the call never ran to an end, so there is nothing to tell of it")
+        raise InvalidStateError("the call never completed, so it has no receipt, log or fuel")
 
 
 AnyNetworkFuture = NetworkFuture[Any]

@@ -1,4 +1,4 @@
-"""What a node's errors mean: whether it is away, refuses for good, or may answer later."""
+"""Classify a node's errors as unreachable, permanent or temporary."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final
 from noria.market.access import ChainAccessError
 
 REVERTED: Final = 3
-"""Code of a call that a contract refused. Some nodes use others, and say it in the message."""
+"""Error code of a reverted call. Some nodes use other codes and mention the revert in the message."""
 EXECUTING: Final = ("eth_call", "eth_estimateGas")
 NO_METHOD: Final = -32601
 BUSY_CODES: Final = (-32002, -32005, -32603)
-"""Errors that may pass: the node is not ready, limits requests, or has failed (EIP-1474)."""
+"""Temporary errors: the node is not ready, limits requests, or failed internally (EIP-1474)."""
 BUSY_WORDS: Final = re.compile(
     r"pool is full|not found|unknown block|missing trie node|syncing|not synced|not ready|in progress|"
     r"time[d -]*out|too many|rate limit|try again|overload|busy|unavailable"
@@ -22,11 +22,11 @@ FINAL_WORDS: Final = re.compile(r"funds|balance|nonce|underpriced|gas (?:limit )
 
 
 class NodeUnreachable(ChainAccessError):
-    """No node answers there, or not in time."""
+    """The node cannot be reached or did not answer in time."""
 
 
 class NotANode(ChainAccessError):
-    """What answers does not speak as a node of this protocol does."""
+    """The server does not answer like a Noria node."""
 
 
 class CallFailed(ChainAccessError):
@@ -51,7 +51,7 @@ class CallFailed(ChainAccessError):
 
 
 def _is_final(code: int, message: str) -> bool:
-    """Tell whether a node would refuse the same request again. Codes alone do not: most nodes send -32000."""
+    """Return whether a retry would fail too. The code is not enough, because most nodes send -32000."""
     words = message.lower()
     if code != NO_METHOD and BUSY_WORDS.search(words):
         return False
@@ -59,5 +59,5 @@ def _is_final(code: int, message: str) -> bool:
 
 
 def is_revert(method: str, error: CallFailed) -> bool:
-    """Tell whether a contract refused a call, rather than the node."""
+    """Return whether the error comes from a contract rather than the node."""
     return error.code == REVERTED or (method in EXECUTING and "revert" in error.reason.lower())

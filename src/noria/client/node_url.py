@@ -1,4 +1,4 @@
-"""The address of a node's RPC, as users write it."""
+"""Parse a node's RPC URL and the quantities in its answers."""
 
 from __future__ import annotations
 
@@ -18,13 +18,7 @@ class InvalidUrl(ValueError):
 
 
 def parse_url(url: str, schemes: tuple[str, ...] = ("http", "https")) -> SplitResult:
-    """Take a URL apart.
-
-    Raises
-    ------
-    InvalidUrl
-        Where it is none of these schemes, or has no host.
-    """
+    """Parse a URL; raise `InvalidUrl` if its scheme is not in `schemes` or its host or port is invalid."""
     try:
         parts = urlsplit(url)
         usable = parts.scheme in schemes and parts.hostname and parts.port != 0
@@ -36,25 +30,13 @@ def parse_url(url: str, schemes: tuple[str, ...] = ("http", "https")) -> SplitRe
 
 
 def socket_url(url: str) -> str:
-    """Return where a node's WebSocket is: with the same host and port as its HTTP.
-
-    Raises
-    ------
-    InvalidUrl
-        As `parse_url`.
-    """
+    """Return a node's WebSocket URL, with the same host and port as its HTTP URL, or raise `InvalidUrl`."""
     parts = parse_url(url, tuple(_SOCKETS))
     return parts._replace(scheme=_SOCKETS[parts.scheme], path=parts.path or "/").geturl()
 
 
 def read_quantity(value: object, what: str) -> int:
-    """Read a ``0x`` quantity of at most 256 bits that a node sent.
-
-    Raises
-    ------
-    ValueError
-        Where it is none.
-    """
+    """Parse a ``0x`` quantity of at most 256 bits from a node; raise `ValueError` if it is malformed."""
     try:
         if not isinstance(value, str) or not value.startswith("0x") or len(value) > 66:
             raise ValueError

@@ -8,7 +8,7 @@
         for output in executor.map_inputs(texts):
             print(output)
 
-`docs/programs.md` tells what a program may be.
+`docs/programs.md` lists the requirements for programs.
 """
 
 from __future__ import annotations
@@ -39,32 +39,32 @@ __all__ = ["ProgramExecutor"]
 
 
 class ProgramExecutor:
-    """Runs a WASI command on miners' machines: each input is a unit, its result what the program writes.
+    """Runs a WASI command on miners. Each input is one unit, and the program's stdout is its result.
 
     Parameters
     ----------
     program
-        Path or bytes of the module; or the id of a program that the chain pins, as 32 bytes or as ``"0x…"``.
-        A module that miners do not have is brought to each of them once.
+        Path or bytes of the module, or the id of a pinned program as 32 bytes or ``"0x…"``. An unpinned
+        module is uploaded once to each miner.
     budget
-        Most that all units together may cost: ``"2 NOR"``, or wei as an integer. What is not used comes back.
+        Maximum total cost: ``"2 NOR"``, or wei as an integer. The unused part is refunded.
     progress
-        Whether to show a bar, and a summary at the end; in terminals and notebooks if left out.
+        Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     options
-        As `noria.Executor` has them: ``node``, ``replicas``, ``confidence``, ``max_price`` and so on.
+        The options of `noria.Executor`: ``node``, ``replicas``, ``confidence``, ``max_price`` and so on.
 
     Raises
     ------
     InvalidProgram
-        If the sandbox refuses the module; the message says why.
+        If the sandbox rejects the module; the message gives the reason.
     ProgramUnknown, ProgramTooLarge
-        If the chain does not pin the id, or no miner takes so long a module.
+        If the chain does not pin the id, or the module exceeds the size limit.
     ValueError
-        If a number makes no sense.
+        If an argument is out of range.
     NoNode
         If no node answers.
     WalletError, ChainAccessError
-        If there is no wallet, or the node is none.
+        If the wallet is unusable or the server is not a Noria node.
     """
 
     def __init__(
@@ -78,20 +78,20 @@ class ProgramExecutor:
         console = console_for(progress)
         given = given_program(program)
         options.setdefault("title", given.name)
-        settings = settings_of(budget, options, program=given, tells_waits=console is None)
+        settings = settings_of(budget, options, program=given, warns_of_waits=console is None)
         self.choice = settings.choice
         self._name = given.name
         self._fuel_limit = options.get("fuel_limit")
-        self._front = BaseExecutor(settings, self._fuel_limit, console)
-        self._session = self._front.session
-        self.job = self._front.job
+        self._base = BaseExecutor(settings, self._fuel_limit, console)
+        self._job_thread = self._base.job_thread
+        self.job = self._base.job
         try:
-            if settings.choice.sample and self._session.program.source is None:
-                raise ValueError("sample runs units here, where the program is not: name the module's file")
-            if not self._session.program.is_pinned:
+            if settings.choice.sample and self._job_thread.program.source is None:
+                raise ValueError("sample needs the program on this machine: name the module's file")
+            if not self._job_thread.program.is_pinned:
                 warnings.warn(
-                    f"the chain does not pin program {given.name}: miners are paid for its units, but earn "
-                    "no weight by them, so that fewer may take them",
+                    f"the chain does not pin program {given.name}: its units are paid but earn no weight, "
+                    "so fewer miners may accept them",
                     UnitsWithoutWeight,
                     stacklevel=2,
                 )
@@ -101,101 +101,91 @@ class ProgramExecutor:
 
     @property
     def program(self) -> ProgramId:
-        """The program of all units."""
-        return self._session.program.id
+        """Id of the program that the job runs."""
+        return self._job_thread.program.id
 
     @property
     def royalty(self) -> int:
-        """What the program's developer asks now, wei per fuel, beside what miners do; 0 for nothing."""
-        return self._session.royalty()
+        """The developer's current royalty in wei per fuel, on top of the miners' price; may be 0."""
+        return self._job_thread.royalty()
 
     def submit_input(self, data: bytes) -> NetworkFuture[bytes]:
-        """Schedule one unit.
-
-        Parameters
-        ----------
-        data
-            What the program reads from stdin.
+        """Schedule one unit with `data` as its stdin.
 
         Returns
         -------
         NetworkFuture
-            Of what it writes to stdout. A unit that does not end well raises one of `noria.client.errors`.
+            Resolves to the program's stdout. A failed unit raises an error from `noria.client.errors`.
 
         Raises
         ------
         TypeError
             If `data` is not bytes.
         InputTooLarge
-            If no miner takes so long an input.
+            If the input exceeds the miners' size limit.
         RuntimeError
             After `shutdown`.
         """
-        self._front.check_open()
+        self._base.check_open()
         return self._start(data)
 
     def map_inputs(
         self, inputs: Iterable[bytes], *, timeout: float | None = None, buffersize: int | None = None
     ) -> Iterator[bytes]:
-        """Return the outputs for the inputs, in order.
+        """Yield the program's output for each input, in order.
 
-        Units begin at once. Inputs are taken as units end, so that there may be more than fit into memory; a
-        caller that stops taking outputs, or takes none in time, stops the units that are left.
+        Units start immediately. Inputs are consumed lazily, so they need not all fit in memory. Abandoning
+        the iterator, or a timeout, stops the remaining units.
 
         Parameters
         ----------
         inputs
-            One for each unit.
+            The stdin of each unit.
         timeout
-            Seconds from now, after which `TimeoutError` is raised where an output is still missing.
+            Seconds from now after which a missing output raises `TimeoutError`.
         buffersize
-            Most units of which the output has not been taken; 512 if left out.
+            Maximum number of units with unread outputs; 512 by default.
 
         Raises
         ------
         TypeError
-            If the size is no integer, or `timeout` no number.
+            If `buffersize` is not an integer or `timeout` is not a number.
         ValueError
-            If the size is below 1.
+            If `buffersize` is below 1.
         RuntimeError
             After `shutdown`.
         """
-        self._front.check_open()
+        self._base.check_open()
         check_arguments(timeout=timeout, buffersize=buffersize)
         run: MapRun[bytes, bytes] = MapRun(
-            lambda data: self._start(data, is_own=True),
+            lambda data: self._start(data, is_bounded=True),
             iter(inputs),
             buffersize or WINDOW,
             lambda _: None,
             is_lazy=True,
         )
-        self._front.runs.add(run)
+        self._base.runs.add(run)
         return run.results(timeout)
 
     def estimate(self, sample: Iterable[bytes]) -> NetworkEstimate:
-        """Run inputs on this machine, and tell what a unit takes and costs, royalty included.
-
-        Parameters
-        ----------
-        sample
-            Inputs that stand for all.
+        """Run representative inputs locally; return fuel, time and price per unit, including the royalty.
 
         Raises
         ------
         ValueError
-            If the sample is empty, or the module is not on this machine.
+            If the sample is empty or the module is not on this machine.
         UnitFailed
-            If a unit does not end well.
+            If a unit fails.
         """
-        source = self._session.program.source
+        source = self._job_thread.program.source
         if source is None:
-            raise ValueError("an estimate runs units here, where the program is not: name the module's file")
+            raise ValueError("an estimate needs the program on this machine: name the module's file")
         limit = self._fuel_limit or FUEL_LIMIT_LONG
         workers = len(os.sched_getaffinity(0))
         with WorkerPool(workers, cache=compiled_folder()) as pool:
             outcomes = [unit.result() for unit in [pool.submit(source, data, limit) for data in sample]]
         if not outcomes:
-            raise ValueError("the sample is empty: give some inputs that stand for all")
+            raise ValueError("the sample is empty: pass some representative inputs")
         for outcome in outcomes:
             self._conclude(outcome)
         local = Estimate(
@@ -207,34 +197,34 @@ class ProgramExecutor:
         )
         return NetworkEstimate(
             local=local,
-            price=self._session.usual_price(),
+            price=self._job_thread.usual_price(),
             replicas=self.choice.replicas,
             workers=sum(assignment.workers for assignment in self.stats().places),
         )
 
     def stats(self) -> JobView:
-        """Return what has been done so far: units, fuel, money, places."""
-        return self._session.view()
+        """Return a snapshot of the job's units, fuel, money and assignments."""
+        return self._job_thread.view()
 
     def top_up(self, amount: str | int) -> None:
         """Add to the budget, as `noria.Executor.top_up` does."""
-        self._session.top_up(amount_of("amount", amount))
+        self._job_thread.top_up(amount_of("amount", amount))
 
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
     ) -> None:
-        """Take no more units, and close the job when those that are there have ended.
+        """Refuse new units and close the job when the submitted units have ended.
 
         Parameters
         ----------
         wait
-            Return when all of this is done.
+            Block until the job is closed.
         cancel_futures
-            Cancel the units that no miner has yet.
+            Cancel the units not yet sent to a miner.
         stop_running
-            Stop those that run, too: miners charge nothing for what has not ended.
+            Also stop running units. Miners do not charge for unfinished units.
         """
-        self._front.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        self._base.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
 
     def __enter__(self) -> Self:
         """Return the executor."""
@@ -246,23 +236,24 @@ class ProgramExecutor:
         error: BaseException | None,
         frames: TracebackType | None,
     ) -> Literal[False]:
-        """Shut down: at once after Ctrl-C and the like, otherwise after the last unit."""
+        """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last unit."""
         self.shutdown(stop_running=kind is not None and not issubclass(kind, Exception))
         return False
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
-    def _start(self, data: bytes, *, is_own: bool = False) -> NetworkFuture[bytes]:
+    def _start(self, data: bytes, *, is_bounded: bool = False) -> NetworkFuture[bytes]:
         def make() -> tuple[NetworkFuture[bytes], tuple[Part, ...]]:
             given = memoryview(data)
             size = given.nbytes
             if size > BLOB_BYTES_MAX:
                 raise InputTooLarge(
-                    f"an input of {size:,} bytes; miners take at most {BLOB_BYTES_MAX:,}: split the work"
+                    f"the input has {size:,} bytes, but miners take at most {BLOB_BYTES_MAX:,}: split the "
+                    "work"
                 )
             return NetworkFuture(self._name, self._conclude), (make_part(given.tobytes()),)
 
-        return self._front.start(make, is_own=is_own, kind=self._name)
+        return self._base.start(make, is_bounded=is_bounded, kind=self._name)
 
     def _conclude(self, outcome: Outcome) -> bytes:
         if outcome.status != Status.OK:

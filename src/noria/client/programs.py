@@ -1,4 +1,4 @@
-"""WebAssembly programs that a job runs: read, checked in the sandbox, and where they lie."""
+"""Load and validate the WebAssembly program of a job."""
 
 from __future__ import annotations
 
@@ -23,27 +23,23 @@ Program: TypeAlias = str | os.PathLike[str] | bytes
 
 _ID: Final = re.compile(r"0x[0-9a-fA-F]{64}")
 _ID_BYTES: Final = 32
-NAME_LETTERS: Final = 100
+NAME_LENGTH: Final = 100
 
 
 class ProgramTooLarge(JobError):
-    """A program that miners do not take from a requester."""
+    """The program is too large to upload to miners."""
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True)
 class GivenProgram:
-    """A program as somebody named it.
+    """A program that the user supplied.
 
     Attributes
     ----------
-    id
-        Of the program.
-    name
-        For people.
-    module
-        Its bytes; None where only its id is known.
-    source
-        Where the module lies, likewise.
+    id, name
+        The program id and a display name.
+    module, source
+        The module's bytes and its location on disk; None if only the id is known.
     """
 
     id: ProgramId
@@ -53,23 +49,18 @@ class GivenProgram:
 
 
 def given_program(program: Program) -> GivenProgram:
-    """Read a program, and have the sandbox of this machine take it, as each miner's does.
-
-    Parameters
-    ----------
-    program
-        As `Program` says.
+    """Read a program and validate it in the local sandbox, as each miner will.
 
     Raises
     ------
     InvalidProgram
-        If the sandbox refuses it; the message says why.
+        If the sandbox rejects it; the message gives the reason.
     OSError
         If the file cannot be read.
     ProgramTooLarge
-        If it is longer than any that can be brought to a miner.
+        If it exceeds the upload limit.
     CacheFailure
-        If the sandbox cannot keep compiled code.
+        If the sandbox cannot store compiled code.
     """
     if isinstance(program, bytes):
         if len(program) == _ID_BYTES:
@@ -79,7 +70,7 @@ def given_program(program: Program) -> GivenProgram:
         return GivenProgram(ProgramId(Hash32(bytes.fromhex(program[2:]))), program[:18])
     else:
         path = Path(program).resolve()
-        name = path.name[:NAME_LETTERS]
+        name = path.name[:NAME_LENGTH]
         with path.open("rb") as file:
             module = file.read(BLOB_BYTES_MAX + 1)
     if len(module) > BLOB_BYTES_MAX:
@@ -87,17 +78,17 @@ def given_program(program: Program) -> GivenProgram:
     Sandbox(compiled_folder()).load(module)
     number = program_id(module)
     if path is None:
-        path, is_own = _written(module), True
+        path, is_temporary = _written(module), True
     else:
-        is_own = False
+        is_temporary = False
     given = GivenProgram(number, name or f"0x{number.hex()[:16]}", module, ProgramSource(number, path))
-    if is_own:
+    if is_temporary:
         weakref.finalize(given, path.unlink, missing_ok=True)
     return given
 
 
 def _written(module: bytes) -> Path:
-    """Put a module where workers find it, should it have to be compiled again."""
+    """Write a module to a temporary file, in case a worker has to recompile it."""
     descriptor, name = tempfile.mkstemp(prefix="noria-", suffix=".wasm")
     with os.fdopen(descriptor, "wb") as file:
         file.write(module)

@@ -1,4 +1,4 @@
-"""A bar in terminals and notebooks while calls are under way or the runtime is compiled."""
+"""A progress bar for running calls and runtime compilation, in terminals and notebooks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from rich.progress import TimeRemainingColumn as TimeLeftColumn
 from noria.work.workers import Loading
 
 PATIENCE_SECONDS: Final = 0.5
-"""What is over sooner needs no bar."""
+"""Work that finishes within this time shows no bar."""
 TICK_SECONDS: Final = 0.1
 JOIN_SECONDS: Final = 5.0
 
@@ -30,18 +30,18 @@ STAGES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ProgressState:
-    """What is shown.
+    """The values that the bar shows.
 
     Parameters
     ----------
     done, total
-        Calls that ended, and that were asked for.
+        Numbers of finished and submitted calls.
     fuel
-        Fuel of those that ended.
+        Total fuel of the finished calls.
     loading
-        How far the loading of the runtime is, if that is under way.
+        Progress of loading the runtime; None if it is not loading.
     note
-        What is waited for, if there is something to say.
+        Status text shown in place of the fuel, if not empty.
     """
 
     done: int
@@ -52,39 +52,39 @@ class ProgressState:
 
 
 def is_wanted(console: Console) -> bool:
-    """Whether somebody looks: a terminal that can move its cursor, or a notebook that has widgets."""
+    """Return whether the console is a terminal with cursor control or a notebook with widgets."""
     if console.is_jupyter:
         return importlib.util.find_spec("ipywidgets") is not None
     return console.is_terminal and not console.is_dumb_terminal
 
 
 class ProgressBar:
-    """Shows snapshots until everything is done; begins anew when there is more.
+    """Shows progress until all calls are done, and restarts when more are submitted.
 
     Parameters
     ----------
-    look
-        Returns the snapshot of now.
+    read_state
+        Returns the current progress.
     console
-        Where to show it.
+        Displays the bar.
     """
 
-    def __init__(self, look: Callable[[], ProgressState], console: Console) -> None:
-        self._look = look
+    def __init__(self, read_state: Callable[[], ProgressState], console: Console) -> None:
+        self._read_state = read_state
         self._console = console
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
         self._stopped = threading.Event()
 
     def start(self) -> None:
-        """Show something from now on, unless that is so already."""
+        """Start the bar unless it is already running."""
         with self._lock:
             if self._thread is None and not self._stopped.is_set():
                 self._thread = threading.Thread(target=self._show, name="noria-progress", daemon=True)
                 self._thread.start()
 
     def stop(self) -> None:
-        """Show the last state and leave the terminal as it was."""
+        """Show the final state and restore the terminal."""
         self._stopped.set()
         with self._lock:
             thread = self._thread
@@ -92,16 +92,16 @@ class ProgressBar:
             thread.join(JOIN_SECONDS)
 
     def _is_over(self, snapshot: ProgressState) -> bool:
-        """Whether there is nothing to show; then the next start begins anew."""
+        """Return whether there is nothing left to show. If so, the next `start` creates a new bar."""
         with self._lock:
-            if self._stopped.is_set() or snapshot.done >= self._look().total:
+            if self._stopped.is_set() or snapshot.done >= self._read_state().total:
                 self._thread = None
                 return True
         return False
 
     def _show(self) -> None:
-        begin = self._look()
-        if self._stopped.wait(PATIENCE_SECONDS) or self._is_over(self._look()):
+        begin = self._read_state()
+        if self._stopped.wait(PATIENCE_SECONDS) or self._is_over(self._read_state()):
             with self._lock:
                 self._thread = None
             return
@@ -112,7 +112,7 @@ class ProgressBar:
             TimeElapsedColumn(),
             TimeLeftColumn(),
             console=self._console,
-            # What the user prints to a file must go there.
+            # Do not capture output that the user redirected to a file.
             redirect_stdout=sys.stdout.isatty(),
             redirect_stderr=sys.stderr.isatty(),
         )
@@ -122,7 +122,7 @@ class ProgressBar:
             is_over = False
             while not is_over:
                 is_over = self._stopped.wait(TICK_SECONDS)
-                snapshot = self._look()
+                snapshot = self._read_state()
                 runtime = self._show_loading(bar, runtime, snapshot.loading)
                 done, total = snapshot.done - begin.done, snapshot.total - begin.done
                 bar.update(
@@ -151,7 +151,7 @@ class ProgressBar:
 
 
 def _short(fuel: float) -> str:
-    """Write a number of fuel in a few letters."""
+    """Format an amount of fuel with an SI prefix."""
     for unit in ("", "k", "M", "G", "T", "P"):
         if fuel < 1000:
             return f"{fuel:.3g} {unit}".rstrip()

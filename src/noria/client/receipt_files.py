@@ -1,7 +1,7 @@
-"""Receipts that leave the program: a JSON file that anybody can check without a node.
+"""Receipt files: JSON documents that can be verified without a node.
 
-The file holds the unit's ids, the claims of all miners that ran it with their signatures, and, once the
-batches are approved, the paths to the roots that stand on chain.
+A file holds the unit's ids and each miner's signed receipt. Once the batches are approved, it also holds the
+Merkle paths to their on-chain roots.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
+from noria.market.requester.claim_checks import result_commitment
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
-from noria.market.typed_data import seal
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import InvalidKey, recover_address
@@ -26,12 +26,12 @@ from noria.work.receipts import Receipt, ReceiptError, Status, check_unit, decod
 FORMAT: Final = "noria/receipt/1"
 FILE_BYTES_MAX: Final = 4 << 20
 OUTPUT_BYTES_MAX: Final = 1 << 20
-"""Longest output that is kept in the file; of a longer one only the name."""
+"""Largest output stored in the file. A larger one is represented only by its id."""
 REPLICAS_MAX: Final = 64
 
 
 class InvalidReceiptFile(ValueError):
-    """A receipt file that is none, or whose claims do not hold; the message says which."""
+    """A receipt file is malformed or fails verification; the message gives the reason."""
 
 
 class _Batch(msgspec.Struct):
@@ -73,18 +73,18 @@ class _File(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class CheckedReplica:
-    """A miner's claim in a file, found to hold.
+    """One miner's verified entry in a receipt file.
 
     Attributes
     ----------
     miner, index, k
-        Whose it is, and its place.
+        The signer, the receipt's index and the assignment index.
     price
-        Wei, as the requester computed it.
+        Price in wei, as computed by the requester.
     is_sealed
-        Whether the claim was sealed before others could be known; the seal was computed again.
+        Whether the entry has a result commitment. Verification recomputes it.
     batch_root
-        Root of the approved batch to which its path leads, if the file has one.
+        Root of the approved batch that contains the receipt, if the file has a proof.
     """
 
     miner: Address
@@ -97,24 +97,24 @@ class CheckedReplica:
 
 @dataclass(frozen=True, slots=True)
 class CheckedFile:
-    """A receipt file, everything in it found to hold.
+    """The content of a verified receipt file.
 
     Attributes
     ----------
     function
-        Name of what was called, for people; nothing proves it.
+        Display name of the function; not verifiable.
     genesis_root, job
-        Where it was ordered.
+        The chain and the job that ordered the unit.
     unit_id, program, input_id, fuel_limit
-        The unit; the first follows from the others.
+        The unit's id and the values from which it is derived.
     status, output_id, fuel
-        How it ended, as all replicas say.
+        The outcome on which all replicas agree.
     output
-        The output itself, if the file has it.
+        The output itself, if the file contains it.
     own_run
-        Whether the requester says that it ran the unit itself; nothing proves it.
+        Whether the requester claims to have re-executed the unit; not verifiable.
     replicas
-        Who says so.
+        The miners' entries.
     """
 
     function: str
@@ -132,15 +132,17 @@ class CheckedFile:
     replicas: tuple[CheckedReplica, ...]
 
     def lines(self) -> list[str]:
-        """Return what was found, for people."""
+        """Return a printable report."""
         found = [
-            f"unit 0x{self.unit_id.hex()}: program, input and fuel limit give this name",
+            f"unit 0x{self.unit_id.hex()}: matches the program, input and fuel limit",
             f"status {self.status.name.lower().replace('_', ' ')}, {self.fuel:,} fuel, "
             f"output 0x{self.output_id.hex()}"
             + (", which is in the file" if self.output is not None else ""),
         ]
         for replica in self.replicas:
-            words = [f"{checksum_address(replica.miner)} signed receipt {replica.index} of place {replica.k}"]
+            words = [
+                f"{checksum_address(replica.miner)} signed receipt {replica.index} of assignment {replica.k}"
+            ]
             if replica.is_sealed:
                 words.append("sealed before the others were known")
             if replica.batch_root is not None:
@@ -151,14 +153,14 @@ class CheckedFile:
 
 @dataclass(frozen=True, slots=True)
 class JobReceipt:
-    """What shows that miners ran a call: `NetworkFuture.receipt`.
+    """The signed evidence that miners ran a call; see `NetworkFuture.receipt`.
 
     Attributes
     ----------
     function
-        Qualified name of what was called.
+        The function's qualified name.
     settled
-        The unit and its result.
+        The unit and its verified result.
     """
 
     function: str
@@ -166,12 +168,12 @@ class JobReceipt:
 
     @property
     def unit_id(self) -> UnitId:
-        """Name of the unit."""
+        """The unit's id."""
         return self.settled.unit_id
 
     @property
     def output_id(self) -> BlobId:
-        """Name of the output."""
+        """The output's blob id."""
         return blob_id(self.settled.output)
 
     @property
@@ -181,27 +183,27 @@ class JobReceipt:
 
     @property
     def fuel(self) -> int:
-        """Fuel that it burned."""
+        """Fuel that the unit burned."""
         return self.settled.fuel
 
     @property
     def replicas(self) -> tuple[SignedReceipt, ...]:
-        """The claims of the miners, each with its signature."""
+        """The miners' signed receipts."""
         return self.settled.replicas
 
     @property
     def miners(self) -> tuple[Address, ...]:
-        """Who ran it."""
+        """Addresses of the miners that ran the unit."""
         return tuple(signed.receipt.miner for signed in self.settled.replicas)
 
     @property
     def own_run(self) -> bool:
-        """Whether this machine ran it again and found the same."""
+        """Whether a local run confirmed the result."""
         return self.settled.own_run
 
     @property
     def cost(self) -> Wei:
-        """What all claims together cost."""
+        """Total price of all replicas in wei."""
         return self.settled.cost
 
     def encode(self) -> bytes:
@@ -234,21 +236,12 @@ class JobReceipt:
 
 
 def verify_receipt_file(path: str | Path) -> CheckedFile:
-    """Check everything that a receipt file says, without a node.
-
-    Parameters
-    ----------
-    path
-        What `JobReceipt.save` wrote.
-
-    Returns
-    -------
-    CheckedFile
+    """Verify a file from `JobReceipt.save` without a node.
 
     Raises
     ------
     InvalidReceiptFile
-        Where the file cannot be read, or something in it does not hold.
+        If the file is unreadable or fails a check.
     """
     try:
         with Path(path).open("rb") as file:
@@ -261,13 +254,13 @@ def verify_receipt_file(path: str | Path) -> CheckedFile:
 def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
     """Check the content of a receipt file; see `verify_receipt_file`."""
     if len(data) > FILE_BYTES_MAX:
-        raise InvalidReceiptFile(f"{name} is longer than {FILE_BYTES_MAX} bytes: no receipt file is")
+        raise InvalidReceiptFile(f"{name} is longer than {FILE_BYTES_MAX} bytes, the limit for receipt files")
     try:
         file = msgspec.json.decode(data, type=_File)
         if file.format != FORMAT:
             raise ValueError(f"its format is {file.format[:40]!r}, not {FORMAT!r}")
         if not 1 <= len(file.replicas) <= REPLICAS_MAX:
-            raise ValueError(f"it has {len(file.replicas)} signed receipts, 1 to {REPLICAS_MAX} are possible")
+            raise ValueError(f"it has {len(file.replicas)} signed receipts, expected 1 to {REPLICAS_MAX}")
         return _check(file)
     except (
         msgspec.MsgspecError,
@@ -287,11 +280,11 @@ def _check(file: _File) -> CheckedFile:
     named = UnitId(_hash(file.unit_id, "unit_id"))
     found = unit_id(program, input_id, file.fuel_limit)
     if found != named:
-        raise ValueError(f"program, input and fuel limit are unit 0x{found.hex()}, not {file.unit_id}")
+        raise ValueError(f"program, input and fuel limit give unit 0x{found.hex()}, not {file.unit_id}")
     try:
         status = Status[file.status.upper()]
     except KeyError:
-        raise ValueError(f"{file.status[:40]!r} is no status") from None
+        raise ValueError(f"unknown status {file.status[:40]!r}") from None
     output_id = BlobId(_hash(file.output_id, "output_id"))
     output = None if file.output is None else parse_data(file.output)
     if output is not None and blob_id(output) != output_id:
@@ -328,35 +321,22 @@ def _check_replica(raw: _Replica) -> CheckedReplica:
     receipt = decode_receipt(parse_data(raw.receipt))
     shown = checksum_address(receipt.miner)
     if parse_data(raw.miner) != receipt.miner:
-        raise ValueError(f"the receipt is of {shown}, not of {raw.miner[:50]}")
+        raise ValueError(f"the receipt names miner {shown}, not {raw.miner[:50]}")
     signer = recover_address(receipt.leaf().hash, parse_data(raw.signature))
     if signer != receipt.miner:
         raise ValueError(f"the receipt of {shown} is signed by {checksum_address(signer)}")
     nonce = _hash(raw.nonce, "nonce")
-    if raw.seal is not None and _hash(raw.seal, "seal") != _seal(receipt, nonce):
-        raise ValueError(f"the seal of {shown} is of another result")
+    if raw.seal is not None and _hash(raw.seal, "seal") != result_commitment(receipt, nonce):
+        raise ValueError(f"the seal of {shown} belongs to another result")
     root: Hash32 | None = None
     if raw.batch is not None and raw.proof is not None:
         root = _hash(raw.batch.root, "root")
         proof = decode_proof(parse_data(raw.proof))
         if proof.receipt != receipt:
-            raise ValueError(f"the path of {shown} is of another receipt")
+            raise ValueError(f"the path of {shown} belongs to another receipt")
         verify(_commitment(raw.batch, receipt, root), proof)
     price = Wei(int(raw.price)) if raw.price.isdecimal() and len(raw.price) <= 78 else Wei(0)
     return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, raw.seal is not None, root)
-
-
-def _seal(receipt: Receipt, nonce: Hash32) -> Hash32:
-    return seal(
-        receipt.genesis_root,
-        receipt.job,
-        receipt.unit_id,
-        nonce,
-        receipt.status,
-        receipt.output_id,
-        receipt.fuel,
-        receipt.miner,
-    )
 
 
 def _commitment(batch: _Batch, receipt: Receipt, root: Hash32) -> BatchCommitment:

@@ -1,7 +1,7 @@
-"""A chain as a node tells it: `noria.market.access.ChainAccess` over JSON-RPC.
+"""`noria.market.access.ChainAccess` over JSON-RPC.
 
-Everything goes over one WebSocket, which stays open: calls have no handshake of their own, and the node tells
-new heads by itself. A connection that is lost is made again by the next call.
+All calls share one persistent WebSocket, so they need no handshake, and the node pushes new heads. The next
+call reopens a lost connection.
 """
 
 from __future__ import annotations
@@ -38,12 +38,10 @@ __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess
 
 CONNECT_SECONDS: Final = 10.0
 CALLS_MAX: Final = 24
-"""Calls under way at a time; a node works on 32 of one connection."""
+"""Maximum number of concurrent calls. A node handles 32 per connection."""
 KNOWN: Final = "already known"
-BUSY_CODES: Final = (-32002, -32005, -32603)
-"""Errors that may pass: the node is not ready, limits requests, or has failed (EIP-1474)."""
 ADDRESSES_MAX: Final = 32
-"""Addresses of a miner that are looked at."""
+"""Maximum number of addresses used per miner."""
 NAMES_MAX: Final = 1_000
 
 Answer = TypeVar("Answer")
@@ -51,16 +49,16 @@ Answer = TypeVar("Answer")
 
 @dataclass(frozen=True, slots=True)
 class ChainFacts:
-    """What a requester must know of a chain (``noria_parameters``).
+    """A chain's identity and parameters, from ``noria_parameters``.
 
     Attributes
     ----------
     chain_id, genesis_root
-        Of the chain.
+        Identify the chain.
     parameters
-        The network's numbers by name, as in a chain specification.
+        Protocol parameters by their names in the chain specification.
     programs
-        Programs that the chain pins, by name.
+        Ids of the pinned programs by name.
     """
 
     chain_id: int
@@ -69,17 +67,11 @@ class ChainFacts:
     programs: dict[str, Hash32]
 
     def number(self, name: str) -> int:
-        """Return one of the parameters.
-
-        Raises
-        ------
-        NotANode
-            Where the node did not tell it.
-        """
+        """Return a parameter; raise `NotANode` if the node did not report it."""
         try:
             return self.parameters[name]
         except KeyError:
-            raise NotANode(f"the node tells no parameter {name!r}: it is older than this program") from None
+            raise NotANode(f"the node has no parameter {name!r}: it is older than this client") from None
 
 
 class _Error(msgspec.Struct):
@@ -146,7 +138,7 @@ _MESSAGES: Final = msgspec.json.Decoder(_Message)
 
 
 class RpcAccess:
-    """A node that is asked over JSON-RPC; `start` it, or use it as an asynchronous context manager.
+    """A JSON-RPC client for a node. Call `start`, or use it as an asynchronous context manager.
 
     It belongs to the event loop on which it was started.
 
@@ -158,7 +150,7 @@ class RpcAccess:
     Raises
     ------
     InvalidUrl
-        Where it is none.
+        If the URL is malformed.
 
     Examples
     --------
@@ -181,12 +173,12 @@ class RpcAccess:
         self._facts: ChainFacts | None = None
 
     async def start(self) -> Self:
-        """Connect and learn which chain this is.
+        """Connect and read the chain's identity and parameters.
 
         Raises
         ------
         NodeUnreachable, NotANode
-            Where that cannot be.
+            If the server does not answer or is not a Noria node.
         """
         if self._facts is None:
             found = await self.ask("noria_parameters", kind=_Facts)
@@ -202,7 +194,7 @@ class RpcAccess:
         return self
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
             with suppress(OSError, WebSocketException):
@@ -223,19 +215,19 @@ class RpcAccess:
 
     @property
     def facts(self) -> ChainFacts:
-        """What the node told of its chain; there once started."""
+        """The chain's identity and parameters; available after `start`."""
         if self._facts is None:
             raise ChainAccessError("this access has not been started: await start() first")
         return self._facts
 
     @property
     def chain_id(self) -> int:
-        """Of the chain."""
+        """The chain's EIP-155 id."""
         return self.facts.chain_id
 
     @property
     def genesis_root(self) -> Hash32:
-        """Of the chain."""
+        """The hash that identifies the chain."""
         return self.facts.genesis_root
 
     # ------------------------------------------------------------ as ChainAccess
@@ -243,10 +235,10 @@ class RpcAccess:
     async def head(self) -> Head:
         """Return the head."""
         found = await self.ask("eth_getBlockByNumber", "latest", False, kind=_Header)
-        return await self._note(_head(found))
+        return await self._set_head(_head(found))
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
-        """Return the head as soon as its number is above ``after``, or what it is when the time is up."""
+        """Return the head once its number exceeds ``after``, or the current head after the timeout."""
         if self._head is None or self._connection is None:
             await self.head()
         with suppress(TimeoutError):
@@ -272,7 +264,7 @@ class RpcAccess:
         return _number(await self.ask("eth_estimateGas", _request(sender, to, data, value), kind=str))
 
     async def send(self, raw: bytes) -> Hash32:
-        """Send a signed transaction; raise `TransactionRefused` if it is not taken. A known one is fine."""
+        """Send a signed transaction; raise `TransactionRefused` if it is rejected. Resending is harmless."""
         try:
             sent = await self.ask("eth_sendRawTransaction", "0x" + raw.hex(), kind=str)
         except CallFailed as error:
@@ -280,11 +272,11 @@ class RpcAccess:
                 return keccak256(raw)
             if not error.is_final:
                 raise
-            raise TransactionRefused(f"the node did not take a transaction: {error.reason}") from None
+            raise TransactionRefused(f"the node rejected a transaction: {error.reason}") from None
         return Hash32(_bytes(sent, HASH_BYTES))
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
-        """Return what became of a transaction, if a block of the present chain has it."""
+        """Return a transaction's result; None unless it is in a canonical block."""
         found = await self.ask("eth_getTransactionReceipt", "0x" + transaction.hex(), kind=_Receipt | None)
         if found is None:
             return None
@@ -318,7 +310,7 @@ class RpcAccess:
         return [_log(each) for each in await self.ask("eth_getLogs", wanted, kind=list[_Log])]
 
     async def nonce(self, account: Address) -> int:
-        """Return the next nonce, counting what waits in the mempool."""
+        """Return the next nonce, counting pending transactions."""
         return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "pending", kind=str))
 
     async def final_nonce(self, account: Address) -> int:
@@ -330,29 +322,29 @@ class RpcAccess:
         return Wei(_number(await self.ask("eth_getBalance", "0x" + account.hex(), "latest", kind=str)))
 
     async def tip(self) -> int:
-        """Return a sensible priority fee, wei per gas."""
+        """Return the suggested priority fee in wei per gas."""
         return _number(await self.ask("eth_maxPriorityFeePerGas", kind=str))
 
     async def contact(self, miner: Address) -> MinerContact | None:
-        """Return where a registered miner's node is reached; None if it is not registered."""
+        """Return a miner's peer id and addresses; None if it is not registered."""
         found = await self.ask("noria_contact", "0x" + miner.hex(), kind=_Contact | None)
         return None if found is None else MinerContact(found.peer, tuple(found.addresses[:ADDRESSES_MAX]))
 
     # ------------------------------------------------------------ the connection
 
     async def ask(self, method: str, *params: object, kind: Any) -> Any:
-        """Call a method and return its result, of the kind that is named.
+        """Call a method and decode its result as type `kind`.
 
         Raises
         ------
         CallReverted
-            Where a contract refused.
+            If a contract reverted.
         CallFailed
-            Where the node did.
+            If the node returned another error.
         NodeUnreachable
-            Where there is no answer.
+            If the node did not answer.
         NotANode
-            Where the answer is of another kind.
+            If the result has the wrong type.
         """
         number = next(self._ids)
         request = msgspec.json.encode({"jsonrpc": "2.0", "id": number, "method": method, "params": params})
@@ -375,7 +367,7 @@ class RpcAccess:
         try:
             return msgspec.json.decode(raw, type=kind)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise NotANode(f"{self.url} answered {method} with something else: {error}") from None
+            raise NotANode(f"{self.url} sent an invalid answer to {method}: {error}") from None
 
     async def _connected(self) -> ClientConnection:
         async with self._connecting:
@@ -386,11 +378,11 @@ class RpcAccess:
                     close_timeout=1.0,
                     max_size=MAX_ANSWER_BYTES,
                     compression=None,
-                    # A node on the same machine is asked directly, whatever the environment says of proxies.
+                    # Ignore proxy variables, so that a node on this machine is reached directly.
                     proxy=None,
                 )
                 self._tasks.spawn(self._listen(self._connection))
-                # The answer names the subscription, which is the only one.
+                # This is the only subscription, so its id in the answer is not needed.
                 request = {"jsonrpc": "2.0", "id": 0, "method": "eth_subscribe", "params": ["newHeads"]}
                 await self._connection.send(msgspec.json.encode(request), text=True)
             return self._connection
@@ -399,7 +391,7 @@ class RpcAccess:
         reason: Exception = ConnectionError("the node has closed the connection")
         try:
             async for text in connection:
-                await self._take(text)
+                await self._on_message(text)
         except (OSError, WebSocketException) as error:
             reason = error
         except (ValueError, RecursionError) as error:
@@ -413,15 +405,15 @@ class RpcAccess:
                     waiting.set_exception(
                         reason if isinstance(reason, ChainAccessError) else self._unreachable(reason)
                     )
-                    # Whoever asked may have stopped waiting.
+                    # Mark the exception as retrieved: the caller may have stopped waiting.
                     waiting.exception()
             async with self._heads:
                 self._heads.notify_all()
 
-    async def _take(self, text: str | bytes) -> None:
+    async def _on_message(self, text: str | bytes) -> None:
         message = _MESSAGES.decode(text)
         if message.method == "eth_subscription" and message.params is not None:
-            await self._note(_head(msgspec.json.decode(message.params.result, type=_Header)))
+            await self._set_head(_head(msgspec.json.decode(message.params.result, type=_Header)))
             return
         waiting = self._waiting.get(-1 if message.id is None else message.id)
         if waiting is None or waiting.done():
@@ -432,7 +424,7 @@ class RpcAccess:
         else:
             waiting.set_result(message.result)
 
-    async def _note(self, head: Head) -> Head:
+    async def _set_head(self, head: Head) -> Head:
         async with self._heads:
             self._head = head
             self._heads.notify_all()
@@ -461,7 +453,7 @@ def _bytes(text: str, length: int | None = None) -> bytes:
         if length is not None and len(data) != length:
             raise ValueError(f"{len(data)} bytes, not {length}")
     except ValueError as error:
-        raise NotANode(f"the node sent bytes that are none: {error}") from None
+        raise NotANode(f"the node sent invalid hexadecimal data: {error}") from None
     return data
 
 

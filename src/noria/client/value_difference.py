@@ -1,4 +1,4 @@
-"""Where two values first differ: types, order of dictionaries and every bit of a float count."""
+"""Find the first difference between two values, including types, dictionary order and float bits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Mismatch:
     place
         An expression that leads there, such as ``result['x'][3]``.
     first, second
-        What the two values have there.
+        The two values at that position.
     """
 
     place: str
@@ -41,7 +41,7 @@ def first_mismatch(first: object, second: object, place: str = "result") -> Mism
     first, second
         Data, instances of any class, or exceptions.
     place
-        What the values are called.
+        Name of the root in the reported expression.
 
     Returns
     -------
@@ -54,9 +54,9 @@ def first_mismatch(first: object, second: object, place: str = "result") -> Mism
 class _Comparer:
     def __init__(self) -> None:
         self.equal: set[tuple[int, int]] = set()
-        """Pairs of objects, by identity."""
+        """Ids of the object pairs assumed or known to be equal."""
         self.kept: list[object] = []
-        """Keeps alive what `equal` knows by identity."""
+        """Keeps the objects in `equal` alive, so that their ids are not reused."""
 
     def compare(self, first: Any, second: Any, place: str) -> Mismatch | None:
         if first is second:
@@ -75,7 +75,7 @@ class _Comparer:
         pair = id(first), id(second)
         if pair in self.equal:
             return None
-        # Also while they are being compared, which ends cycles.
+        # Assume equality during the comparison, so that cycles terminate.
         self.equal.add(pair)
         self.kept += (first, second)
         found = self.parts(first, second, mismatch)
@@ -132,7 +132,7 @@ class _Comparer:
         return whole if left else None
 
     def instance(self, first: Any, second: Any, whole: Mismatch) -> Mismatch | None:
-        """Compare what pickling would take of two objects of one class."""
+        """Compare the pickled state of two objects of one class."""
         if isinstance(first, BaseException) and (
             found := self.compare(first.args, second.args, f"{whole.place}.args")
         ):
@@ -167,7 +167,7 @@ MISSING: Final = _Missing()
 
 
 def _attributes(value: object, made: tuple[Any, ...]) -> object:
-    """Return the attributes, with those in slots, but without what properties keep to be quicker."""
+    """Return an object's attributes, including slots but not cached properties."""
     state = made[0] if made else None
     if isinstance(state, tuple) and len(state) == 2 and isinstance(state[1], dict):
         state = {**(state[0] or {}), **state[1]}

@@ -1,7 +1,7 @@
-"""The account that pays for jobs: made at its first use, so that nothing need be set up on a local network.
+"""The account that pays for jobs. It is created on first use, so a local network needs no setup.
 
-Its key lies encrypted in the user's data folder. The password is in the file that ``NORIA_PASSWORD_FILE``
-names; without that one is made beside the key, readable by its owner alone.
+The encrypted key is stored in the user's data folder. ``NORIA_PASSWORD_FILE`` names the password file. If it
+is unset, a generated password is stored next to the key, readable only by its owner.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from noria.primitives.types import NOR, Address, Wei
 
 PASSWORD_VARIABLE: Final = "NORIA_PASSWORD_FILE"
 WALLET_VARIABLE: Final = "NORIA_WALLET"
-"""Environment variable that names another folder."""
+"""Environment variable that overrides the wallet's folder."""
 PASSWORD_NAME: Final = "password"
 PASSWORD_BYTES_MAX: Final = 4096
 OWN_SCRYPT_N: Final = SCRYPT_N
 GENERATED_SCRYPT_N: Final = 4096
 """A password of 256 random bits needs no slow derivation."""
 FAUCET_WEI: Final = Wei(100 * NOR)
-"""What the faucet gives unless asked for another amount."""
+"""Default amount that the faucet sends."""
 TRANSFER_GAS: Final = 21_000
 
 
 class WalletError(Exception):
-    """The wallet cannot be used, or has too little; the message says what to do."""
+    """The wallet is unusable or underfunded; the message gives the remedy."""
 
 
 class NoFaucet(WalletError):
-    """Nobody gives money away on this chain."""
+    """The chain has no funded development account."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Wallet:
 
     @property
     def address(self) -> Address:
-        """The account."""
+        """The account's address."""
         return self.key.address
 
     def __str__(self) -> str:
@@ -75,19 +75,19 @@ def wallet_folder() -> Path:
 
 
 def open_wallet(folder: Path | None = None, *, create: bool = True) -> Wallet:
-    """Return the user's wallet; make it if there is none.
+    """Open the user's wallet.
 
     Parameters
     ----------
     folder
-        Where it lies; `wallet_folder` if left out. Of several accounts there the oldest is taken.
+        Defaults to `wallet_folder`. If it holds several accounts, the oldest is used.
     create
-        Whether to make one.
+        Whether to create a missing wallet.
 
     Raises
     ------
     WalletError
-        Where it cannot be opened or made, or is not there.
+        If the wallet cannot be opened or created, or is missing and `create` is false.
     """
     folder = folder or wallet_folder()
     try:
@@ -103,12 +103,12 @@ def open_wallet(folder: Path | None = None, *, create: bool = True) -> Wallet:
 
 
 def new_wallet(folder: Path | None = None) -> Wallet:
-    """Make an account in a folder that has none.
+    """Create a wallet.
 
     Raises
     ------
     WalletError
-        Where there is one, or the folder cannot be written.
+        If the folder already has one or is not writable.
     """
     folder = folder or wallet_folder()
     try:
@@ -118,47 +118,38 @@ def new_wallet(folder: Path | None = None) -> Wallet:
                 f"with {WALLET_VARIABLE}"
             )
         password = _password(folder, make=True)
-        is_own = os.environ.get(PASSWORD_VARIABLE) is not None
-        keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_own else GENERATED_SCRYPT_N)
+        is_user_password = os.environ.get(PASSWORD_VARIABLE) is not None
+        keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
         account = keystore.create(password)
-        # Another process may have been at the same: then its account is the wallet of both.
+        # If another process created an account at the same time, both use the older one.
         account = min(keystore.list(), key=lambda each: each.path.name, default=account)
         private_key = keystore.unlock(account.address, password)
     except AccountError as error:
-        raise WalletError(f"no wallet can be made in {folder}: {error}") from None
+        raise WalletError(f"cannot create a wallet in {folder}: {error}") from None
     return Wallet(PrivateKey(private_key), account.path)
 
 
 async def faucet(access: ChainAccess, receiver: Address, amount: Wei = FAUCET_WEI) -> TransactionResult:
-    """Give money away on a network whose development accounts have some.
-
-    Parameters
-    ----------
-    access
-        The chain.
-    receiver
-        Who gets it.
-    amount
-        How much, wei.
+    """Send `amount` wei to `receiver` from a development account.
 
     Raises
     ------
     NoFaucet
-        Where no development account has so much: this is no local network.
+        If no development account has enough, as on any network that is not local.
     ChainAccessError
-        Where the transaction is not taken.
+        If the transaction fails.
     """
     from noria.market.sending import send_transaction
 
     for account in dev_accounts():
-        # What a transfer costs is little beside what anybody asks for.
+        # One NOR is ample for the transfer's fee.
         if await access.balance(account.address) >= amount + NOR:
             return await send_transaction(
                 access, PrivateKey(account.private_key), receiver, b"", value=amount, gas=TRANSFER_GAS
             )
     raise NoFaucet(
-        f"no development account has {format_amount(amount)} on chain {access.chain_id}: there is a faucet "
-        "on local networks alone; have somebody send money to " + checksum_address(receiver)
+        f"no development account has {format_amount(amount)} on chain {access.chain_id}: only local "
+        f"networks have a faucet; send money to {checksum_address(receiver)} from another account"
     )
 
 

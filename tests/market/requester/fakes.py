@@ -1,4 +1,4 @@
-"""A miner in memory that speaks the work protocol, honestly or not, and a chain that keeps a job's money."""
+"""In-memory miners, honest or faulty, and a fake chain that holds a job's money."""
 
 import asyncio
 import itertools
@@ -37,7 +37,7 @@ from noria.market.messages import (
     decode_request,
     encode_message,
 )
-from noria.market.requester.claim_checks import ClaimRules, receipt_seal
+from noria.market.requester.claim_checks import ClaimRules, result_commitment
 from noria.market.requester.errors import NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
@@ -64,7 +64,7 @@ PROTOCOL = "/noria/test/work/1"
 
 
 def truth(data: bytes, fuel_limit: int) -> Outcome:
-    """How any unit ends here."""
+    """Return the correct outcome of a fake unit."""
     fuel = 1_000_000 + 1_000 * len(data)
     if data.startswith(b"heavy"):
         fuel += HEAVY_FUEL
@@ -80,8 +80,8 @@ def key_of(number: int) -> PrivateKey:
 
 
 @dataclass
-class Ways:
-    """How a miner behaves; honest unless told otherwise."""
+class Behaviour:
+    """A miner's behaviour; honest by default."""
 
     lie: Callable[[Outcome, bytes], Outcome] | None = None
     change_result: Callable[[Result], Result] | None = None
@@ -101,10 +101,10 @@ class Ways:
     program: ProgramId = PROGRAM
     pinned: bool = True
     last_first: bool = False
-    """Releases what is held in the other order."""
+    """Release held results in reverse order."""
     releases: bool = True
     demands: int = 0
-    """Wei that it wants beyond the price of the next result."""
+    """Wei demanded on top of the next result's price."""
 
 
 @dataclass
@@ -121,11 +121,11 @@ class Entry:
 
 
 class FakeMiner:
-    """One miner's node: every place of it."""
+    """One miner's node with all its assignments."""
 
-    def __init__(self, number: int, ways: Ways | None = None) -> None:
+    def __init__(self, number: int, behaviour: Behaviour | None = None) -> None:
         self.key = key_of(number)
-        self.ways = ways or Ways()
+        self.behaviour = behaviour or Behaviour()
         self.peer = PeerId(f"12D3Koo{number}")
         self.is_up = True
         self.assignments: dict[tuple[int, int], FakeAssignment] = {}
@@ -165,7 +165,7 @@ class FakeMiner:
         return not self.is_up
 
     def forget(self) -> None:
-        """Restart with an empty memory of units that were not released."""
+        """Restart and lose all unreleased units."""
         for assignment in self.assignments.values():
             assignment.units.clear()
             assignment.blobs.clear()
@@ -194,13 +194,13 @@ class FakeAssignment:
         self.tasks: set[asyncio.Task[None]] = set()
 
     def welcome(self) -> Welcome:
-        ways = self.miner.ways
+        behaviour = self.miner.behaviour
         known = sorted({*self.units, *self.results})
         return Welcome(
             VERSION,
             self.miner.address,
-            ways.workers,
-            ways.window,
+            behaviour.workers,
+            behaviour.window,
             self.next_index,
             str(self.earned),
             "0",
@@ -214,8 +214,10 @@ class FakeAssignment:
         return Stored(len(blob), len(blob) == put.size)
 
     def has_program(self) -> bool:
-        ways = self.miner.ways
-        return ways.pinned or program_id(bytes(self.blobs.get(ways.program, b""))) == ways.program
+        behaviour = self.miner.behaviour
+        return (
+            behaviour.pinned or program_id(bytes(self.blobs.get(behaviour.program, b""))) == behaviour.program
+        )
 
     def order(self, order: Order) -> Ordered:
         if order.allow is not None:
@@ -250,35 +252,35 @@ class FakeAssignment:
         self.allowed = total
 
     async def run(self, entry: Entry) -> None:
-        ways = self.miner.ways
-        await asyncio.sleep(ways.delay_seconds)
+        behaviour = self.miner.behaviour
+        await asyncio.sleep(behaviour.delay_seconds)
         self.ran += 1
-        if ways.dies_after is not None and self.ran > ways.dies_after:
+        if behaviour.dies_after is not None and self.ran > behaviour.dies_after:
             self.miner.is_up = False
             return
         if self.units.get(entry.unit.number) is not entry:
             return
-        if ways.fails_machine:
+        if behaviour.fails_machine:
             del self.units[entry.unit.number]
             self.failures[entry.unit.number] = Failure(entry.unit.number, "machine", "no memory")
             self.wake.set()
             return
-        if ways.run is None:
+        if behaviour.run is None:
             outcome = truth(entry.data, entry.unit.fuel_limit)
         else:
             try:
-                outcome = await ways.run(entry.data, entry.unit.fuel_limit)
+                outcome = await behaviour.run(entry.data, entry.unit.fuel_limit)
             except asyncio.CancelledError:
                 return
             if self.units.get(entry.unit.number) is not entry:
                 return
-        if ways.lie is not None:
-            outcome = ways.lie(outcome, entry.data)
+        if behaviour.lie is not None:
+            outcome = behaviour.lie(outcome, entry.data)
         entry.outcome = outcome
         if entry.sealed:
             entry.nonce = blake3(b"nonce %d" % entry.unit.number)
-            entry.seal = receipt_seal(self.receipt(entry, 0), Hash32(entry.nonce))
-        if not entry.sealed or entry.opened or ways.shows_unasked:
+            entry.seal = result_commitment(self.receipt(entry, 0), Hash32(entry.nonce))
+        if not entry.sealed or entry.opened or behaviour.shows_unasked:
             self.held.append(entry)
             self.release()
         self.wake.set()
@@ -292,7 +294,7 @@ class FakeAssignment:
             k=self.k,
             miner=self.miner.address,
             index=index,
-            unit_id=unit_id(self.miner.ways.program, blob_id(entry.data), entry.unit.fuel_limit),
+            unit_id=unit_id(self.miner.behaviour.program, blob_id(entry.data), entry.unit.fuel_limit),
             output_id=blob_id(outcome.output),
             status=outcome.status,
             fuel=outcome.fuel,
@@ -300,14 +302,14 @@ class FakeAssignment:
         )
 
     def carries_weight(self, entry: Entry) -> bool:
-        pinned = self.miner.ways.pinned
+        pinned = self.miner.behaviour.pinned
         return RULES.weight.carries_weight(
             fuel_limit=entry.unit.fuel_limit, input_bytes=len(entry.data), pinned=pinned, public=True
         )
 
     def release(self) -> None:
-        ways = self.miner.ways
-        while self.held and ways.releases:
+        behaviour = self.miner.behaviour
+        while self.held and behaviour.releases:
             entry = self.held[0]
             receipt = self.receipt(entry, self.next_index)
             price = receipt.fuel * PRICE
@@ -333,11 +335,11 @@ class FakeAssignment:
                 output_bytes=len(outcome.output),
                 log=outcome.log,
                 milliseconds=1,
-                signature=(ways.signs_with or self.miner.key).sign(receipt.leaf().hash),
+                signature=(behaviour.signs_with or self.miner.key).sign(receipt.leaf().hash),
             )
-            if ways.change_result is not None:
-                result = ways.change_result(result)
-                if ways.resigns:
+            if behaviour.change_result is not None:
+                result = behaviour.change_result(result)
+                if behaviour.resigns:
                     changed = replace(receipt, index=result.index)
                     result = msgspec.structs.replace(
                         result, signature=self.miner.key.sign(changed.leaf().hash)
@@ -345,7 +347,7 @@ class FakeAssignment:
             self.results[number] = result
             self.receipts.append(receipt)
             self.unbatched.append(receipt)
-            if len(self.unbatched) >= ways.offers_every:
+            if len(self.unbatched) >= behaviour.offers_every:
                 self.offer()
             self.wake.set()
 
@@ -355,8 +357,8 @@ class FakeAssignment:
         made = build_batch(self.unbatched).commitment
         self.unbatched = []
         offer = BatchOffer(made.root, made.first_index, made.count, made.fuel, made.weight)
-        if self.miner.ways.change_offer is not None:
-            offer = self.miner.ways.change_offer(offer)
+        if self.miner.behaviour.change_offer is not None:
+            offer = self.miner.behaviour.change_offer(offer)
         self.offers.append(offer)
 
     async def collect(self, collect: Collect) -> Collected:
@@ -371,7 +373,7 @@ class FakeAssignment:
             if entry is not None and entry.sealed and not entry.opened:
                 entry.opened = True
                 if entry.outcome is not None:
-                    (self.held.appendleft if self.miner.ways.last_first else self.held.append)(entry)
+                    (self.held.appendleft if self.miner.behaviour.last_first else self.held.append)(entry)
         for number in collect.cancel:
             cancelled = self.units.pop(number, None)
             if cancelled is not None:
@@ -415,7 +417,7 @@ class FakeAssignment:
     def needed(self) -> int:
         if not self.held:
             return 0
-        return self.earned + self.receipt(self.held[0], 0).fuel * PRICE + self.miner.ways.demands
+        return self.earned + self.receipt(self.held[0], 0).fuel * PRICE + self.miner.behaviour.demands
 
     def answer(self, *, empty: bool = False) -> Collected:
         seals = []
@@ -423,12 +425,12 @@ class FakeAssignment:
             for number, entry in self.units.items():
                 if entry.seal is not None and not entry.opened:
                     seals.append(Seal(number, entry.seal))
-                    entry.told = True  # type: ignore[attr-defined]
+                    entry.completions = True  # type: ignore[attr-defined]
         return Collected(
             results=[] if empty else list(self.results.values())[:200],
             seals=seals,
             failures=[] if empty else list(self.failures.values())[:200],
-            running=len(self.units) if self.miner.ways.tells_running else 0,
+            running=len(self.units) if self.miner.behaviour.tells_running else 0,
             queued=0,
             held=len(self.held),
             needed=str(self.needed()),
@@ -443,7 +445,7 @@ class FakeAssignment:
 
 
 class FakeNetwork:
-    """The transport of a requester: every miner by its peer's name."""
+    """A requester's transport that routes requests to fake miners by peer id."""
 
     def __init__(self, miners: list[FakeMiner], session_key: Address) -> None:
         self.peer_id = PeerId("12D3KooRequester")
@@ -476,7 +478,7 @@ class FakeNetwork:
             self.connected.discard(peer)
             raise PeerNotConnected("the peer is gone")
         await asyncio.sleep(0)
-        if not miner.ways.answers:
+        if not miner.behaviour.answers:
             await asyncio.sleep(min(timeout_seconds or 0.05, 0.05))
             raise RequestTimeout("no answer in time")
         work = asyncio.ensure_future(miner.handle(data, self.session_key, self.peer_id))
@@ -491,7 +493,7 @@ class FakeNetwork:
 
 @dataclass
 class FakeChain:
-    """`JobChain` without a chain: a block whenever somebody waits for one."""
+    """A fake `JobContract` that produces a block whenever a caller waits for one."""
 
     miners: list[FakeMiner]
     requester: Address = field(default_factory=lambda: key_of(1_000).address)
@@ -504,9 +506,9 @@ class FakeChain:
     refuses: set[str] = field(default_factory=set)
     block_seconds: float = 0.005
     takes_openings: bool = True
-    """If not, no block ever takes one."""
+    """If false, no block ever includes an opening."""
     overdue_seconds: float | None = None
-    """After so long the sender of an opening gives up."""
+    """Time after which the sender of an opening gives up."""
 
     async def balance(self) -> Wei:
         return Wei(self.money)
@@ -632,7 +634,7 @@ class FakeChain:
 
 
 class TruthfulRuns:
-    """Own runs without a sandbox."""
+    """Local execution without a sandbox."""
 
     def __init__(self) -> None:
         self.runs = 0
@@ -646,8 +648,8 @@ class TruthfulRuns:
         return truth(input, fuel_limit)
 
 
-class Wanted:
-    """A unit that somebody waits for, and how it ended."""
+class TrackedUnit:
+    """A submitted unit that records its callbacks."""
 
     def __init__(
         self,
@@ -659,7 +661,7 @@ class Wanted:
         kind: Hashable = None,
     ) -> None:
         self.future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self.told = 0
+        self.completions = 0
         self.started = 0
         self.is_wanted = True
         parts = (make_part(shared, is_shared=True), make_part(data)) if shared else (make_part(data),)
@@ -667,22 +669,22 @@ class Wanted:
             ProgramId(Hash32(PROGRAM)),
             parts,
             fuel_limit,
-            settled=self._settled,
-            failed=self._failed,
-            started=self._started,
+            on_result=self._settled,
+            on_error=self._failed,
+            on_start=self._started,
             long_limit=long_limit,
             kind=kind,
-            again=lambda settled: self.attempts.append(settled),
+            on_retry=lambda settled: self.attempts.append(settled),
         )
         self.attempts: list[VerifiedResult] = []
         self.expected = truth(shared + data, long_limit or fuel_limit)
 
     def _settled(self, settled: Any) -> None:
-        self.told += 1
+        self.completions += 1
         self.future.set_result(settled)
 
     def _failed(self, error: Exception) -> None:
-        self.told += 1
+        self.completions += 1
         self.future.set_exception(error)
         self.future.exception()
 

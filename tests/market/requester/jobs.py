@@ -6,11 +6,12 @@ from contextlib import asynccontextmanager
 from typing import cast
 
 from noria.market.requester.budget import first_share
-from noria.market.requester.job import JobRunner, JobSetting
+from noria.market.requester.fuel_estimation import FuelEstimates
+from noria.market.requester.job import JobRunner
+from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.local_execution import LocalExecution
-from noria.market.requester.needs import Needs
 from noria.primitives.types import NOR, Wei
 from noria.work.ids import ProgramId
 from tests.market.requester.fakes import (
@@ -23,8 +24,8 @@ from tests.market.requester.fakes import (
     FakeChain,
     FakeMiner,
     FakeNetwork,
+    TrackedUnit,
     TruthfulRuns,
-    Wanted,
     key_of,
 )
 
@@ -32,7 +33,7 @@ PATIENCE = 30.0
 
 
 class RunningJob:
-    """A job under way, with everything that can be looked at."""
+    """A running job with its chain and miners."""
 
     def __init__(
         self, runner: JobRunner, chain: FakeChain, miners: list[FakeMiner], task: asyncio.Task[None]
@@ -46,27 +47,27 @@ class RunningJob:
         shared: bytes = b"",
         long_limit: int | None = None,
         kind: Hashable = None,
-    ) -> list[Wanted]:
+    ) -> list[TrackedUnit]:
         units = [
-            Wanted(data, fuel_limit=fuel_limit, shared=shared, long_limit=long_limit, kind=kind)
+            TrackedUnit(data, fuel_limit=fuel_limit, shared=shared, long_limit=long_limit, kind=kind)
             for data in datas
         ]
         for unit in units:
             self.runner.add(unit.unit)
         return units
 
-    async def results(self, wanted: list[Wanted]) -> None:
+    async def results(self, wanted: list[TrackedUnit]) -> None:
         async with asyncio.timeout(PATIENCE):
             await asyncio.wait([unit.future for unit in wanted])
 
     def check_money(self) -> None:
-        """What holds at any time: caps, allows and receipts are within the budget."""
+        """Check the invariant that caps, vouchers and receipts stay within the budget."""
         job = self.chain.job_now
-        assert sum(row.cap for row in self.chain.rows) + job.free == self.runner.purse.budget
+        assert sum(row.cap for row in self.chain.rows) + job.free == self.runner.budget.total
         for assignment in self.runner.assignments:
-            row = self.chain.rows[assignment.who.k]
-            assert assignment.ledger.allowed <= row.cap
-            assert assignment.ledger.verified <= assignment.ledger.received <= assignment.ledger.allowed
+            row = self.chain.rows[assignment.claimant.k]
+            assert assignment.budget.allowed <= row.cap
+            assert assignment.budget.verified <= assignment.budget.received <= assignment.budget.allowed
 
 
 @asynccontextmanager
@@ -82,7 +83,7 @@ async def running_job(
     drawn: int | None = None,
     patience: float = 300.0,
     told: list[str] | None = None,
-    needs: Needs | None = None,
+    estimates: FuelEstimates | None = None,
     warned: list[str] | None = None,
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
@@ -98,7 +99,7 @@ async def running_job(
         replicas=replicas,
         public=True,
     )
-    setting = JobSetting(
+    config = JobConfig(
         plan=plan,
         sample=sample,
         session_key=session_key,
@@ -112,12 +113,12 @@ async def running_job(
     runner = JobRunner(
         cast(JobContract, chain),
         network,
-        setting,
+        config,
         local_runs=local_runs,
         journal=journal,
-        needs=needs,
-        warn_here=(warned if warned is not None else []).append,
-        tell_wait=(told if told is not None else []).append,
+        estimates=estimates,
+        warn_machine=(warned if warned is not None else []).append,
+        warn_waiting=(told if told is not None else []).append,
     )
     task = asyncio.get_running_loop().create_task(runner.run())
     job = RunningJob(runner, chain, miners, task)

@@ -1,4 +1,4 @@
-"""A requester's job over miners that are honest, broken or liars."""
+"""A requester's job with honest, broken and dishonest miners."""
 
 import asyncio
 import sqlite3
@@ -12,7 +12,7 @@ from noria.market.access import ChainAccessError
 from noria.market.contracts import Job, JobState
 from noria.market.messages import BatchOffer, Result
 from noria.market.requester import journal as journal_module
-from noria.market.requester import record
+from noria.market.requester import journal_writer
 from noria.market.requester.budget import START_UNITS
 from noria.market.requester.errors import (
     BudgetSpent,
@@ -32,10 +32,10 @@ from noria.work.workers import Outcome
 from tests.market.requester.fakes import (
     DOMAIN,
     PRICE,
+    Behaviour,
     FakeMiner,
+    TrackedUnit,
     TruthfulRuns,
-    Wanted,
-    Ways,
     key_of,
     truth,
 )
@@ -46,10 +46,10 @@ def inputs(count: int, prefix: str = "unit") -> list[bytes]:
     return [f"{prefix} {number}".encode() for number in range(count)]
 
 
-def right(wanted: list[Wanted]) -> None:
-    """Each unit was told once, and what was told is true."""
+def right(wanted: list[TrackedUnit]) -> None:
+    """Check that each unit ended once, with the correct result."""
     for each in wanted:
-        assert each.told == each.started == 1
+        assert each.completions == each.started == 1
         settled: VerifiedResult = each.future.result()
         assert (settled.status, settled.output, settled.fuel) == (
             each.expected.status,
@@ -75,11 +75,11 @@ async def test_units_go_to_as_many_miners_as_there_are_replicas() -> None:
             assert len({signed.receipt.miner for signed in replicas}) == 2
             assert all(signed.seal is not None for signed in replicas)
         job.check_money()
-        assert all(assignment.ledger.units > 0 for assignment in job.runner.assignments)
-        assert not any(assignment.ledger.is_banned for assignment in job.runner.assignments)
+        assert all(assignment.budget.units > 0 for assignment in job.runner.assignments)
+        assert not any(assignment.budget.is_banned for assignment in job.runner.assignments)
 
 
-async def test_one_replica_needs_no_seal() -> None:
+async def test_one_replica_needs_no_commitment() -> None:
     async with running_job([FakeMiner(0)], replicas=1) as job:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
@@ -88,7 +88,7 @@ async def test_one_replica_needs_no_seal() -> None:
         job.check_money()
 
 
-async def test_a_shared_part_travels_once_to_each_miner() -> None:
+async def test_a_shared_part_is_uploaded_once_to_each_miner() -> None:
     miners = [FakeMiner(0), FakeMiner(1)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(30), shared=b"function" * 1000)
@@ -106,7 +106,7 @@ async def test_long_inputs_and_outputs_go_piece_by_piece() -> None:
         right(wanted)
 
 
-# ---------------------------------------------------------------- liars
+# ------------------------------------------------------------ dishonest miners
 
 
 def flip_a_bit(outcome: Outcome, data: bytes) -> Outcome:
@@ -123,9 +123,9 @@ def collude(outcome: Outcome, data: bytes) -> Outcome:
 
 
 @pytest.mark.parametrize("lie", [flip_a_bit, inflate, collude])
-async def test_who_lies_is_found_out_by_an_own_run_and_banned(lie: object) -> None:
+async def test_a_local_run_exposes_and_bans_a_dishonest_miner(lie: object) -> None:
     runs = TruthfulRuns()
-    miners = [FakeMiner(0), FakeMiner(1, Ways(lie=lie)), FakeMiner(2)]  # type: ignore[arg-type]
+    miners = [FakeMiner(0), FakeMiner(1, Behaviour(lie=lie)), FakeMiner(2)]  # type: ignore[arg-type]
     async with running_job(miners, local_runs=runs) as job:
         wanted = job.order(*inputs(40))
         await job.results(wanted)
@@ -138,27 +138,27 @@ async def test_who_lies_is_found_out_by_an_own_run_and_banned(lie: object) -> No
         job.check_money()
 
 
-async def test_without_own_runs_a_third_miner_decides() -> None:
-    miners = [FakeMiner(0), FakeMiner(1, Ways(lie=flip_a_bit)), FakeMiner(2)]
+async def test_without_local_runs_a_third_miner_decides() -> None:
+    miners = [FakeMiner(0), FakeMiner(1, Behaviour(lie=flip_a_bit)), FakeMiner(2)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
         right(wanted)
-        assert "another output" in await banned(job, 1)
+        assert "different output" in await banned(job, 1)
 
 
-async def test_two_miners_that_disagree_and_nobody_else() -> None:
-    async with running_job([FakeMiner(0), FakeMiner(1, Ways(lie=flip_a_bit))]) as job:
+async def test_two_miners_that_disagree_without_a_tie_breaker() -> None:
+    async with running_job([FakeMiner(0), FakeMiner(1, Behaviour(lie=flip_a_bit))]) as job:
         [wanted] = job.order(b"a unit")
         await job.results([wanted])
         with pytest.raises(NoAgreement, match="gave different results"):
             wanted.future.result()
-        assert wanted.told == 1
+        assert wanted.completions == 1
 
 
 async def test_colluding_liars_are_caught_by_the_sample() -> None:
     runs = TruthfulRuns()
-    miners = [FakeMiner(number, Ways(lie=collude)) for number in range(2)]
+    miners = [FakeMiner(number, Behaviour(lie=collude)) for number in range(2)]
     honest = [FakeMiner(number) for number in range(2, 4)]
     async with running_job(miners, sample=1.0, local_runs=runs, spare=honest) as job:
         wanted = job.order(*inputs(10))
@@ -169,24 +169,24 @@ async def test_colluding_liars_are_caught_by_the_sample() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ways", "why"),
+    ("behaviour", "why"),
     [
-        (Ways(signs_with=key_of(55)), "not signed by the miner"),
-        (Ways(change_result=lambda r: _with(r, index=r.index + 5_000), resigns=True), "has index"),
-        (Ways(change_result=lambda r: _with(r, index=0), resigns=True), "index 0 for two receipts"),
-        (Ways(change_result=lambda r: _with(r, weight=r.fuel - 1)), "none"),
+        (Behaviour(signs_with=key_of(55)), "not signed by the miner"),
+        (Behaviour(change_result=lambda r: _with(r, index=r.index + 5_000), resigns=True), "has index"),
+        (Behaviour(change_result=lambda r: _with(r, index=0), resigns=True), "index 0 for two receipts"),
+        (Behaviour(change_result=lambda r: _with(r, weight=r.fuel - 1)), "is invalid"),
         (
-            Ways(change_result=lambda r: _with(r, output=b"other", output_bytes=5)),
-            "not what its receipt names",
+            Behaviour(change_result=lambda r: _with(r, output=b"other", output_bytes=5)),
+            "does not match its receipt",
         ),
-        (Ways(change_result=lambda r: _with(r, nonce=bytes(32))), "not the one that was sealed"),
-        (Ways(change_result=lambda r: _with(r, fuel=2**40, weight=0)), "above the unit's limit"),
-        (Ways(change_result=lambda r: _with(r, number=r.number + 10**6)), "never ordered"),
-        (Ways(shows_unasked=True), "before it was asked for"),
+        (Behaviour(change_result=lambda r: _with(r, nonce=bytes(32))), "does not match its commitment"),
+        (Behaviour(change_result=lambda r: _with(r, fuel=2**40, weight=0)), "above the unit's limit"),
+        (Behaviour(change_result=lambda r: _with(r, number=r.number + 10**6)), "never ordered"),
+        (Behaviour(shows_unasked=True), "before it was asked for"),
     ],
 )
-async def test_what_cannot_be_true_is_seen_at_once(ways: Ways, why: str) -> None:
-    miners = [FakeMiner(0, ways), FakeMiner(1), FakeMiner(2)]
+async def test_invalid_claims_are_detected_at_once(behaviour: Behaviour, why: str) -> None:
+    miners = [FakeMiner(0, behaviour), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners, local_runs=TruthfulRuns()) as job:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
@@ -237,7 +237,7 @@ def more_fuel(offer: BatchOffer) -> BatchOffer:
 
 @pytest.mark.parametrize("change", [other_root, more_fuel])
 async def test_a_batch_of_something_else_is_not_approved(change: object) -> None:
-    miners = [FakeMiner(0, Ways(change_offer=change)), FakeMiner(1), FakeMiner(2)]  # type: ignore[arg-type]
+    miners = [FakeMiner(0, Behaviour(change_offer=change)), FakeMiner(1), FakeMiner(2)]  # type: ignore[arg-type]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(60))
         await job.results(wanted)
@@ -245,7 +245,7 @@ async def test_a_batch_of_something_else_is_not_approved(change: object) -> None
         async with asyncio.timeout(10):
             while job.runner.assignments[0].state != "banned":
                 await asyncio.sleep(0.01)
-        assert "another root or with other sums" in job.runner.assignments[0].reason
+        assert "wrong root or sums" in job.runner.assignments[0].reason
         [assignment] = miners[0].assignments.values()
         assert not assignment.approved
 
@@ -254,7 +254,7 @@ async def test_a_batch_of_something_else_is_not_approved(change: object) -> None
 
 
 async def test_a_miner_that_dies_is_replaced_by_others() -> None:
-    miners = [FakeMiner(0, Ways(dies_after=5)), FakeMiner(1), FakeMiner(2)]
+    miners = [FakeMiner(0, Behaviour(dies_after=5)), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(40))
         await job.results(wanted)
@@ -263,20 +263,20 @@ async def test_a_miner_that_dies_is_replaced_by_others() -> None:
 
 
 async def test_a_miner_that_comes_back_goes_on() -> None:
-    miners = [FakeMiner(0, Ways(dies_after=5)), FakeMiner(1)]
+    miners = [FakeMiner(0, Behaviour(dies_after=5)), FakeMiner(1)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(40))
         while miners[0].is_up:
             await asyncio.sleep(0.01)
-        miners[0].ways.dies_after = None
+        miners[0].behaviour.dies_after = None
         miners[0].forget()
         miners[0].is_up = True
         await job.results(wanted)
         right(wanted)
 
 
-async def test_a_miner_that_never_answers_hinders_nobody() -> None:
-    miners = [FakeMiner(0, Ways(answers=False)), FakeMiner(1), FakeMiner(2)]
+async def test_a_miner_that_never_answers_blocks_nothing() -> None:
+    miners = [FakeMiner(0, Behaviour(answers=False)), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
@@ -287,45 +287,45 @@ async def test_a_miner_that_stood_still_goes_on_over_the_same_line() -> None:
     miners = [FakeMiner(0), FakeMiner(1)]
     async with running_job(miners) as job:
         await job.results(job.order(*inputs(4)))
-        miners[1].ways.answers = False
+        miners[1].behaviour.answers = False
         async with asyncio.timeout(20):
             while job.runner.assignments[1].state == "ready":
                 await asyncio.sleep(0.01)
-        miners[1].ways.answers = True
+        miners[1].behaviour.answers = True
         wanted = job.order(*inputs(10, "later"))
         await job.results(wanted)
         right(wanted)
         job.check_money()
 
 
-async def test_a_slow_copy_is_run_elsewhere_near_the_end() -> None:
+async def test_a_slow_replica_is_run_elsewhere_near_the_end() -> None:
     miners = [FakeMiner(0), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners) as job:
         await job.results(job.order(*inputs(10)))
-        miners[0].ways.delay_seconds = 3_600.0
+        miners[0].behaviour.delay_seconds = 3_600.0
         wanted = job.order(*inputs(6, "late"))
         await job.results(wanted)
         right(wanted)
-        assert job.runner.dispatcher.counts.replaced >= 1
+        assert job.runner.scheduler.counts.replaced >= 1
 
 
-async def test_a_machine_s_failure_is_no_result() -> None:
-    miners = [FakeMiner(0, Ways(fails_machine=True)), FakeMiner(1), FakeMiner(2)]
+async def test_a_machine_s_failure_is_not_a_result() -> None:
+    miners = [FakeMiner(0, Behaviour(fails_machine=True)), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(10))
         await job.results(wanted)
         right(wanted)
-        assert not job.runner.assignments[0].ledger.is_banned
+        assert not job.runner.assignments[0].budget.is_banned
 
 
 async def test_a_unit_that_no_machine_can_run_is_given_up() -> None:
-    miners = [FakeMiner(number, Ways(fails_machine=True)) for number in range(3)]
+    miners = [FakeMiner(number, Behaviour(fails_machine=True)) for number in range(3)]
     async with running_job(miners) as job:
         [wanted] = job.order(b"too much")
         await job.results([wanted])
         with pytest.raises(NoMachine, match="no memory"):
             wanted.future.result()
-        assert wanted.told == 1
+        assert wanted.completions == 1
 
 
 # ---------------------------------------------------------------- money
@@ -343,7 +343,7 @@ async def test_the_budget_ends_by_name_and_more_can_be_added() -> None:
         assert 5 <= len(done) <= 10
         assert "executor.top_up" in str(spent[0].future.exception())
         job.check_money()
-        assert job.runner.purse.spent <= budget
+        assert job.runner.budget.spent <= budget
         await job.runner.top_up(100 * 10**12)
         more = job.order(*inputs(30, "more"))
         await job.results(more)
@@ -370,13 +370,13 @@ async def test_too_little_money() -> None:
 
 
 async def test_miners_that_release_in_different_orders_do_not_wait_for_each_other() -> None:
-    # Each unit costs what it costs at most: nothing is allowed ahead of a few units.
+    # Each unit burns its whole limit, so vouchers stay only a few units ahead.
     data = inputs(10)
     limit = truth(data[0], 10**9).fuel
     for count, replicas in ((2, 2), (3, 3)):
-        ways = [Ways(workers=20, last_first=bool(number % 2)) for number in range(count)]
-        miners = [FakeMiner(number, way) for number, way in enumerate(ways)]
-        for way in ways:
+        behaviour = [Behaviour(workers=20, last_first=bool(number % 2)) for number in range(count)]
+        miners = [FakeMiner(number, way) for number, way in enumerate(behaviour)]
+        for way in behaviour:
             way.delay_seconds = 0.05
         async with running_job(miners, replicas=replicas) as job:
             wanted = job.order(
@@ -388,7 +388,7 @@ async def test_miners_that_release_in_different_orders_do_not_wait_for_each_othe
 
 
 class GatedRuns(TruthfulRuns):
-    """Own runs that take until they are let go on."""
+    """Local runs that block until the test releases them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -403,52 +403,54 @@ async def test_a_miner_that_claims_each_unit_s_limit_gets_a_few_units_price() ->
     limit = 100_000_000
     most = limit * PRICE
     runs = GatedRuns()
-    liar = FakeMiner(0, Ways(workers=20, lie=lambda outcome, _: replace(outcome, fuel=limit)))
-    slow = FakeMiner(1, Ways(workers=20, releases=False))
+    liar = FakeMiner(0, Behaviour(workers=20, lie=lambda outcome, _: replace(outcome, fuel=limit)))
+    slow = FakeMiner(1, Behaviour(workers=20, releases=False))
     async with running_job([liar, slow], local_runs=runs, spare=[FakeMiner(2)]) as job:
         wanted = job.order(*inputs(60))
         async with asyncio.timeout(10):
             while len(job.runner.assignments) < 2:
                 await asyncio.sleep(0.01)
-            ledger = job.runner.assignments[0].ledger
-            while ledger.received < (START_UNITS + 1) * most:
+            budget = job.runner.assignments[0].budget
+            while budget.received < (START_UNITS + 1) * most:
                 await asyncio.sleep(0.01)
             [assignment] = liar.assignments.values()
             asked = assignment.collects
             while assignment.collects < asked + 5:
                 await asyncio.sleep(0.01)
-        assert ledger.received == ledger.allowed == (START_UNITS + 1) * most
+        assert budget.received == budget.allowed == (START_UNITS + 1) * most
 
-        # The other one speaks: this machine finds out which is right, and neither gets anything meanwhile.
-        slow.ways.releases = True
+        # The second miner answers. Both are paused until the local run decides.
+        slow.behaviour.releases = True
         async with asyncio.timeout(10):
-            while not all(assignment.is_in_question for assignment in job.runner.assignments):
+            while not all(
+                job.runner.scheduler.is_in_dispute(assignment.k) for assignment in job.runner.assignments
+            ):
                 await asyncio.sleep(0.01)
         calls = list(job.chain.calls)
-        allowed = [assignment.ledger.allowed for assignment in job.runner.assignments]
+        allowed = [assignment.budget.allowed for assignment in job.runner.assignments]
         later = job.order(*inputs(20, "later"))
-        waiting = job.runner.dispatcher.waiting
+        waiting = job.runner.scheduler.waiting
         assert waiting >= len(later)
         asked = assignment.collects
         async with asyncio.timeout(10):
             while assignment.collects < asked + 5:
                 await asyncio.sleep(0.01)
-        assert [assignment.ledger.allowed for assignment in job.runner.assignments] == allowed
-        assert (job.chain.calls, job.runner.dispatcher.waiting) == (calls, waiting)
+        assert [assignment.budget.allowed for assignment in job.runner.assignments] == allowed
+        assert (job.chain.calls, job.runner.scheduler.waiting) == (calls, waiting)
 
         runs.gate.set()
         await job.results([*wanted, *later])
         right([*wanted, *later])
         await banned(job, 0)
-        assert ledger.received == (START_UNITS + 1) * most
+        assert budget.received == (START_UNITS + 1) * most
         job.check_money()
 
 
-# ---------------------------------------------------------------- ends
+# ------------------------------------------------------------ closing
 
 
 async def test_stopped_units_are_taken_back_and_end_once() -> None:
-    miners = [FakeMiner(0, Ways(delay_seconds=3_600)), FakeMiner(1, Ways(delay_seconds=3_600))]
+    miners = [FakeMiner(0, Behaviour(delay_seconds=3_600)), FakeMiner(1, Behaviour(delay_seconds=3_600))]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(20))
         async with asyncio.timeout(10):
@@ -458,7 +460,7 @@ async def test_stopped_units_are_taken_back_and_end_once() -> None:
                 await asyncio.sleep(0.01)
         for each in wanted:
             job.runner.stop(each.unit)
-        assert all(each.told == 1 for each in wanted)
+        assert all(each.completions == 1 for each in wanted)
         async with asyncio.timeout(10):
             while any(assignment.units for miner in miners for assignment in miner.assignments.values()):
                 await asyncio.sleep(0.01)
@@ -474,8 +476,8 @@ async def test_a_closed_job_takes_no_units() -> None:
             late.future.result()
 
 
-async def test_a_job_that_somebody_closes_ends_by_name() -> None:
-    miners = [FakeMiner(0, Ways(delay_seconds=3_600)), FakeMiner(1)]
+async def test_a_job_closed_elsewhere_fails_with_job_closed() -> None:
+    miners = [FakeMiner(0, Behaviour(delay_seconds=3_600)), FakeMiner(1)]
     async with running_job(miners) as job:
         wanted = job.order(*inputs(3))
         async with asyncio.timeout(10):
@@ -490,15 +492,15 @@ async def test_a_job_that_somebody_closes_ends_by_name() -> None:
 async def test_units_wait_until_the_miners_are_drawn() -> None:
     async with running_job([FakeMiner(0), FakeMiner(1)]) as job:
         wanted = job.order(*inputs(3))
-        assert job.runner.dispatcher.waiting == 3
+        assert job.runner.scheduler.waiting == 3
         await job.results(wanted)
         assert job.chain.calls[:2] == ["open", "assign"]
 
 
-# ---------------------------------------------------------------- openings that no block has
+# ------------------------------------------------------------ pending openings
 
 
-async def test_an_opening_that_is_overdue_is_left_to_whoever_comes_next(tmp_path: Path) -> None:
+async def test_an_opening_that_is_overdue_is_left_to_job_recovery(tmp_path: Path) -> None:
     journal = JobJournal(tmp_path / "jobs.sqlite")
     async with running_job([FakeMiner(0), FakeMiner(1)], journal=journal) as job:
         job.chain.takes_openings, job.chain.overdue_seconds = False, 0.01
@@ -506,7 +508,7 @@ async def test_an_opening_that_is_overdue_is_left_to_whoever_comes_next(tmp_path
         await job.results([wanted])
         with pytest.raises(JobNotOpened, match="may still come"):
             wanted.future.result()
-        # The program goes on, and so may others: none of them waits for ever.
+        # The program continues, and later units must not wait for ever.
         [late] = job.order(b"late")
         await job.results([late])
         with pytest.raises(JobClosed):
@@ -515,7 +517,7 @@ async def test_an_opening_that_is_overdue_is_left_to_whoever_comes_next(tmp_path
     assert (left.number, left.state, left.opening_nonce, left.opening_block) == (None, "opening", 3, 10)
 
 
-async def test_a_job_that_is_given_up_while_it_is_opened_is_left_to_whoever_comes_next(
+async def test_a_job_that_is_given_up_while_it_is_opened_is_left_to_job_recovery(
     tmp_path: Path,
 ) -> None:
     journal = JobJournal(tmp_path / "jobs.sqlite")
@@ -525,7 +527,7 @@ async def test_a_job_that_is_given_up_while_it_is_opened_is_left_to_whoever_come
         async with asyncio.timeout(10):
             while "open" not in job.chain.calls:
                 await asyncio.sleep(0.01)
-        # As a session's loop does when the user will not wait: what runs is cancelled.
+        # A job thread cancels its tasks like this when the user does not wait.
         job.task.cancel()
         await asyncio.wait([job.task])
         assert job.runner.view().state == "opening"
@@ -555,7 +557,7 @@ async def test_a_journal_that_is_locked_for_a_while_costs_neither_results_nor_re
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(journal_module, "BUSY_SECONDS", 0.01)
-    monkeypatch.setattr(record, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(journal_writer, "RETRY_SECONDS", 0.01)
     journal = JobJournal(tmp_path / "jobs.sqlite")
     async with running_job([FakeMiner(0), FakeMiner(1)], journal=journal) as job:
         await job.results(job.order(b"first"))
@@ -600,7 +602,7 @@ async def test_a_node_that_is_away_for_a_while_hinders_no_result() -> None:
 
         job.chain.job = away  # type: ignore[method-assign]
         async with asyncio.timeout(10):
-            while "cannot be asked" not in job.runner.problem:
+            while "cannot query the node" not in job.runner.problem:
                 await asyncio.sleep(0.01)
         assert "connection refused" in str(explain(job.runner.view()))
         wanted = job.order(*inputs(10, "meanwhile"))
@@ -612,7 +614,7 @@ async def test_a_node_that_is_away_for_a_while_hinders_no_result() -> None:
                 await asyncio.sleep(0.01)
 
 
-async def test_nobody_can_be_drawn() -> None:
+async def test_no_miner_can_be_drawn() -> None:
     async with running_job([FakeMiner(0)], replicas=1) as job:
         job.chain.refuses.add("assign")
         [wanted] = job.order(b"unit")
@@ -627,7 +629,7 @@ async def test_nobody_can_be_drawn() -> None:
 
 async def test_a_job_that_is_cancelled_from_elsewhere(tmp_path: Path) -> None:
     journal = JobJournal(tmp_path / "jobs.sqlite")
-    miners = [FakeMiner(0, Ways(delay_seconds=3_600)), FakeMiner(1)]
+    miners = [FakeMiner(0, Behaviour(delay_seconds=3_600)), FakeMiner(1)]
     async with running_job(miners, journal=journal) as job:
         [wanted] = job.order(b"unit")
         async with asyncio.timeout(10):
@@ -650,7 +652,7 @@ async def test_a_reorganisation_takes_the_job_away_for_a_while() -> None:
         stored, rows = chain.job_now, list(chain.rows)
         chain.stored = None
         async with asyncio.timeout(10):
-            while "took job 7 back" not in job.runner.problem:
+            while "reverted job 7" not in job.runner.problem:
                 await asyncio.sleep(0.01)
         assert "waits for a block again" in str(explain(job.runner.view()))
         # The opening is in a block again; the miners are drawn anew, in another order.
@@ -658,7 +660,7 @@ async def test_a_reorganisation_takes_the_job_away_for_a_while() -> None:
         chain.rows = []
         chain.miners.reverse()
         async with asyncio.timeout(10):
-            while [assignment.who.miner for assignment in job.runner.assignments] != [
+            while [assignment.claimant.miner for assignment in job.runner.assignments] != [
                 row.miner for row in reversed(rows)
             ]:
                 await asyncio.sleep(0.01)
@@ -688,9 +690,11 @@ async def test_a_reorganisation_takes_the_draw_back() -> None:
         chain.rows = []
         chain.miners = [miners[0], miners[2]]
         async with asyncio.timeout(10):
-            while miners[2].address not in {assignment.who.miner for assignment in job.runner.assignments}:
+            while miners[2].address not in {
+                assignment.claimant.miner for assignment in job.runner.assignments
+            }:
                 await asyncio.sleep(0.01)
-        # More than once would be paid for and refused.
+        # Redundant draws would cost gas and revert.
         assert 2 <= chain.calls.count("assign") <= 4
         wanted = job.order(*inputs(10, "later"))
         await job.results(wanted)

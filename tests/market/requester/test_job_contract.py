@@ -1,4 +1,4 @@
-"""A requester's transactions: what is known of an opening when the wait for it ends."""
+"""Opening a job: its timing, and the errors for refused and pending transactions."""
 
 from dataclasses import replace
 from typing import Any
@@ -46,7 +46,7 @@ class Sender:
         (TransactionOverdue("transaction 0x12 (nonce 5) is in no block in time"), True),
     ],
 )
-async def test_an_opening_that_may_still_come_is_told_from_one_that_was_refused(
+async def test_an_opening_that_may_still_come_differs_from_one_that_was_refused(
     error: ChainAccessError, may_come: bool
 ) -> None:
     access: Any = Access()

@@ -1,4 +1,4 @@
-"""What a requester writes down."""
+"""The requester's journal."""
 
 import os
 import sqlite3
@@ -48,7 +48,7 @@ def signed(index: int) -> SignedReceipt:
     return SignedReceipt(receipt, Signature(bytes(65)), ZERO_HASH, Hash32(blake3(b"seal")), 12, Wei(50))
 
 
-def test_nobody_else_reads_it(journal: JobJournal) -> None:
+def test_only_the_owner_can_read_it(journal: JobJournal) -> None:
     create(journal)
     assert stat.S_IMODE(journal.path.stat().st_mode) == 0o600
     assert stat.S_IMODE(journal.path.parent.stat().st_mode) == 0o700
@@ -65,7 +65,7 @@ def test_a_job_from_beginning_to_end(journal: JobJournal) -> None:
     journal.ask_close(row)
     assert journal.leftovers(ROOT) == []
     assert journal.update(row, number=7, state="closing", view=b"{}")
-    # Its process may live on for long: the money comes back meanwhile.
+    # The refund must not wait for the process to exit.
     assert [job.id for job in journal.leftovers(ROOT)] == [row]
     journal.set_state(row, "closed")
     assert journal.jobs(chain=ROOT)[0].state == "closed"
@@ -91,7 +91,7 @@ def test_bans_are_remembered_for_a_chain(journal: JobJournal) -> None:
     assert journal.bans(ROOT) == {}
 
 
-def test_a_job_whose_process_is_gone_is_left_over(journal: JobJournal, tmp_path: Path) -> None:
+def test_a_job_whose_process_is_gone_is_orphaned(journal: JobJournal, tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from noria.market.requester.journal import JobJournal; "
         "j = JobJournal(Path(sys.argv[1])); "
@@ -105,7 +105,7 @@ def test_a_job_whose_process_is_gone_is_left_over(journal: JobJournal, tmp_path:
 
 
 @pytest.mark.parametrize("content", [b"no database at all, but long enough" * 100])
-def test_files_that_are_none(tmp_path: Path, content: bytes) -> None:
+def test_invalid_files(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "jobs.sqlite"
     path.write_bytes(content)
     with pytest.raises(JournalError, match="cannot be opened"):
@@ -175,7 +175,7 @@ def test_a_file_of_the_first_release_opens_whole(tmp_path: Path) -> None:
         assert [job.title for job in journal.jobs()] == ["of this minute", "old"]
         assert [(each.index, each.log) for each in journal.receipts(1)] == [(3, b"log")]
         assert journal.bans(ROOT)[WHO].reason == "a lie"
-        # The process may be one of another container.
+        # The process may be in another container.
         assert [job.title for job in journal.leftovers(ROOT)] == ["old"]
         journal.close()
 
@@ -189,7 +189,7 @@ def test_programs_of_the_first_release_open_a_file_of_this_one(journal: JobJourn
     assert [job.title for job in journal.jobs()] == ["theirs", "a title"]
 
 
-def test_a_job_of_another_container_is_left_over_once_it_is_silent(
+def test_a_job_of_another_container_is_orphaned_once_it_is_silent(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     row = create(journal)
@@ -216,7 +216,7 @@ def test_a_job_of_another_container_is_left_over_once_it_is_silent(
         ("here", False),
     ],
 )
-def test_a_job_from_before_a_reboot_is_left_over_at_once(
+def test_a_job_from_before_a_reboot_is_orphaned_at_once(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch, machine: str, is_left: bool
 ) -> None:
     monkeypatch.setattr(journal_module, "_machine", lambda: machine)

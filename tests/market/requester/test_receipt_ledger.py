@@ -1,4 +1,4 @@
-"""Batches of one place: which are approved, and how a receipt is found in them again."""
+"""Batch approvals and inclusion proofs of one assignment."""
 
 import random
 
@@ -6,7 +6,7 @@ import pytest
 
 from noria.market.messages import Approval, BatchOffer
 from noria.market.requester.claim_checks import Claimant, InvalidClaim
-from noria.market.requester.receipt_ledger import BATCHES_BESIDE, ReceiptLedger
+from noria.market.requester.receipt_ledger import EXTRA_BATCHES, ReceiptLedger
 from noria.market.typed_data import approval_digest, signer_of
 from noria.work.batches import build_batch, verify
 from noria.work.ids import blob_id, unit_id
@@ -39,7 +39,7 @@ def offer(first: int, end: int) -> BatchOffer:
     return BatchOffer(made.root, made.first_index, made.count, made.fuel, made.weight)
 
 
-def papers(received: int, verified: int | None = None) -> ReceiptLedger:
+def make_ledger(received: int, verified: int | None = None) -> ReceiptLedger:
     made = ReceiptLedger(Claimant(ROOT, 7, 0, MINER.address), DOMAIN, SESSION)
     for each in RECEIPTS[:received]:
         made.receive(each)
@@ -54,14 +54,14 @@ def is_approved(approvals: list[Approval], wanted: BatchOffer) -> bool:
 
 
 def test_a_longer_batch_may_take_the_place_of_one_that_was_approved() -> None:
-    made = papers(6)
+    made = make_ledger(6)
     assert made.consider(offer(0, 4))
     assert made.consider(offer(0, 6))
     assert is_approved(made.approvals(), offer(0, 4))
     assert is_approved(made.approvals(), offer(0, 6))
-    # After all it was the shorter one that the chain has.
+    # The chain included the shorter batch after all.
     assert made.consider(offer(4, 6))
-    made.told(made.approvals())
+    made.acknowledge(made.approvals())
     assert made.is_complete
     for index in range(6):
         proven = made.find_proof(index)
@@ -70,8 +70,8 @@ def test_a_longer_batch_may_take_the_place_of_one_that_was_approved() -> None:
         assert proven.commitment.first_index + verify(proven.commitment, proven.proof).position == index
 
 
-def test_what_is_not_found_right_is_in_no_batch() -> None:
-    made = papers(6, verified=5)
+def test_unverified_receipts_are_not_approved() -> None:
+    made = make_ledger(6, verified=5)
     assert made.consider(offer(0, 5))
     assert not made.consider(offer(0, 6))
     assert not made.consider(offer(4, 8))
@@ -79,21 +79,21 @@ def test_what_is_not_found_right_is_in_no_batch() -> None:
     assert made.consider(offer(0, 6))
 
 
-def test_another_root_for_receipts_that_were_approved_is_a_lie() -> None:
-    made = papers(6)
+def test_another_root_for_receipts_that_were_approved_is_invalid() -> None:
+    made = make_ledger(6)
     assert made.consider(offer(0, 4))
     true = offer(0, 5)
-    with pytest.raises(InvalidClaim, match="under another root"):
+    with pytest.raises(InvalidClaim, match="wrong root"):
         made.consider(BatchOffer(offer(0, 3).root, 0, 5, true.fuel + 1, 0))
 
 
 def test_there_is_an_end_of_batches() -> None:
-    made = papers(20)
+    made = make_ledger(20)
     pairs = [(first, end) for first in range(20) for end in range(first + 1, 21)]
     random.Random(1).shuffle(pairs)
-    most = BATCHES_BESIDE + 2 * 20
+    most = EXTRA_BATCHES + 2 * 20
     assert all(made.consider(offer(first, end)) for first, end in pairs[:most])
-    with pytest.raises(InvalidClaim, match="still others"):
+    with pytest.raises(InvalidClaim, match="too many batches"):
         made.consider(offer(*pairs[most]))
     for index in range(20):
         proven = made.find_proof(index)

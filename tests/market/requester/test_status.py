@@ -1,4 +1,4 @@
-"""Why a job waits, in words."""
+"""Explanations of a job's status."""
 
 import msgspec
 import pytest
@@ -30,7 +30,7 @@ def names(view: JobView) -> list[str]:
 
 
 def with_assignments(*assignments: AssignmentView, **changes: object) -> JobView:
-    return msgspec.structs.replace(VIEW, assignments=assignments, **changes)
+    return msgspec.structs.replace(VIEW, places=assignments, **changes)
 
 
 def test_nothing_holds_a_job_up_that_works() -> None:
@@ -61,7 +61,7 @@ def test_before_and_after_work(changes: dict[str, object], name: str, words: str
 
 
 @pytest.mark.parametrize(
-    ("place", "name", "words"),
+    ("assignment", "name", "words"),
     [
         ({"state": "finding"}, "no-contact", "no known address"),
         ({"state": "unreachable", "reason": "refused"}, "unreachable", "refused"),
@@ -70,12 +70,12 @@ def test_before_and_after_work(changes: dict[str, object], name: str, words: str
         ({"state": "banned", "reason": "a lie"}, "banned", "a lie"),
         ({"state": "closed", "reason": "program"}, "place-closed", "program"),
         ({"held": 3, "allowed": "1000"}, "cap-reached", "used up"),
-        ({"held": 3, "allowed": "10"}, "held", "until its allow"),
+        ({"held": 3, "allowed": "10"}, "held", "until its next payment voucher"),
         ({"note": "compiling python, 40 %"}, "note", "compiling python, 40 %"),
         ({"silent_seconds": 9.0}, "slow", "9 seconds"),
     ],
 )
-def test_each_place_has_its_reason(assignment: dict[str, object], name: str, words: str) -> None:
+def test_each_assignment_has_its_reason(assignment: dict[str, object], name: str, words: str) -> None:
     view = with_assignments(msgspec.structs.replace(READY, **assignment))
     found = {reason.name: reason.message for reason in explain(view).reasons}
     assert words in found[name]

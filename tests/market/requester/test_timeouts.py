@@ -1,16 +1,16 @@
-"""Jobs in which nothing happens any more: they end by name, and no sooner than they should."""
+"""Stalled jobs fail with a named error, and never too early."""
 
 import asyncio
 
 import pytest
 
 from noria.market.access import ChainAccessError, Head
-from noria.market.requester import timeouts as patience
+from noria.market.requester import timeouts
 from noria.market.requester.errors import JobStalled
 from noria.market.requester.status import Explanation, Reason
-from noria.market.requester.timeouts import NOTICE_SECONDS, Patience, first_line, stalled_message
+from noria.market.requester.timeouts import NOTICE_SECONDS, StallTimer, first_line, stalled_message
 from noria.work.workers import Outcome
-from tests.market.requester.fakes import FakeMiner, Ways, truth
+from tests.market.requester.fakes import Behaviour, FakeMiner, truth
 from tests.market.requester.jobs import RunningJob, running_job
 
 
@@ -23,7 +23,7 @@ class Clock:
 
 def test_time_counts_from_the_last_sign_of_life() -> None:
     clock = Clock()
-    waiting = Patience(300, clock)
+    waiting = StallTimer(300, clock)
     for seconds, signs, moving, waited in [
         (0, 1, False, 0),
         (299, 1, False, 299),
@@ -32,23 +32,23 @@ def test_time_counts_from_the_last_sign_of_life() -> None:
         (300, 2, False, 300),
     ]:
         clock.now += seconds
-        waiting.look(signs, is_moving=moving)
+        waiting.observe(signs, is_moving=moving)
         assert waiting.waited == waited
         assert not waiting.is_over
     clock.now += 0.1
     assert waiting.is_over
-    waiting.begin_again()
+    waiting.reset()
     assert not waiting.is_over
 
 
-def test_what_is_waited_for_is_told_once() -> None:
+def test_a_long_wait_is_reported_once() -> None:
     clock = Clock()
-    waiting = Patience(300, clock)
+    waiting = StallTimer(300, clock)
     told = []
     for _ in range(100):
         clock.now += 1
-        waiting.look(0, is_moving=False)
-        told.append(waiting.should_tell())
+        waiting.observe(0, is_moving=False)
+        told.append(waiting.should_notify())
     assert sum(told) == 1
     assert told.index(True) == NOTICE_SECONDS
 
@@ -70,7 +70,7 @@ async def is_running(job: RunningJob) -> None:
 
 
 async def test_miners_that_are_all_gone_are_not_waited_for_for_ever() -> None:
-    miners = [FakeMiner(0, Ways(dies_after=3)), FakeMiner(1, Ways(dies_after=3))]
+    miners = [FakeMiner(0, Behaviour(dies_after=3)), FakeMiner(1, Behaviour(dies_after=3))]
     async with running_job(miners, patience=0.8) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(20)])
         await job.results(wanted)
@@ -80,10 +80,10 @@ async def test_miners_that_are_all_gone_are_not_waited_for_for_ever() -> None:
             with pytest.raises(JobStalled, match=r"cannot be reached|does not answer") as stalled:
                 each.future.result()
             assert "Job 7 is running" in str(stalled.value)
-            assert each.told == 1
+            assert each.completions == 1
         # The job goes on if they come back.
         for miner in miners:
-            miner.ways.dies_after, miner.is_up = None, True
+            miner.behaviour.dies_after, miner.is_up = None, True
         await is_running(job)
         wanted = job.order(b"later")
         await job.results(wanted)
@@ -91,11 +91,11 @@ async def test_miners_that_are_all_gone_are_not_waited_for_for_ever() -> None:
         job.check_money()
 
 
-async def test_banned_miners_of_which_nobody_is_left() -> None:
+async def test_all_miners_are_banned() -> None:
     def lie(outcome: Outcome, data: bytes) -> Outcome:
         return Outcome(outcome.status, b"a lie about " + data, outcome.log, outcome.fuel, 0.0)
 
-    miners = [FakeMiner(0, Ways(lie=lie)), FakeMiner(1, Ways(delay_seconds=0.01))]
+    miners = [FakeMiner(0, Behaviour(lie=lie)), FakeMiner(1, Behaviour(delay_seconds=0.01))]
     async with running_job(miners, patience=0.8) as job:
         await is_running(job)
         job.runner.assignments[0].ban("it lied")
@@ -106,14 +106,14 @@ async def test_banned_miners_of_which_nobody_is_left() -> None:
             wanted.future.result()
 
 
-async def test_a_long_unit_is_no_stall() -> None:
+async def test_a_long_unit_is_not_a_stall() -> None:
     release = asyncio.Event()
 
     async def run(data: bytes, fuel_limit: int) -> Outcome:
         await release.wait()
         return truth(data, fuel_limit)
 
-    miners = [FakeMiner(number, Ways(run=run, tells_running=True)) for number in range(2)]
+    miners = [FakeMiner(number, Behaviour(run=run, tells_running=True)) for number in range(2)]
     async with running_job(miners, patience=0.6) as job:
         [wanted] = job.order(b"long")
         await is_running(job)
@@ -136,9 +136,9 @@ async def test_a_chain_that_stands_still_before_the_miners_are_drawn() -> None:
         job.chain.wait_head = away  # type: ignore[method-assign]
         [wanted] = job.order(b"unit")
         await job.results([wanted])
-        with pytest.raises(JobStalled, match="the node cannot be asked: connection refused"):
+        with pytest.raises(JobStalled, match="cannot query the node: connection refused"):
             wanted.future.result()
-        # Without hurry, too: nothing is left to wait for.
+        # A graceful close also returns, because no units remain.
         async with asyncio.timeout(10):
             await job.runner.close()
 
@@ -161,8 +161,8 @@ async def test_a_node_that_is_away_while_the_miners_are_drawn() -> None:
         assert times > 2
 
 
-async def test_who_waits_is_told_what_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(patience, "NOTICE_SECONDS", 0.5)
+async def test_a_waiting_job_reports_its_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(timeouts, "NOTICE_SECONDS", 0.5)
     told: list[str] = []
     async with running_job([FakeMiner(0)], replicas=2, drawn=2, told=told) as job:
         job.order(b"unit")

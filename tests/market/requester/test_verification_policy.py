@@ -1,4 +1,4 @@
-"""What a choice is worth: the formula, the cheapest choice, and liars that are really let loose."""
+"""The confidence formula, the cheapest policy, and a simulation with dishonest miners."""
 
 import asyncio
 import random
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.units import Claim, Replica
 from noria.market.requester.verification_policy import (
-    Unreachable,
+    ConfidenceUnreachable,
     catch_probability,
     choose,
     evaluate,
@@ -23,7 +23,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import ZERO_HASH, Signature, Wei
 from noria.work.ids import blob_id
 from noria.work.receipts import Receipt
-from tests.market.requester.fakes import ROOT, TruthfulRuns, Wanted, key_of, truth
+from tests.market.requester.fakes import ROOT, TrackedUnit, TruthfulRuns, key_of, truth
 
 SHARES = st.floats(0.0, 1.0)
 
@@ -32,11 +32,11 @@ def test_the_formula() -> None:
     assert wrong_probability(1, 0.0, 0.3) == pytest.approx(0.3)
     assert wrong_probability(2, 0.0, 0.3) == pytest.approx(0.09)
     assert wrong_probability(2, 0.5, 0.3) == pytest.approx(0.045)
-    # Two differ with 2 · 0.3 · 0.7; the third opinion is a lie with 0.3.
+    # Two results differ with probability 2 · 0.3 · 0.7; the third miner is dishonest with 0.3.
     assert wrong_probability(2, 0.0, 0.3, third_opinion=True) == pytest.approx(0.09 + 0.42 * 0.3)
-    assert catch_probability(2, 0.0, 0.3, lies=1) == pytest.approx(0.7)
-    assert catch_probability(2, 0.1, 0.3, lies=10) == pytest.approx(1 - 0.27**10)
-    assert catch_probability(1, 0.05, 0.3, lies=20) == pytest.approx(1 - 0.95**20)
+    assert catch_probability(2, 0.0, 0.3, invalid=1) == pytest.approx(0.7)
+    assert catch_probability(2, 0.1, 0.3, invalid=10) == pytest.approx(1 - 0.27**10)
+    assert catch_probability(1, 0.05, 0.3, invalid=20) == pytest.approx(1 - 0.95**20)
 
 
 @given(replicas=st.integers(1, 8), sample=SHARES, liars=SHARES)
@@ -53,13 +53,13 @@ def test_more_of_anything_is_never_worse(replicas: int, sample: float, liars: fl
 def test_the_choice_keeps_what_it_promises(confidence: float, liars: float) -> None:
     try:
         choice = choose(confidence, liars=liars, replicas_min=2)
-    except Unreachable:
+    except ConfidenceUnreachable:
         assert wrong_probability(8, 0.5, liars) > 1 - confidence
         return
     assert choice.confidence >= confidence - 1e-9
     assert 2 <= choice.replicas <= 8
     if choice.replicas > 2:
-        # With one less it would take more than may be sampled, or cost as much.
+        # One replica fewer would need too large a sample, or cost as much.
         fewer = wrong_probability(choice.replicas - 1, 0.5, liars)
         assert fewer > 1 - confidence or choice.sample == 0.0
 
@@ -71,23 +71,23 @@ def test_choices_that_make_no_sense() -> None:
         evaluate(2, 1.5)
     with pytest.raises(ValueError, match="replicas"):
         evaluate(0, 0.0)
-    with pytest.raises(Unreachable, match="ask for less"):
+    with pytest.raises(ConfidenceUnreachable, match="ask for less"):
         choose(0.999999, liars=0.5)
     chosen = choose(0.99, liars=0.1)
     assert (chosen.replicas, chosen.sample, chosen.cost) == (2, 0.0, 2.0)
     assert chosen.confidence == pytest.approx(0.99)
 
 
-# ---------------------------------------------------------------- liars let loose
+# ------------------------------------------------------------ simulation
 
 
 @dataclass
 class SimulatedAssignment:
-    """A place that answers at once, without a line or a signature."""
+    """An assignment that answers immediately, without a connection or signatures."""
 
     k: int
     is_liar: bool
-    dispatcher: Scheduler
+    scheduler: Scheduler
     is_banned: bool = False
 
     @property
@@ -105,12 +105,12 @@ class SimulatedAssignment:
     def eagerness(self) -> float:
         return 0.0
 
-    def order(self, copy: Replica) -> None:
-        self.pending = copy
-        ORDERED.append((self, copy))
+    def order(self, replica: Replica) -> None:
+        self.pending = replica
+        ORDERED.append((self, replica))
 
-    def open(self, copy: Replica) -> None:
-        unit = copy.state.unit
+    def reveal(self, replica: Replica) -> None:
+        unit = replica.state.unit
         assert unit is not None
         outcome = truth(unit.input, unit.fuel_limit)
         output = blake3(b"the same lie" + unit.input) if self.is_liar else outcome.output
@@ -119,7 +119,7 @@ class SimulatedAssignment:
             job=1,
             k=self.k,
             miner=key_of(self.k).address,
-            index=copy.number,
+            index=replica.number,
             unit_id=unit.unit_id,
             output_id=blob_id(output),
             status=outcome.status,
@@ -127,16 +127,16 @@ class SimulatedAssignment:
             weight=0,
         )
         signed = SignedReceipt(receipt, Signature(bytes(65)), ZERO_HASH, None, 1, Wei(1))
-        self.dispatcher.on_claim(copy, Claim(signed, output, b""))
+        self.scheduler.on_claim(replica, Claim(signed, output, b""))
 
-    def cancel(self, copy: Replica) -> None:
+    def cancel(self, replica: Replica) -> None:
         pass
 
-    def verified(self, copy: Replica) -> None:
+    def verified(self, replica: Replica) -> None:
         pass
 
     def ban(self, reason: str) -> None:
-        # Liars are not sent away here: what is measured is a single unit's chance.
+        # Do not ban: the test measures the probability for a single unit.
         self.is_caught = True
 
 
@@ -144,14 +144,14 @@ ORDERED: list[tuple[SimulatedAssignment, Replica]] = []
 
 
 class Stays(Scheduler):
-    """A dispatcher for which every unit meets miners as if they were new."""
+    """A scheduler that ignores bans."""
 
     def assignment_banned(self, k: int) -> None:
         pass
 
 
 async def simulate(replicas: int, sample: float, share: float, units: int, seed: int) -> tuple[int, int]:
-    """Return how many units were told wrongly, and how many lies were seen."""
+    """Return the numbers of wrong results returned and of invalid results detected."""
     source = random.Random(seed)
     tasks: set[asyncio.Task[Any]] = set()
 
@@ -162,24 +162,24 @@ async def simulate(replicas: int, sample: float, share: float, units: int, seed:
 
     wrong = caught = 0
     for number in range(units):
-        dispatcher = Stays(replicas, sample, local_runs=TruthfulRuns(), spawn=spawn, source=source)
+        scheduler = Stays(replicas, sample, local_runs=TruthfulRuns(), spawn=spawn, source=source)
         for k in range(replicas):
-            dispatcher.assignments[k] = SimulatedAssignment(k, source.random() < share, dispatcher)
-        wanted = Wanted(b"unit %d" % number)
-        dispatcher.add(wanted.unit)
-        dispatcher.fill()
-        for assignment, copy in list(ORDERED):
-            if copy.is_sealed:
-                dispatcher.on_seal(copy, ZERO_HASH)
+            scheduler.assignments[k] = SimulatedAssignment(k, source.random() < share, scheduler)
+        wanted = TrackedUnit(b"unit %d" % number)
+        scheduler.add(wanted.unit)
+        scheduler.fill()
+        for assignment, replica in list(ORDERED):
+            if replica.needs_commitment:
+                scheduler.on_commitment(replica, ZERO_HASH)
             else:
-                assignment.open(copy)
+                assignment.reveal(replica)
         ORDERED.clear()
         settled: VerifiedResult = await wanted.future
         wrong += settled.output != wanted.expected.output
         caught += any(
-            getattr(assignment, "is_caught", False) for assignment in dispatcher.assignments.values()
+            getattr(assignment, "is_caught", False) for assignment in scheduler.assignments.values()
         )
-        assert wanted.told == 1
+        assert wanted.completions == 1
     return wrong, caught
 
 

@@ -1,4 +1,5 @@
-"""A requester's side of a job: opening it, giving out units, checking what comes back, paying for it.
+"""The requester's side of a job: open it, send units to miners, verify the results and pay for them.
 
-Rules are pure and know no clock or socket; `job` and `place` put them to work on an event loop.
+`job` runs the life cycle. `scheduler` chooses the miners for each unit. `assignment` holds the state of one
+miner's part in the job, and `assignment_session` exchanges its messages with the miner.
 """

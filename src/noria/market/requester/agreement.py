@@ -1,25 +1,28 @@
-"""What replicas say together: whether they agree, and if not, who lies."""
+"""Compare the claims of a unit's replicas, track disputes and build the verified result (protocol 5.3)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.market.requester.units import Key, Replica
+from noria.market.requester.units import Claim, Key, Replica, UnitState, WorkUnit
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
+from noria.primitives.types import Wei
+from noria.work.workers import Outcome
 
 
 @dataclass(frozen=True, slots=True)
 class Agreement:
-    """Which answer is taken.
+    """The outcome of comparing a unit's claims.
 
     Attributes
     ----------
     key
-        The answer; None while that is open.
+        The accepted result; None while the unit is undecided.
     right, wrong
-        Copies that gave it, and those that gave another one.
+        Replicas that claimed this result, and replicas that claimed another.
     is_disputed
-        Whether there were different answers.
+        Whether the results differed.
     """
 
     key: Key | None
@@ -28,42 +31,106 @@ class Agreement:
     is_disputed: bool
 
 
-def find_agreement(copies: Sequence[Replica], required: int, truth: Key | None = None) -> Agreement:
-    """Compare the claims of a unit's copies.
+def find_agreement(replicas: Sequence[Replica], required: int, truth: Key | None = None) -> Agreement:
+    """Compare the claims of a unit's replicas.
 
     Parameters
     ----------
-    copies
-        Those that count; without a claim they say nothing yet.
+    replicas
+        The unit's live replicas. Those without a claim are ignored.
     required
-        Claims that must agree.
+        Number of claims that must agree.
     truth
-        What an own run gave, which decides.
+        Result of a local run, which overrides all claims.
 
     Returns
     -------
     Agreement
-        With a key if an own run was made, if enough copies agree and none differs, or if after a dispute one
-        answer has more voices than all others together and at least two.
+        Has a key if the unit ran locally, if enough replicas agree and none differs, or if one disputed
+        result has at least two votes and more than all others together.
     """
-    voices: dict[Key, list[Replica]] = {}
-    for copy in copies:
-        if copy.claim is not None:
-            voices.setdefault(copy.claim.key, []).append(copy)
-    is_disputed = len(voices) > 1
+    votes: dict[Key, list[Replica]] = {}
+    for replica in replicas:
+        if replica.claim is not None:
+            votes.setdefault(replica.claim.key, []).append(replica)
+    is_disputed = len(votes) > 1
     if truth is not None:
-        right = voices.pop(truth, [])
-        return Agreement(truth, tuple(right), _all(voices), bool(voices))
-    if not voices:
+        right = votes.pop(truth, [])
+        return Agreement(truth, tuple(right), _all(votes), bool(votes))
+    if not votes:
         return Agreement(None, (), (), False)
-    best = max(voices, key=lambda key: len(voices[key]))
-    right = voices.pop(best)
-    others = _all(voices)
+    best = max(votes, key=lambda key: len(votes[key]))
+    right = votes.pop(best)
+    others = _all(votes)
     enough = len(right) >= max(2, len(others) + 1) if is_disputed else len(right) >= required
     if not enough or len(right) < min(required, 2):
         return Agreement(None, (), (), is_disputed)
     return Agreement(best, tuple(right), others, is_disputed)
 
 
-def _all(voices: dict[Key, list[Replica]]) -> tuple[Replica, ...]:
-    return tuple(copy for copies in voices.values() for copy in copies)
+def _all(votes: dict[Key, list[Replica]]) -> tuple[Replica, ...]:
+    return tuple(replica for replicas in votes.values() for replica in replicas)
+
+
+class Disputes:
+    """The units whose claims differ and that have no accepted result yet."""
+
+    def __init__(self) -> None:
+        self._states: dict[UnitState, None] = {}
+
+    def update(self, state: UnitState, *, is_disputed: bool) -> None:
+        """Record whether a unit's claims differ."""
+        if is_disputed:
+            self._states[state] = None
+        else:
+            self._states.pop(state, None)
+
+    def awaits_local_run(self, k: int) -> bool:
+        """Return whether a local run is checking a disputed claim of assignment `k`.
+
+        Disputes that other miners decide do not count. Pausing the assignment for those could deadlock,
+        because another dispute may need its vote.
+        """
+        return any(
+            state.local_running
+            and any(replica.k == k and replica.claim is not None for replica in state.replicas)
+            for state in self._states
+        )
+
+
+def outcome_of(claim: Claim) -> Outcome:
+    """Convert a claim to the form that a local run returns."""
+    receipt = claim.signed.receipt
+    seconds = claim.signed.milliseconds / 1000
+    return Outcome(receipt.status, claim.output, claim.log, receipt.fuel, seconds)
+
+
+def build_result(
+    unit: WorkUnit, outcome: Outcome, signed: tuple[SignedReceipt, ...], seconds: float, own_run: bool
+) -> VerifiedResult:
+    """Combine a unit's outcome with the receipts that support it."""
+    return VerifiedResult(
+        unit_id=unit.unit_id,
+        program=unit.program,
+        input_id=unit.input_id,
+        fuel_limit=unit.fuel_limit,
+        status=outcome.status,
+        output=outcome.output,
+        fuel=outcome.fuel,
+        log=outcome.log,
+        replicas=signed,
+        own_run=own_run,
+        cost=Wei(sum(each.price for each in signed)),
+        seconds=seconds,
+    )
+
+
+def describe_difference(replica: Replica, key: Key, accepted: Key) -> str:
+    """Describe how a claim differs from the accepted result."""
+    words = []
+    for name, mine, right in zip(("status", "output", "fuel"), key, accepted, strict=True):
+        if mine != right:
+            words.append(name)
+    return (
+        f"its result for unit 0x{replica.state.unit_id.hex()[:16]} is wrong: different {' and '.join(words)}"
+    )

@@ -1,305 +1,599 @@
-"""What is known of one place: its units on their way, what is to be said, what may be charged."""
+"""The requester's state for one assignment (protocol 5.2).
+
+`AssignmentState` is a synchronous state machine without I/O, and the only writer of its fields. The scheduler
+gives it replicas. The session asks it for the next message and hands it the answer:
+
+- `hello` and `on_welcome` start or resume a session.
+- `next_order` and `on_ordered` send replicas.
+- `next_poll` and `on_collected` fetch commitments, results and batch offers.
+"""
 
 from __future__ import annotations
 
-import asyncio
+import logging
 from collections import deque
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from functools import partial
 from math import ceil
-from typing import Final, Protocol
+from typing import Final
 
-from noria.market.messages import Allow
+from noria.market import messages
+from noria.market.messages import Allow, Collect, Collected, Failure, Order, Ordered, Result
 from noria.market.requester.budget import AssignmentBudget
-from noria.market.requester.claim_checks import Claimant, ClaimRules
-from noria.market.requester.connection import Connection
+from noria.market.requester.claim_checks import Claimant, InvalidClaim, check_result
+from noria.market.requester.job_config import JobTerms
 from noria.market.requester.receipt_ledger import ReceiptLedger
-from noria.market.requester.units import Claim, Replica
-from noria.market.typed_data import Domain, sign_allow
-from noria.primitives.keys import PrivateKey
+from noria.market.requester.status import AssignmentView
+from noria.market.requester.units import AssignmentEvents, Claim, Replica
+from noria.market.typed_data import sign_allow, sign_session
+from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
+from noria.work.ids import BlobId
 
 OUTSTANDING_MAX: Final = 60
-"""Units at a place that are not released: a miner begins no more while it holds a few more than that."""
+"""Maximum number of unreleased units. A miner stops starting units at a slightly higher number."""
 HORIZON_SECONDS: Final = 2.0
-"""A place is given work for so long, as fast as it was lately."""
-WORKERS_AHEAD: Final = 2
-"""Before its speed is known: so many units for each worker."""
-ANSWER_SECONDS: Final = 6.0
-"""For an answer, beyond what it was asked to wait."""
-GATHER_SECONDS: Final = 0.01
-"""How long more is waited for before a message to a busy miner goes out."""
-RATE_ARRIVALS: Final = 64
-PUTS_AGAIN: Final = 8
-"""How often a place is brought the program that it says it has not, or has no more."""
+"""A miner gets enough work for this long at its recent speed."""
+UNITS_PER_WORKER: Final = 2
+"""Units per worker that a miner gets before its speed is known."""
+RATE_SAMPLES: Final = 64
+BATCHING_SECONDS: Final = 0.01
+"""How long messages to a busy miner are batched."""
+REORDER_SECONDS: Final = 0.25
+"""Delay before repeating an order that the miner refused temporarily."""
+WORK_SECONDS: Final = 30.0
+"""How long a miner's report of work in progress stays valid. Polls are much more frequent."""
+PROGRAM_REUPLOADS: Final = 8
+"""How often the program is uploaded again to a miner that reports it missing."""
+ORDER_BYTES_MAX: Final = messages.MESSAGE_BYTES_MAX - (256 << 10)
+UNIT_OVERHEAD_BYTES: Final = 256
+BUSY_WAIT_MILLISECONDS: Final = 5_000
+IDLE_WAIT_MILLISECONDS: Final = 15_000
+APPROVAL_WAIT_MILLISECONDS: Final = 100
+"""A poll with approvals is short, because only its answer confirms that they arrived."""
+FINAL_REFUSALS: Final = ("closed", "wrong-terms", "wrong-signature", "old-version", "malformed", "not-mining")
 
-
-class AssignmentEvents(Protocol):
-    """Who is told what a place does: `noria.market.requester.scheduler.Scheduler`."""
-
-    def on_seal(self, copy: Replica, seal: Hash32) -> None:
-        """Take note of a seal."""
-        ...
-
-    def on_claim(self, copy: Replica, claim: Claim) -> None:
-        """Take note of a result whose receipt holds."""
-        ...
-
-    def on_failed(self, copy: Replica, reason: str, message: str, *, refused: bool = False) -> None:
-        """Take note that a copy was not run."""
-        ...
-
-    def assignment_lost(self, k: int) -> None:
-        """Give its units to others."""
-        ...
-
-    def assignment_back(self, copies: list[Replica]) -> None:
-        """Count its units again."""
-        ...
-
-    def assignment_banned(self, k: int) -> None:
-        """Discard what it said."""
-        ...
-
-    def fill(self) -> None:
-        """Give out what can be given out."""
-        ...
-
-    def is_in_question(self, k: int) -> bool:
-        """Tell whether this machine is finding out if a place has lied."""
-        ...
-
-    def on_asked(self, k: int, fuel: int) -> None:
-        """Take note of the fuel that it wants to be paid for the next result that it holds."""
-        ...
-
-    def is_covered(self) -> bool:
-        """Tell whether there is money for all units under way."""
-        ...
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobTerms:
-    """What all places of a job share.
-
-    Attributes
-    ----------
-    domain, job
-        For what is signed.
-    session_key
-        Signs for the job.
-    program, details
-        What the job's terms cover.
-    rules
-        What receipts must keep to.
-    peer
-        Name of this peer.
-    module
-        The program, where miners must be brought it; None where all have it.
-    """
-
-    domain: Domain
-    job: int
-    session_key: PrivateKey
-    program: ProgramId
-    details: bytes
-    rules: ClaimRules
-    peer: str
-    module: bytes | None = None
+LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class AssignmentState:
-    """One place's state, which its orders, its questions and its owner share.
+    """One miner's part in a job: connection state, replicas, receipts and payment vouchers.
 
     Parameters
     ----------
-    who
-        Whose receipts are expected.
-    terms
-        Of the job.
-    ledger
-        Its money.
-    link
-        The line to the miner.
+    claimant, terms, budget
+        The assignment's identity, its job's terms, and its share of the job's money.
     events
-        Who is told what happens.
-    expected_fuel
-        Tells what a unit burns, as far as known.
+        The scheduler, which receives commitments, claims and failures.
     key
-        Its name for `events`.
+        Identifies the assignment in the scheduler. Equals its index, except after a reorganisation.
+    on_ban
+        Called with the reason when the miner is banned.
     clock
-        Seconds.
+        Returns monotonic time in seconds.
 
     Attributes
     ----------
-    workers, window, running, queued, held, note, committed, paid
-        As the miner told them last.
-    papers
-        Receipts and batches.
-    queue
-        Copies to be ordered.
-    copies
-        All that are not released, by number.
-    finished
-        Numbers whose results have come, until the miner has forgotten them.
-    taken, opening, cancelling
-        Numbers that the miner is to be told.
-    highest
-        Highest number that was ever ordered.
-    stored
-        Blobs that the miner has, and the program.
-    needed
-        Total that the next result needs, as the miner says.
-    sent_allow
-        Highest allow that is on its way.
-    to_order, to_tell
-        Set when there is something to order, or to tell.
+    state, reason
+        See `AssignmentView`.
+    down_since
+        Time since which the assignment has been unusable; None while it is ready.
     """
 
     def __init__(
         self,
-        who: Claimant,
+        claimant: Claimant,
         terms: JobTerms,
-        ledger: AssignmentBudget,
-        link: Connection,
+        budget: AssignmentBudget,
         events: AssignmentEvents,
-        expected_fuel: Callable[[], float | None],
+        *,
         key: int,
+        on_ban: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self.who, self.terms, self.ledger, self.link, self.events = who, terms, ledger, link, events
-        self.key, self.clock = key, clock
-        self._expected_fuel = expected_fuel
-        self.papers = ReceiptLedger(who, terms.domain, terms.session_key)
-        self.workers = self.window = self.running = self.queued = self.held = 0
-        self.committed = self.paid = 0
-        self.note = ""
-        self.queue: deque[Replica] = deque()
-        self.copies: dict[int, Replica] = {}
-        self.finished: dict[int, None] = {}
-        self.taken: dict[int, None] = {}
-        self.opening: dict[int, None] = {}
-        self.cancelling: dict[int, None] = {}
-        self.highest = 0
-        self.stored: set[bytes] = set()
-        self._puts_left = PUTS_AGAIN
-        self.needed = 0
-        self.sent_allow = 0
-        self.has_refused_unpaid = False
-        self.flush = False
-        self.not_before = 0.0
-        self.answered_at = clock()
-        self.rate = 0.0
-        self._arrivals: deque[float] = deque(maxlen=RATE_ARRIVALS)
-        self.to_order = asyncio.Event()
-        self.to_tell = asyncio.Event()
+        self.claimant, self.terms, self.budget = claimant, terms, budget
+        self.k, self.price = key, budget.price
+        self.state, self.reason = "finding", ""
+        self.down_since: float | None = clock()
+        self._events, self._on_ban, self._clock = events, on_ban, clock
+        self.attach(wake_sender=lambda: None, wake_poller=lambda: None, on_end=lambda: None)
+        self._receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
+        # The miner's latest report. `_needed` is the voucher total that releases its next result.
+        self._workers = self._window = self._running = self._queued = self._held = 0
+        self._needed = self._committed = self._paid = 0
+        self._note = ""
+        self._answered_at = clock()
+        # Unreleased replicas by number: all, those still to order, and those with an output in transit.
+        self._replicas: dict[int, Replica] = {}
+        self._to_order: dict[int, Replica] = {}
+        self._downloading: dict[int, Replica] = {}
+        self._highest_number = 0
+        # Content of the next poll. The dictionaries are ordered sets of replica numbers.
+        self._to_acknowledge: dict[int, None] = {}
+        self._to_reveal: dict[int, None] = {}
+        self._to_cancel: dict[int, None] = {}
+        self._wants_flush = False
+        self._sent_total = 0
+        self._uploaded: set[bytes] = set()
+        self._reuploads_left = PROGRAM_REUPLOADS
+        self._order_at = self._rate = 0.0
+        self._arrivals: deque[float] = deque(maxlen=RATE_SAMPLES)
+
+    def attach(
+        self, *, wake_sender: Callable[[], None], wake_poller: Callable[[], None], on_end: Callable[[], None]
+    ) -> None:
+        """Set the callbacks that signal a pending order, an urgent poll and the assignment's end."""
+        self._wake_sender, self._wake_poller, self._on_end = wake_sender, wake_poller, on_end
+
+    # ------------------------------------------------------------ queries
 
     @property
-    def limit(self) -> int:
-        """Most units that it should have."""
-        ahead = max(WORKERS_AHEAD * self.workers, ceil(self.rate * HORIZON_SECONDS))
-        return min(self.window, OUTSTANDING_MAX, max(2, ahead))
+    def is_usable(self) -> bool:
+        """Whether the assignment accepts units now."""
+        return self.state == "ready"
 
-    def is_busy(self, waiting: int) -> bool:
-        """Tell whether the miner has enough to do: then one message with more is better than a quick one."""
-        return len(self.copies) - waiting > WORKERS_AHEAD * self.workers
+    @property
+    def is_over(self) -> bool:
+        """Whether the assignment will never accept units again."""
+        return self.state in ("banned", "closed")
 
-    def answered(self) -> None:
-        """Note that the miner has answered."""
-        self.answered_at = self.clock()
+    @property
+    def is_at_work(self) -> bool:
+        """Whether the miner recently reported running or queued units."""
+        is_recent = self._clock() - self._answered_at < WORK_SECONDS
+        return self.is_usable and is_recent and self._running + self._queued > 0
 
-    def arrived(self) -> None:
-        """Note that a result has come; `rate` is how many do in a second, lately."""
-        self._arrivals.append(self.clock())
-        span = self._arrivals[-1] - self._arrivals[0]
-        if len(self._arrivals) >= 4 and span > 0:
-            self.rate = len(self._arrivals) / span
+    @property
+    def is_cancelling(self) -> bool:
+        """Whether cancellations are unconfirmed."""
+        return bool(self._to_cancel)
 
-    def finish(self, number: int) -> None:
-        """Forget a copy."""
-        self.copies.pop(number, None)
-        self.opening.pop(number, None)
-        self.cancelling.pop(number, None)
+    @property
+    def is_settled(self) -> bool:
+        """Whether the miner has an approval for every receipt, or the assignment has ended."""
+        return self._receipts.is_complete or self.is_over
 
-    def greeted(self, known: set[int]) -> None:
-        """Prepare to tell a miner everything anew that has just said which units it has."""
-        # It may have lost blobs, too.
-        self.stored.clear()
-        self.sent_allow = 0
-        queued = set(self.queue)
-        for number, copy in self.copies.items():
-            if number not in known and copy not in queued and number not in self.cancelling:
-                self.queue.append(copy)
-            if copy.is_open:
-                self.opening[number] = None
-        self.to_order.set()
-        self.to_tell.set()
-
-    def misses_program(self) -> bool:
-        """Note that the miner cannot run the program; tell whether bringing it again may help."""
-        program = self.terms.program
-        if self.terms.module is None:
-            return False
-        if program in self.stored:
-            if not self._puts_left:
-                return False
-            self._puts_left -= 1
-            self.stored.discard(program)
-        return True
-
-    # ------------------------------------------------------------ money
-
-    def reserved_fuel(self) -> int:
-        """Return the fuel for which money is set aside here."""
-        return sum(
-            copy.asked or copy.state.need
-            for copy in self.copies.values()
-            if not copy.is_dropped and copy.number not in self.cancelling
+    def due(self) -> int:
+        """Return the total wei that the miner earns if its in-flight units burn their reserved fuel."""
+        return self.budget.received + self.price * sum(
+            replica.asked or replica.state.need
+            for replica in self._replicas.values()
+            if not replica.is_dropped and replica.number not in self._to_cancel
         )
 
-    def note_needed(self, total: int) -> None:
-        """Take note of the total that the next result needs, as the miner says."""
-        self.needed = total
-        if total > self.ledger.received and self.ledger.price:
-            self.events.on_asked(self.key, (total - self.ledger.received) // self.ledger.price)
+    def slack(self) -> int:
+        """Return the wei left after `due`; negative if the cap must rise."""
+        return self.budget.cap + self.budget.raising - self.due()
 
-    def wanted(self) -> int:
-        """Return the total that it should be able to charge, cap or not."""
-        if self.is_in_question:
-            return self.ledger.allowed
-        # Where not all can be paid, no result is bought whose unit may not be paid in full.
-        is_covered = self.needed <= self.ledger.allowed or self.events.is_covered()
-        limits = [copy.state.fuel_limit for copy in self.copies.values()]
-        claims = [other.claim for copy in self.copies.values() for other in copy.state.copies]
-        return self.ledger.want(
-            outstanding=len(limits),
-            window=self.limit,
-            fuel_limit=max(limits, default=0),
-            expected_fuel=self.ledger.expected_fuel or self._expected_fuel(),
-            needed=self.needed if is_covered else 0,
+    def room(self) -> int:
+        """Return how many more units the assignment can accept now."""
+        if self.budget.allowed >= self.budget.cap > 0 and self._held:
+            return 0
+        return max(0, self._limit() - len(self._replicas))
+
+    def eagerness(self) -> float:
+        """Return the unused share of the assignment's capacity."""
+        return self.room() / max(1, self._limit())
+
+    def _limit(self) -> int:
+        ahead = max(UNITS_PER_WORKER * self._workers, ceil(self._rate * HORIZON_SECONDS))
+        return min(self._window, OUTSTANDING_MAX, max(2, ahead))
+
+    def view(self) -> AssignmentView:
+        """Return a snapshot."""
+        return AssignmentView(
+            k=self.claimant.k,
+            miner=checksum_address(self.claimant.miner),
+            price=str(self.price),
+            cap=str(self.budget.cap),
+            state=self.state,
+            allowed=str(self.budget.allowed),
+            earned=str(self.budget.received),
+            committed=str(self._committed),
+            paid=str(self._paid),
+            reason=self.reason,
+            note=self._note,
+            workers=self._workers,
+            window=self._window,
+            ordered=len(self._replicas),
+            running=self._running,
+            queued=self._queued,
+            held=self._held,
+            done=self.budget.units,
+            fuel=self.budget.fuel,
+            units_per_second=round(self._rate, 2),
+            silent_seconds=round(self._clock() - self._answered_at, 1),
+        )
+
+    # ------------------------------------------------------------ commands from the scheduler and the job
+
+    def order(self, replica: Replica) -> None:
+        """Queue a replica for the miner."""
+        self._replicas[replica.number] = self._to_order[replica.number] = replica
+        self._highest_number = max(self._highest_number, replica.number)
+        self._wake_sender()
+
+    def reveal(self, replica: Replica) -> None:
+        """Ask the miner to reveal a committed result."""
+        self._to_reveal[replica.number] = None
+        self._wake_poller()
+
+    def cancel(self, replica: Replica) -> None:
+        """Cancel a replica. An unfinished unit costs nothing."""
+        if replica.number not in self._replicas:
+            return
+        if self._to_order.pop(replica.number, None):
+            self._forget(replica.number)
+            return
+        self._to_reveal.pop(replica.number, None)
+        self._to_cancel[replica.number] = None
+        self._wake_poller()
+
+    def verified(self, replica: Replica) -> None:
+        """Record that a replica's claim was verified."""
+        if replica.claim is not None:
+            self.budget.verify(replica.claim.signed.receipt.fuel)
+            self._receipts.verified(replica.claim.signed.receipt.index)
+            self.refresh_voucher()
+
+    def flush(self) -> None:
+        """Ask the miner to offer a batch of its remaining receipts."""
+        self._wants_flush = True
+        self._wake_poller()
+
+    def close(self, reason: str = "") -> None:
+        """End the assignment, unless it has already ended."""
+        if not self.is_over:
+            self._end("closed", reason)
+
+    def exclude(self, reason: str) -> None:
+        """Close the assignment of a miner that is already banned."""
+        self.budget.is_banned = True
+        self.close(reason)
+
+    def ban(self, reason: str) -> None:
+        """End the assignment and report the ban. The miner gets no more vouchers."""
+        if self.state == "banned":
+            return
+        miner, k = checksum_address(self.claimant.miner), self.claimant.k
+        LOGGER.warning("miner %s, assignment %s of job %s, is banned: %s", miner, k, self.terms.job, reason)
+        self.budget.is_banned = True
+        self._end("banned", reason)
+        self._on_ban(reason)
+
+    def _forget(self, number: int) -> None:
+        self._replicas.pop(number, None)
+        self._to_reveal.pop(number, None)
+        self._to_cancel.pop(number, None)
+
+    # ------------------------------------------------------------ connection state
+
+    def hello(self) -> messages.Hello:
+        """Return the signed greeting that starts a session."""
+        terms, k = self.terms, self.claimant.k
+        signature = sign_session(terms.session_key, terms.domain, terms.job, k, terms.peer)
+        return messages.Hello(messages.VERSION, terms.job, k, terms.program, terms.details, signature)
+
+    def on_welcome(self, welcome: messages.Welcome) -> None:
+        """Become ready and resend anything the miner may have lost; raise `InvalidClaim` for an impostor."""
+        self._answered_at = self._clock()
+        if welcome.miner != self.claimant.miner:
+            raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
+        if self.is_over:
+            return
+        self._workers, self._window = max(1, welcome.workers), max(1, welcome.window)
+        self._uploaded.clear()
+        self._sent_total = 0
+        known = set(welcome.known)
+        for number, replica in self._replicas.items():
+            if number not in known and number not in self._to_cancel:
+                self._to_order[number] = replica
+            if replica.reveal_requested:
+                self._to_reveal[number] = None
+        self.wake()
+        self.state, self.reason, self.down_since = "ready", "", None
+        self._events.assignment_back(list(self._replicas.values()))
+        self._events.fill()
+
+    def on_refused(self, name: str, message: str) -> None:
+        """Handle a refused request: close the assignment if the refusal is final, else greet again."""
+        if name in FINAL_REFUSALS:
+            self._abandon(message)
+            self._events.fill()
+        elif not self.is_over:
+            # unknown-job: its node lacks the block; no-session: it has restarted; busy: retry later.
+            self._set_down("greeting", message)
+
+    def on_disconnected(self, reason: str) -> None:
+        """Let other miners take over the replicas until this one is back."""
+        if self.is_over:
+            return
+        self._set_down("silent" if self.is_usable else "unreachable", reason)
+        if self._replicas:
+            self._events.assignment_lost(self.k)
+            self._events.fill()
+
+    def on_invalid_claim(self, reason: str) -> None:
+        """Ban the miner and reschedule its units."""
+        self.ban(reason)
+        self._events.assignment_banned(self.k)
+        self._events.fill()
+
+    def wake(self) -> None:
+        """Prompt both loops to check for messages to send."""
+        self._wake_sender()
+        self._wake_poller()
+
+    def _abandon(self, reason: str) -> None:
+        self.close(reason)
+        self._events.assignment_lost(self.k)
+
+    def _end(self, state: str, reason: str) -> None:
+        self._set_down(state, reason)
+        self._on_end()
+        self.wake()
+
+    def _set_down(self, state: str, reason: str) -> None:
+        self.state, self.reason = state, reason
+        self.down_since = self.down_since or self._clock()
+
+    # ------------------------------------------------------------ orders
+
+    def order_delay(self) -> float | None:
+        """Return the seconds to wait before the next order; None if there is nothing to order."""
+        if not self._to_order:
+            return None
+        backoff = self._order_at - self._clock()
+        return backoff if backoff > 0 else self._batching_delay(len(self._replicas) - len(self._to_order))
+
+    def _batching_delay(self, units: int) -> float:
+        return BATCHING_SECONDS if units > UNITS_PER_WORKER * self._workers else 0.0
+
+    def next_replicas(self) -> list[Replica]:
+        """Return the oldest queued replicas that fit in one order."""
+        chosen: list[Replica] = []
+        size = 0
+        for replica in list(self._to_order.values())[: messages.UNITS_MAX]:
+            if (unit := replica.state.unit) is None:
+                del self._to_order[replica.number]
+                self._forget(replica.number)
+                continue
+            size += UNIT_OVERHEAD_BYTES + sum(len(part.data) for part in unit.parts if part.blob is None)
+            if chosen and size > ORDER_BYTES_MAX:
+                break
+            chosen.append(replica)
+        return chosen
+
+    def missing_module(self) -> bytes | None:
+        """Return the program if it must be uploaded before the next order."""
+        return None if self.terms.program in self._uploaded else self.terms.module
+
+    def missing_blobs(self, replicas: list[Replica]) -> Iterator[tuple[BlobId, bytes]]:
+        """Yield the blobs to upload for these replicas, skipping units that end meanwhile."""
+        for replica in replicas:
+            for part in replica.state.unit.parts if replica.state.unit else ():
+                if part.blob is not None and part.blob not in self._uploaded:
+                    yield part.blob, part.data
+
+    def on_uploaded(self, blob: bytes) -> None:
+        """Record that the miner has the blob or program with this id."""
+        self._uploaded.add(blob)
+
+    def next_order(self, replicas: list[Replica]) -> Order | None:
+        """Return the order for these replicas; None if all were cancelled during the uploads."""
+        units = []
+        for replica in replicas:
+            if (unit := replica.state.unit) is not None and replica.number in self._to_order:
+                parts = [part.message() for part in unit.parts]
+                units.append(messages.Unit(replica.number, unit.fuel_limit, parts, replica.needs_commitment))
+        return Order(self.terms.job, self.claimant.k, units, self._next_voucher()) if units else None
+
+    def on_ordered(self, order: Order, answer: Ordered) -> None:
+        """Apply the miner's answer to an order."""
+        self._answered_at = self._clock()
+        refusals = {each.number: each for each in answer.refused}
+        # Accepted units count as queued until the miner's next report.
+        self._queued += sum(unit.number not in refusals for unit in order.units)
+        for unit in order.units:
+            refusal = refusals.get(unit.number)
+            if self._to_order.pop(unit.number, None) is None and refusal is None:
+                # The replica was cancelled while the order was in flight.
+                self._to_cancel[unit.number] = None
+                self._wake_poller()
+            if refusal is not None and unit.number in self._replicas:
+                self._on_unit_refused(self._replicas[unit.number], refusal.reason, refusal.message)
+        if refusals:
+            self._events.fill()
+
+    def _on_unit_refused(self, replica: Replica, reason: str, message: str) -> None:
+        if reason == "blob-missing":
+            self._uploaded.clear()
+        if reason in ("full", "unpaid", "blob-missing") or (reason == "program" and self._retry_program()):
+            self._order_at = self._clock() + REORDER_SECONDS
+            self.order(replica)
+        elif reason in ("closing", "program"):
+            self._abandon(f"{reason}: {message}")
+        else:
+            # number-taken is not about the unit: its result was acknowledged before a disconnect, or the
+            # miner is mistaken.
+            self._forget(replica.number)
+            self._events.on_failed(replica, reason, message, refused=reason != "number-taken")
+
+    def _retry_program(self) -> bool:
+        """Schedule another upload of the program; return False if that cannot help."""
+        if self.terms.program in self._uploaded and self._reuploads_left:
+            self._reuploads_left -= 1
+            self._uploaded.discard(self.terms.program)
+        return self.missing_module() is not None
+
+    # ------------------------------------------------------------ polls
+
+    def poll_delay(self) -> float:
+        """Return the seconds to wait before the next poll."""
+        return self._batching_delay(len(self._replicas))
+
+    def next_poll(self) -> Collect:
+        """Return a poll with all pending acknowledgements, reveals, cancellations and approvals."""
+        reveals = [number for number in self._to_reveal if number in self._replicas]
+        # Each reveal is requested once. `on_welcome` repeats the requests after a disconnect.
+        self._to_reveal.clear()
+        flush, self._wants_flush = self._wants_flush, False
+        approvals = self._receipts.approvals()
+        wait = BUSY_WAIT_MILLISECONDS if self._replicas else IDLE_WAIT_MILLISECONDS
+        return Collect(
+            self.terms.job,
+            self.claimant.k,
+            APPROVAL_WAIT_MILLISECONDS if approvals else wait,
+            taken=list(self._to_acknowledge)[: messages.NAMES_MAX],
+            open=reveals[: messages.NAMES_MAX],
+            cancel=list(self._to_cancel)[: messages.NAMES_MAX],
+            allow=self._next_voucher(),
+            approvals=approvals,
+            flush=flush,
+        )
+
+    def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
+        """Apply the answer to a poll, or raise `InvalidClaim`.
+
+        Returns the results whose outputs the caller must download and pass to `on_output`.
+        """
+        self._answered_at = self._clock()
+        for number in poll.taken:
+            self._to_acknowledge.pop(number, None)
+        self._receipts.acknowledge(poll.approvals)
+        self._running, self._queued, self._held = answer.running, answer.queued, answer.held
+        self._note = answer.note
+        self._committed = max(self._committed, int(answer.committed))
+        self._paid = max(self._paid, int(answer.paid))
+        for seal in answer.seals:
+            self._on_commitment(seal.number, Hash32(seal.seal))
+        results = sorted(answer.results, key=lambda result: result.index)
+        downloads = [result for result in results if self._on_result(result)]
+        for failure in answer.failures:
+            self._on_failure(failure)
+        self._needed = int(answer.needed)
+        if self._needed > self.budget.received and self.price:
+            self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
+        if self._raise_total() or len(self._to_acknowledge) >= messages.UNITS_MAX:
+            self._wake_poller()
+        for offer in answer.offers:
+            if self._receipts.consider(offer):
+                self._wake_poller()
+        self._events.fill()
+        return downloads
+
+    def on_output(self, result: Result, output: bytes) -> None:
+        """Complete a result with its downloaded output, or raise `InvalidClaim`."""
+        self._receive(self._downloading[result.number], result, output)
+        self._events.fill()
+
+    def end_download(self, result: Result) -> None:
+        """Forget a download. If it failed, it restarts when the miner repeats the result."""
+        del self._downloading[result.number]
+
+    def _find(self, number: int) -> Replica | None:
+        """Return the replica that a message names; None if it has already ended."""
+        if number > self._highest_number:
+            raise InvalidClaim(f"it reported unit {number}, which was never ordered")
+        return self._replicas.get(number)
+
+    def _on_commitment(self, number: int, commitment: Hash32) -> None:
+        if (replica := self._find(number)) is None:
+            return
+        if not replica.needs_commitment:
+            raise InvalidClaim(f"it sent a commitment for unit {number}, which was ordered without one")
+        self._events.on_commitment(replica, commitment)
+
+    def _on_failure(self, failure: Failure) -> None:
+        self._to_acknowledge[failure.number] = None
+        if (replica := self._find(failure.number)) is None:
+            return
+        was_cancelled = failure.number in self._to_cancel
+        self._forget(failure.number)
+        if failure.reason == "closing" or (failure.reason == "program" and not self._retry_program()):
+            self._abandon(f"{failure.reason}: {failure.message}")
+        if not was_cancelled:
+            self._events.on_failed(replica, failure.reason, failure.message)
+
+    def _on_result(self, result: Result) -> bool:
+        """Handle a result; return whether a download of its output must start."""
+        if (replica := self._find(result.number)) is None:
+            self._to_acknowledge[result.number] = None
+            return False
+        if result.number in self._downloading:
+            return False
+        if replica.needs_commitment and (replica.commitment is None or not replica.reveal_requested):
+            raise InvalidClaim(f"it revealed the result of unit {result.number} before it was asked for")
+        if result.output is not None:
+            self._receive(replica, result, result.output)
+            return False
+        if result.output_bytes > self.terms.rules.output_bytes_max:
+            raise InvalidClaim(f"the output of unit {result.number} is too long: {result.output_bytes} bytes")
+        self._downloading[result.number] = replica
+        return True
+
+    def _receive(self, replica: Replica, result: Result, output: bytes) -> None:
+        signed = check_result(
+            result,
+            output,
+            self.claimant,
+            self.terms.rules,
+            unit=replica.state.unit_id,
+            fuel_limit=replica.state.fuel_limit,
+            input_bytes=replica.state.input_bytes,
+            seal=replica.commitment if replica.needs_commitment else None,
+            price=self.price,
+            find_proof=partial(self._receipts.find_proof, result.index),
+        )
+        self._receipts.receive(signed.receipt)
+        self.budget.receive(result.fuel)
+        self._forget(result.number)
+        self._to_acknowledge[result.number] = None
+        self._arrivals.append(self._clock())
+        span = self._arrivals[-1] - self._arrivals[0]
+        if len(self._arrivals) >= 4 and span > 0:
+            self._rate = len(self._arrivals) / span
+        if not self.budget.is_banned:
+            self._events.on_claim(replica, Claim(signed, output, result.log))
+
+    # ------------------------------------------------------------ payment vouchers
+
+    def set_cap(self, cap: int) -> None:
+        """Adopt the on-chain cap, but never go below the total already authorised."""
+        self.budget.cap = max(cap, self.budget.allowed)
+        self.wake()
+
+    def refresh_voucher(self) -> None:
+        """Poll at once if the miner is waiting for a voucher that it can have now."""
+        if self._needed > self._sent_total and self._raise_total():
+            self._wake_poller()
+
+    def _target_total(self) -> int:
+        """Return the total that the miner should be able to charge, ignoring the cap."""
+        if self._events.is_in_dispute(self.k):
+            return self.budget.allowed
+        # If money is short, do not buy one replica of a unit whose other replicas may be unaffordable.
+        is_covered = self._needed <= self.budget.allowed or self._events.is_covered()
+        states = [replica.state for replica in self._replicas.values()]
+        claims = [replica.claim for state in states for replica in state.replicas]
+        return self.budget.target_total(
+            outstanding=len(states),
+            window=self._limit(),
+            fuel_limit=max((state.fuel_limit for state in states), default=0),
+            expected_fuel=self.budget.expected_fuel or self._events.expected_fuel,
+            needed=self._needed if is_covered else 0,
             awaited_fuel=sum(claim.signed.receipt.fuel for claim in claims if claim is not None),
         )
 
-    @property
-    def is_in_question(self) -> bool:
-        """Whether it may have lied, which this machine is finding out: nothing more is allowed until then."""
-        return self.events.is_in_question(self.key)
+    def _raise_total(self) -> bool:
+        """Update the authorised total; return whether it exceeds the last voucher sent."""
+        self.budget.allow(self._target_total())
+        return self.budget.allowed > self._sent_total and not self.budget.is_banned
 
-    def see_to_allow(self) -> None:
-        """Tell the miner at once where it waits for an allow that it can have now."""
-        if self.needed > self.sent_allow and self.has_new_allow():
-            self.to_tell.set()
-
-    def has_new_allow(self) -> bool:
-        """Tell whether more may be charged than the miner was told."""
-        self.ledger.allow(self.wanted())
-        return self.ledger.allowed > self.sent_allow and not self.ledger.is_banned
-
-    def next_allow(self) -> Allow | None:
-        """Sign the highest allow there is, unless that was sent already."""
-        if not self.has_new_allow():
+    def _next_voucher(self) -> Allow | None:
+        if not self._raise_total():
             return None
-        terms, total = self.terms, self.ledger.allowed
-        self.sent_allow = total
-        return Allow(str(total), sign_allow(terms.session_key, terms.domain, terms.job, self.who.k, total))
+        terms = self.terms
+        total = self._sent_total = self.budget.allowed
+        signature = sign_allow(terms.session_key, terms.domain, terms.job, self.claimant.k, total)
+        return Allow(str(total), signature)

@@ -1,8 +1,7 @@
-"""How much a miner may charge: never beyond its cap, and never far ahead of what it has shown.
+"""Limits on a miner's charges: never above its cap, and never far ahead of its verified work.
 
-All amounts are wei, all totals are cumulative. A `AssignmentBudget` decides the next allow of one
-place, a `JobBudget`
-which cap is raised when. Nothing here signs or sends.
+Amounts are in wei and totals are cumulative. `AssignmentBudget` sizes the payment vouchers of one assignment.
+`JobBudget` decides when to raise a cap. This module neither signs nor sends.
 """
 
 from __future__ import annotations
@@ -14,53 +13,51 @@ from noria.primitives.amounts import format_amount
 from noria.primitives.types import Wei
 
 START_UNITS: Final = 4
-"""Units for which a miner is trusted before it has shown any."""
+"""Number of units that a voucher covers before the miner has a verified result."""
 MARGIN_NUMERATOR: Final = 3
 MARGIN_DENOMINATOR: Final = 2
-"""Units differ: allow half as much again as is expected."""
+"""Vouchers cover 1.5 times the expected price, because units vary."""
 UNKNOWN_SHARE: Final = 8
-"""Part of a cap that is allowed before it is known what a unit burns."""
+"""While fuel use is unknown, a voucher runs ahead by at most the cap divided by this."""
 FIRST_PART: Final = 32
-"""Part of the budget that all places together have at first."""
+"""The initial caps add up to the budget divided by this."""
 FIRST_UNITS: Final = 4
-"""Such a part of the price of a full unit has to be in a first cap."""
+"""An initial cap must be at least the price of a full unit divided by this."""
 AHEAD_PART: Final = 8
-"""Part of its share of the free money that a place gets ahead of need ..."""
+"""An early raise is the assignment's share of the free budget divided by this."""
 AHEAD_UNITS: Final = 4
-"""... if that is worth so many times what is under way there."""
+"""An early raise must be worth at least this multiple of the assignment's in-flight work."""
 WARN_NUMERATOR: Final = 4
 WARN_DENOMINATOR: Final = 5
-"""Share of the budget after which somebody should be told."""
+"""Share of the budget that is spent when the user gets a warning."""
 
 
 class BudgetViolation(AssertionError):
-    """A rule of this module is broken: something would be allowed that is not there."""
+    """An invariant is broken: the job would authorise money that it does not have."""
 
 
 @dataclass(slots=True)
 class AssignmentBudget:
-    """What one place may charge, has charged, and has shown to be right.
+    """The authorised, charged and verified totals of one assignment.
 
     Attributes
     ----------
     price
-        Wei per fuel, royalty included.
+        Wei per fuel, including the royalty.
     cap
-        Most that it may charge, as the chain has it.
+        Most that the miner may charge, as stored on chain.
     allowed
-        Highest total that was signed.
+        Highest voucher total so far.
     received
-        Price of all receipts that have arrived.
+        Price of all received receipts.
     verified
-        Price of those that were found right.
-    units
-        Receipts found right.
-    fuel
-        Their fuel.
+        Price of the verified receipts.
+    units, fuel
+        Number and total fuel of the verified receipts.
     is_banned
-        Nothing more is allowed.
+        If true, the voucher total never rises again.
     raising
-        Wei that are on their way to the cap.
+        Amount of a pending raise of the cap.
     """
 
     price: int
@@ -74,23 +71,23 @@ class AssignmentBudget:
     raising: int = 0
 
     def receive(self, fuel: int) -> Wei:
-        """Count a receipt that has arrived; return its price."""
+        """Count a received receipt and return its price."""
         price = fuel * self.price
         self.received += price
         return Wei(price)
 
     def verify(self, fuel: int) -> None:
-        """Count a receipt that was found right."""
+        """Count a verified receipt."""
         self.verified += fuel * self.price
         self.units += 1
         self.fuel += fuel
 
     @property
     def expected_fuel(self) -> float | None:
-        """Fuel of a unit here, as far as that is known."""
+        """Mean fuel of the verified units; None before the first."""
         return self.fuel / self.units if self.units else None
 
-    def want(
+    def target_total(
         self,
         *,
         outstanding: int,
@@ -100,31 +97,31 @@ class AssignmentBudget:
         needed: int = 0,
         awaited_fuel: int = 0,
     ) -> int:
-        """Return the total that should be allowed, cap or not.
+        """Return the total that the next voucher should have, ignoring the cap.
 
         Parameters
         ----------
         outstanding
-            Units that are ordered and not received.
+            Number of ordered units without a result.
         window
-            Most of them at a time.
+            Maximum number of outstanding units.
         fuel_limit
-            Largest limit among them.
+            Largest fuel limit among the outstanding units.
         expected_fuel
-            Of a unit, from any place; None while nobody knows.
+            Expected fuel per unit, from any assignment; None if unknown.
         needed
-            What the miner says that it needs for the next result. It is believed up to one unit's limit, as
-            long as what it has claimed and nobody has confirmed is worth a few units at most.
+            Total that the miner demands for its next result. The demand is met up to one unit's limit, as
+            long as the miner's unverified claims are worth only a few units.
         awaited_fuel
-            What others have claimed for units that wait for this place. So much more of its own may wait for
-            others: places that release units in different orders would wait for each other for ever.
+            Fuel that other miners have claimed for units that wait for this miner. Its own unverified claims
+            may grow by this much. Otherwise miners that release units in different orders would deadlock.
         """
         if self.is_banned or not outstanding:
             return self.allowed
         most = fuel_limit * self.price
         trusted = min(outstanding, window, max(START_UNITS, 2 * self.units))
         if expected_fuel is None:
-            # Nothing is known: the miner will say what it needs.
+            # Start small: the miner will report the total that it needs.
             ahead = min(most, self.cap // UNKNOWN_SHARE)
         else:
             ahead = int(min(expected_fuel, fuel_limit) * self.price) * trusted
@@ -136,110 +133,105 @@ class AssignmentBudget:
         return total
 
     def allow(self, total: int) -> int | None:
-        """Settle on a total; None if there is nothing new to sign.
-
-        Parameters
-        ----------
-        total
-            What is wanted; what goes beyond the cap is left out.
+        """Raise the authorised total, at most to the cap. Return it, or None if it did not rise.
 
         Raises
         ------
         BudgetViolation
-            If more were allowed than the cap.
+            If the authorised total exceeds the cap.
         """
         total = min(total, self.cap)
         if self.is_banned or total <= self.allowed:
             return None
         self.allowed = total
         if self.allowed > self.cap:
-            raise BudgetViolation(f"{self.allowed} wei are allowed, the cap is {self.cap}")
+            raise BudgetViolation(f"the authorised total of {self.allowed} wei exceeds the cap of {self.cap}")
         return total
 
 
 @dataclass(slots=True)
 class JobBudget:
-    """A job's money: what is free, and the caps that were made of the rest.
+    """A job's money, divided into the assignments' caps and a free remainder.
 
     Attributes
     ----------
-    budget
-        In all, top-ups included.
+    total
+        The whole budget, including top-ups.
     free
-        Not given to any place yet.
-    places
-        Ledgers by place.
+        Amount that is not in any cap yet.
+    assignments
+        Budgets by assignment index.
     raising
-        Amounts under way to a cap, by place.
+        Pending raises by assignment index.
     """
 
-    budget: int
+    total: int
     free: int
     assignments: dict[int, AssignmentBudget] = field(default_factory=dict)
     raising: dict[int, int] = field(default_factory=dict)
     _warned: bool = False
 
     def add_assignment(self, k: int, price: int, cap: int) -> AssignmentBudget:
-        """Note a place as the chain has it."""
-        ledger = self.assignments[k] = AssignmentBudget(price=price, cap=cap)
-        return ledger
+        """Add an assignment with its on-chain price and cap."""
+        budget = self.assignments[k] = AssignmentBudget(price=price, cap=cap)
+        return budget
 
     @property
     def spent(self) -> int:
-        """Price of all receipts that have arrived."""
-        return sum(ledger.received for ledger in self.assignments.values())
+        """Price of all received receipts."""
+        return sum(budget.received for budget in self.assignments.values())
 
     @property
     def allowed(self) -> int:
-        """What miners may charge by now."""
-        return sum(ledger.allowed for ledger in self.assignments.values())
+        """Total that the miners may charge so far."""
+        return sum(budget.allowed for budget in self.assignments.values())
 
     @property
     def available(self) -> int:
-        """What is free and not on its way to a cap."""
+        """The free amount minus pending raises."""
         return self.free - sum(self.raising.values())
 
     def plan_raise(self, k: int, due: int, *, others: int) -> int:
-        """Return by how much a cap should be raised now; 0 if not at all.
+        """Return the amount by which to raise a cap now, or 0.
 
-        What is in a cap cannot be moved to another. So a cap gets what units under way need, and more in good
-        time only while plenty is free.
+        Money cannot move between caps. A raise therefore covers the in-flight units, and adds a reserve only
+        while plenty is free.
 
         Parameters
         ----------
         k
-            Which place's.
+            Assignment index.
         due
-            Total that it is paid if units under way burn what is expected.
+            Total that the miner earns if its in-flight units burn the expected fuel.
         others
-            Places that work beside it.
+            Number of other usable assignments.
         """
-        ledger = self.assignments[k]
-        if ledger.is_banned or k in self.raising:
+        budget = self.assignments[k]
+        if budget.is_banned or k in self.raising:
             return 0
-        under_way = due - ledger.verified
-        if due + under_way <= ledger.cap:
+        in_flight = due - budget.verified
+        if due + in_flight <= budget.cap:
             return 0
-        missing = max(0, due - ledger.cap)
+        missing = max(0, due - budget.cap)
         ahead = max(0, self.available - missing) // (AHEAD_PART * (others + 1))
-        if ahead < AHEAD_UNITS * under_way:
+        if ahead < AHEAD_UNITS * in_flight:
             ahead = 0
         return min(missing + ahead, self.available)
 
     def begin_raise(self, k: int, amount: int) -> None:
-        """Note that a raise is under way.
+        """Record a pending raise.
 
         Raises
         ------
         BudgetViolation
-            If so much is not free.
+            If the amount is not positive or not available.
         """
         if amount <= 0 or amount > self.available:
-            raise BudgetViolation(f"a cap is to be raised by {amount} wei, {self.free} are free")
+            raise BudgetViolation(f"cannot raise a cap by {amount} wei: {self.free} wei are free")
         self.raising[k] = self.assignments[k].raising = amount
 
     def end_raise(self, k: int, *, ok: bool) -> None:
-        """Note what became of it."""
+        """Apply a pending raise, or discard it if it failed."""
         amount = self.raising.pop(k, 0)
         self.assignments[k].raising = 0
         if ok:
@@ -247,47 +239,49 @@ class JobBudget:
             self.assignments[k].cap += amount
 
     def top_up(self, amount: int) -> None:
-        """Note that money was added."""
-        self.budget += amount
+        """Add money to the budget."""
+        self.total += amount
         self.free += amount
         self._warned = False
 
     def spent_message(self, done: int, cost: int) -> str:
-        """Say that the budget does not pay for the next unit.
+        """Return the error message for an exhausted budget.
 
         Parameters
         ----------
         done
-            Units that it has paid for.
+            Number of units paid for.
         cost
-            Wei that the next one costs, as far as known.
+            Estimated price of the next unit in wei.
         """
-        spent, budget, price = (format_amount(Wei(amount)) for amount in (self.spent, self.budget, cost))
+        spent, budget, price = (format_amount(Wei(amount)) for amount in (self.spent, self.total, cost))
         return (
-            f"the budget is used up: {spent} of {budget} are spent for {done:,} units, and the next one "
-            f'costs about {price}; executor.top_up("1 NOR") adds to it, then submit again what is missing'
+            f"the budget is used up: {spent} of {budget} spent on {done:,} units, and the next one "
+            f'costs about {price}; call executor.top_up("1 NOR"), then resubmit the failed calls'
         )
 
     def should_warn(self) -> bool:
-        """Tell once that most of the budget is spent."""
-        if self._warned or self.spent * WARN_DENOMINATOR < self.budget * WARN_NUMERATOR:
+        """Return True once, when most of the budget is spent."""
+        if self._warned or self.spent * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
             return False
         self._warned = True
         return True
 
 
 def first_share(budget: int, miners: int, unit_price: int) -> int:
-    """Return the cap that each place has at first.
+    """Return the initial cap of each assignment.
 
-    It is small, since not all places may get work, and what is in a cap cannot be moved. It is nothing if it
-    would not pay for first units anyway: caps rise with the first orders.
+    The cap is small, because an assignment may get no work and money cannot move between caps. It is 0 if it
+    would not pay for the first units anyway: caps rise with the first orders.
 
     Parameters
     ----------
-    budget, miners
-        Of the job.
+    budget
+        The job's budget in wei.
+    miners
+        Number of assignments.
     unit_price
-        What a miner gets for a unit of the largest size that carries weight.
+        Price in wei of the largest unit that carries weight.
     """
     share = budget // (FIRST_PART * miners)
     return share if share * FIRST_UNITS >= unit_price else 0

@@ -1,4 +1,4 @@
-"""What can be found out about a miner's claim without another opinion. Everything here is pure."""
+"""Pure checks of a miner's claims that need no second result."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from noria.market.messages import BatchOffer, Result
-from noria.market.requester.verified_result import Proven, SignedReceipt
+from noria.market.requester.verified_result import InclusionProof, SignedReceipt
 from noria.market.typed_data import seal as seal_of
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import ZERO_HASH, Address, Hash32, Signature, Wei
@@ -16,21 +16,21 @@ from noria.work.receipts import FuelMismatch, Receipt, ReceiptError, WeightRules
 
 
 class InvalidClaim(Exception):
-    """A miner said something that cannot be true; the message says what."""
+    """A miner sent a provably invalid message; the error text gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimRules:
-    """What a job's receipts must keep to.
+    """The rules that a job's receipts must follow.
 
     Attributes
     ----------
     weight
-        Bounds on units that carry weight.
+        Limits on units that carry weight.
     pinned, public
         Whether the chain pins the job's program, and whether the job is public.
     output_bytes_max
-        Longest output.
+        Maximum length of an output.
     """
 
     weight: WeightRules
@@ -41,7 +41,7 @@ class ClaimRules:
 
 @dataclass(frozen=True, slots=True)
 class Claimant:
-    """Whose receipts these are."""
+    """The chain, job, assignment and miner that a receipt must name."""
 
     genesis_root: Hash32
     job: int
@@ -52,7 +52,7 @@ class Claimant:
 def check_result(
     result: Result,
     output: bytes,
-    who: Claimant,
+    claimant: Claimant,
     rules: ClaimRules,
     *,
     unit: UnitId,
@@ -60,42 +60,42 @@ def check_result(
     input_bytes: int,
     seal: Hash32 | None,
     price: int,
-    find_proof: Callable[[], Proven | None],
+    find_proof: Callable[[], InclusionProof | None],
 ) -> SignedReceipt:
-    """Check a result as far as that goes with what the requester knows.
+    """Check a result against its order and return its signed receipt.
 
     Parameters
     ----------
     result
-        What the miner sent.
+        The miner's message.
     output
-        The output, fetched if it did not come along.
-    who
-        Whose receipt it must be.
+        The unit's output, from the message or downloaded separately.
+    claimant
+        The assignment that the receipt must name.
     rules
-        Of the job.
+        The job's rules for receipts.
     unit, fuel_limit, input_bytes
-        The unit that was ordered.
+        Id, fuel limit and input length of the ordered unit.
     seal
-        What the miner sealed before, if it was asked to.
+        The miner's result commitment; None if the order required none.
     price
-        Wei per fuel.
+        Wei per fuel, including the royalty.
     find_proof
-        As for `SignedReceipt`.
+        Passed on to `SignedReceipt`.
 
     Raises
     ------
     InvalidClaim
-        Where something cannot be true.
+        If the output, receipt, signature or commitment is invalid.
     """
     if len(output) != result.output_bytes or blob_id(output) != result.output_id:
-        raise InvalidClaim(f"the output of unit {result.number} is not what its receipt names")
+        raise InvalidClaim(f"the output of unit {result.number} does not match its receipt")
     try:
         receipt = Receipt(
-            genesis_root=who.genesis_root,
-            job=who.job,
-            k=who.k,
-            miner=who.miner,
+            genesis_root=claimant.genesis_root,
+            job=claimant.job,
+            k=claimant.k,
+            miner=claimant.miner,
             index=result.index,
             unit_id=unit,
             output_id=BlobId(Hash32(result.output_id)),
@@ -104,21 +104,21 @@ def check_result(
             weight=result.weight,
         )
     except ReceiptError as error:
-        raise InvalidClaim(f"the receipt of unit {result.number} is none: {error}") from None
+        raise InvalidClaim(f"the receipt of unit {result.number} is invalid: {error}") from None
     _check_fuel(receipt, fuel_limit)
     if receipt.weight and not rules.weight.carries_weight(
         fuel_limit=fuel_limit, input_bytes=input_bytes, pinned=rules.pinned, public=rules.public
     ):
         raise InvalidClaim(f"the receipt of unit {result.number} claims weight that the unit does not carry")
     signature = Signature(result.signature)
-    if not is_signed_by(receipt, signature, who.miner):
-        raise InvalidClaim(f"the receipt of unit {result.number} is not signed by the miner of the place")
+    if not is_signed_by(receipt, signature, claimant.miner):
+        raise InvalidClaim(f"the receipt of unit {result.number} is not signed by the miner")
     nonce = Hash32(result.nonce)
     if seal is None:
         if nonce != ZERO_HASH:
-            raise InvalidClaim(f"the result of unit {result.number} opens a seal that was never sent")
-    elif seal != receipt_seal(receipt, nonce):
-        raise InvalidClaim(f"the result of unit {result.number} is not the one that was sealed")
+            raise InvalidClaim(f"the result of unit {result.number} has a nonce but no commitment")
+    elif seal != result_commitment(receipt, nonce):
+        raise InvalidClaim(f"the result of unit {result.number} does not match its commitment")
     return SignedReceipt(
         receipt=receipt,
         signature=signature,
@@ -138,15 +138,15 @@ def _check_fuel(receipt: Receipt, fuel_limit: int) -> None:
 
 
 def is_signed_by(receipt: Receipt, signature: bytes, miner: Address) -> bool:
-    """Tell whether the miner signed the receipt."""
+    """Return whether the miner signed the receipt."""
     try:
         return recover_address(receipt.leaf().hash, signature) == miner
     except (InvalidKey, ValueError):
         return False
 
 
-def receipt_seal(receipt: Receipt, nonce: Hash32) -> Hash32:
-    """Return the seal of a receipt's result."""
+def result_commitment(receipt: Receipt, nonce: Hash32) -> Hash32:
+    """Return the result commitment for a receipt."""
     return seal_of(
         receipt.genesis_root,
         receipt.job,
@@ -160,29 +160,22 @@ def receipt_seal(receipt: Receipt, nonce: Hash32) -> Hash32:
 
 
 def check_offer(offer: BatchOffer, receipts: Sequence[Receipt]) -> Batch:
-    """Check that an offered batch is made of these receipts and nothing else.
-
-    Parameters
-    ----------
-    offer
-        From the miner.
-    receipts
-        Those with the offer's indices, found right one by one.
+    """Rebuild an offered batch from `receipts`, the verified receipts with the offer's indices.
 
     Raises
     ------
     InvalidClaim
-        Where it is not.
+        If the offer does not consist of exactly these receipts.
     """
     try:
         batch = build_batch(receipts)
     except (BatchError, ValueError) as error:
-        raise InvalidClaim(f"a batch is offered that is none: {error}") from None
+        raise InvalidClaim(f"the offered batch is invalid: {error}") from None
     made = batch.commitment
     offered = (offer.root, offer.first_index, offer.count, offer.fuel, offer.weight)
     if offered != (made.root, made.first_index, made.count, made.fuel, made.weight):
         raise InvalidClaim(
-            f"a batch of receipts {offer.first_index} to {offer.first_index + offer.count - 1} is offered "
-            "under another root or with other sums than they have"
+            f"the offered batch of receipts {offer.first_index} to {offer.first_index + offer.count - 1} "
+            "has the wrong root or sums"
         )
     return batch

@@ -1,4 +1,4 @@
-"""A requester's line to one miner: dial, ask, and what a refusal means."""
+"""The connection to one miner: dialling, rate-limited requests, and transfers of large data in pieces."""
 
 from __future__ import annotations
 
@@ -10,24 +10,34 @@ from typing import Final, Protocol, TypeVar
 
 from noria.market.access import MinerContact
 from noria.market.messages import (
+    PIECE_BYTES_MAX,
     MalformedWorkMessage,
     Piece,
+    Put,
+    Read,
+    Result,
     Stored,
     WorkAnswer,
     WorkRequest,
     decode_answer,
     encode_message,
 )
+from noria.market.requester.claim_checks import Claimant, InvalidClaim
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.retry import Asking, request_with_retry
+from noria.work.ids import BlobId, ProgramId
 
 Answer = TypeVar("Answer")
 
 REQUESTS_PER_SECOND: Final = 300.0
 REQUESTS_AT_ONCE: Final = 300.0
-"""Less than a miner takes of one peer (`noria.market.protocol.WORK_LIMITS`)."""
+"""Both limits are below a miner's limits per peer (`noria.market.protocol.WORK_LIMITS`)."""
 DIAL_SECONDS: Final = 10.0
+ANSWER_SECONDS: Final = 6.0
+"""Timeout for an answer, on top of the time that the request asks the miner to wait."""
+INPUT_KIND = "input"
+PROGRAM_KIND = "program"
 
 
 class WorkTransport(Asking, Protocol):
@@ -35,15 +45,15 @@ class WorkTransport(Asking, Protocol):
 
     @property
     def peer_id(self) -> PeerId:
-        """Name of this peer."""
+        """The local peer's id."""
         ...
 
     async def dial(self, address: str) -> PeerId:
-        """Connect to an address; fails where its peer is connected already."""
+        """Connect to an address; fails if its peer is already connected."""
         ...
 
     def peers(self) -> Sequence[PeerInfo]:
-        """Return who is connected."""
+        """Return the connected peers."""
         ...
 
 
@@ -53,7 +63,7 @@ class MinerRefused(Exception):
     Attributes
     ----------
     name
-        As ``docs/market.md`` lists them.
+        One of the refusal names in ``docs/market.md``.
     """
 
     def __init__(self, name: str, message: str) -> None:
@@ -62,25 +72,25 @@ class MinerRefused(Exception):
 
 
 class NotReachable(Exception):
-    """There is no line to the miner now; the message says why."""
+    """The miner cannot be reached now; the message gives the reason."""
 
 
 class Connection:
-    """A line to a miner.
+    """A connection to a miner.
 
     Parameters
     ----------
     transport
-        Of this peer.
+        The requester's peer-to-peer transport.
     protocol
         Name of the work protocol.
     clock
-        Seconds, for tests.
+        Returns monotonic time in seconds.
 
     Attributes
     ----------
     pieces
-        Pieces of long inputs and outputs that have gone over it.
+        Number of transferred pieces of large inputs and outputs.
     """
 
     def __init__(
@@ -95,15 +105,15 @@ class Connection:
         self._filled_at = clock()
 
     async def connect(self, contact: MinerContact) -> None:
-        """Connect to a miner by its name, wherever it is.
+        """Connect to the miner's peer, trying each of its addresses.
 
         Raises
         ------
         NotReachable
-            Where no address leads to it.
+            If no address leads to that peer.
         """
         if any(info.peer == contact.peer for info in self._transport.peers()):
-            # The line has held: what was asked was not answered in time.
+            # Still connected: only a request timed out.
             self._peer = PeerId(contact.peer)
             return
         reasons = []
@@ -113,33 +123,33 @@ class Connection:
                 async with asyncio.timeout(DIAL_SECONDS):
                     peer = await self._transport.dial(named)
             except (TransportError, TimeoutError) as error:
-                reasons.append(str(error) or "it took too long")
+                reasons.append(str(error) or "connection timed out")
                 continue
             if peer == contact.peer:
                 self._peer = peer
                 return
-            reasons.append(f"{peer} answers at {address}")
+            reasons.append(f"unexpected peer {peer} at {address}")
         raise NotReachable("; ".join(dict.fromkeys(reasons)) or "no address is known")
 
     def disconnected(self) -> None:
-        """Note that the line is gone."""
+        """Mark the connection as lost."""
         self._peer = None
 
     async def ask(self, request: WorkRequest, kind: type[Answer], *, timeout_seconds: float) -> Answer:
-        """Ask the miner, and return its answer.
+        """Send a request and return the answer.
 
         Raises
         ------
         MinerRefused
-            Where it refused.
+            If the miner refused the request.
         NotReachable
-            Where it did not answer.
+            If the miner did not answer.
         MalformedWorkMessage
-            Where it answered with something else.
+            If the answer is malformed or not of type `kind`.
         """
         if self._peer is None:
             raise NotReachable("not connected")
-        await self._pace()
+        await self._throttle()
         try:
             data = await request_with_retry(
                 self._transport,
@@ -162,10 +172,63 @@ class Connection:
         self.pieces += isinstance(answer, Stored | Piece)
         return answer
 
-    async def _pace(self) -> None:
+    async def _throttle(self) -> None:
         now = self._clock()
         grown = self._tokens + (now - self._filled_at) * REQUESTS_PER_SECOND
         self._tokens, self._filled_at = min(REQUESTS_AT_ONCE, grown) - 1.0, now
         if self._tokens < 0:
             with suppress(TimeoutError):
                 await asyncio.sleep(-self._tokens / REQUESTS_PER_SECOND)
+
+
+async def put_blob(
+    connection: Connection,
+    claimant: Claimant,
+    blob: BlobId | ProgramId,
+    data: bytes,
+    piece_seconds: float,
+    kind: str = INPUT_KIND,
+) -> None:
+    """Upload an input blob or a program, skipping the bytes that the miner already has.
+
+    Raises
+    ------
+    InvalidClaim
+        If the miner reports impossible progress.
+    """
+    answer = await connection.ask(
+        Put(claimant.job, claimant.k, blob, kind, len(data), 0), Stored, timeout_seconds=piece_seconds
+    )
+    pieces = 0
+    while not answer.complete:
+        have = answer.have
+        if have > len(data) or pieces > len(data) // PIECE_BYTES_MAX + 8:
+            raise InvalidClaim(f"it reported {have} of a blob's {len(data)} bytes and kept asking for more")
+        pieces += 1
+        piece = data[have : have + PIECE_BYTES_MAX]
+        answer = await connection.ask(
+            Put(claimant.job, claimant.k, blob, kind, len(data), have, piece),
+            Stored,
+            timeout_seconds=piece_seconds,
+        )
+
+
+async def fetch_output(
+    connection: Connection, claimant: Claimant, result: Result, piece_seconds: float
+) -> bytes:
+    """Download an output that is too large for one message. The caller checks its hash.
+
+    Raises
+    ------
+    InvalidClaim
+        If a piece is empty or too long.
+    """
+    output = bytearray()
+    while len(output) < result.output_bytes:
+        piece = await connection.ask(
+            Read(claimant.job, claimant.k, result.number, len(output)), Piece, timeout_seconds=piece_seconds
+        )
+        if not piece.data or len(output) + len(piece.data) > result.output_bytes:
+            raise InvalidClaim(f"the output of unit {result.number} does not have the announced length")
+        output += piece.data
+    return bytes(output)

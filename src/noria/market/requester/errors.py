@@ -1,29 +1,29 @@
-"""Why a unit has no result: named, and with what to do."""
+"""Errors that end a job or leave a unit without a result."""
 
 from __future__ import annotations
 
 from typing import Final
 
 OPENING_MAY_COME: Final = (
-    "no block has taken the job's opening yet, and it may still come: the next job, or `noria job cancel`, "
-    "then ends it and brings the budget back"
+    "the transaction that opens the job is not in a block yet, but it may still come: your next job or "
+    "`noria job cancel` will then close the job and refund its budget"
 )
 
 
 class JobError(Exception):
-    """A job, or a unit of it, came to nothing; base of the errors below."""
+    """Base class for the failures of a job or of one of its units."""
 
 
 class NotFunded(JobError):
-    """The account has less than the budget and the fees."""
+    """The account cannot pay the budget and the transaction fees."""
 
 
 class JobNotOpened(JobError):
-    """The job could not be opened: the contract refused, or no block took the transaction."""
+    """The contract refused to open the job, or no block included the transaction."""
 
 
 class OpeningOverdue(JobNotOpened):
-    """No block has taken the transaction that opens the job in time. It may still come."""
+    """The transaction that opens the job was not included in time. A later block may still include it."""
 
 
 class NoMiners(JobError):
@@ -39,16 +39,16 @@ class JobClosed(JobError):
 
 
 class NoAgreement(JobError):
-    """Miners gave different results, and nobody is left to decide."""
+    """Miners returned different results, and neither another miner nor a local run can decide."""
 
 
 class NoMachine(JobError):
-    """No miner could run the unit; nothing is known about it."""
+    """No miner could run the unit. This does not mean that the unit is faulty."""
 
 
 class JobStalled(JobError):
-    """Nothing has happened for as long as the user waits, and nobody is there who could do anything."""
+    """The job made no progress for `patience` seconds, and no miner is working on it."""
 
 
 class UnitRefused(JobError):
-    """Every miner refused the unit: its input or its fuel limit is larger than they take."""
+    """Every miner refused the unit, because its input or fuel limit is too large."""

@@ -1,8 +1,8 @@
-"""The life of one job: opened, assigned, worked on, closed.
+"""The life cycle of one job: open, assign, run, close (protocol 5.2).
 
-A `JobRunner` belongs to one event loop. It holds a `Scheduler` and, for each drawn miner, a
-`AssignmentSession`, has
-`Upkeep` see to their money and their number, and watches the chain.
+A `JobRunner` belongs to one event loop. It owns a `Scheduler` and one `AssignmentState` per miner, and
+follows the chain. `Rebalancer` raises caps and replaces miners. `ReorganisationRecovery` handles reverted
+blocks.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from typing import Final
 
 from noria.market.access import ChainAccessError, Head, InsufficientFunds
 from noria.market.contracts import ChainAssignment, Job, JobState
-from noria.market.requester.assignment_session import AssignmentSession, JobTerms
+from noria.market.requester.assignment import AssignmentState
+from noria.market.requester.assignment_session import AssignmentSession
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.claim_checks import Claimant
 from noria.market.requester.connection import Connection, WorkTransport
@@ -29,22 +30,22 @@ from noria.market.requester.errors import (
     NotFunded,
     OpeningOverdue,
 )
+from noria.market.requester.fuel_estimation import FuelEstimates
+from noria.market.requester.job_config import JobConfig, JobTerms
 from noria.market.requester.job_contract import (
     ASSIGN_AFTER_BLOCKS,
     ASSIGN_WITHIN_BLOCKS,
     JobContract,
     OpenedJob,
 )
-from noria.market.requester.job_setting import JobSetting
 from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.local_execution import LocalExecution
-from noria.market.requester.needs import Needs
-from noria.market.requester.rebalancing import Upkeep
-from noria.market.requester.record import JobRecord
-from noria.market.requester.reopening import find_reopened
+from noria.market.requester.rebalancing import Rebalancer
+from noria.market.requester.reorganisation import ReorganisationRecovery
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.status import AssignmentView, JobView, explain
-from noria.market.requester.timeouts import Patience, first_line, stalled_message
+from noria.market.requester.timeouts import StallTimer, first_line, stalled_message
 from noria.market.requester.units import WorkUnit
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -53,16 +54,14 @@ from noria.primitives.types import Wei
 
 TICK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 0.05
-"""The same while nothing is left to do: whoever closes the job should not wait."""
+"""Tick interval while there are no units; short, so that closing the job is quick."""
 HEAD_SECONDS: Final = 5.0
-AWAY_SECONDS: Final = 1.0
-"""Before a node that could not be asked is asked again."""
+NODE_RETRY_SECONDS: Final = 1.0
+"""Delay before retrying a failed request to the node."""
 FLUSH_SECONDS: Final = 4.0
-"""For the last batches to be offered and approved."""
+"""Time for the miners to offer their last batches and receive the approvals."""
 CLOSE_SECONDS: Final = 20.0
-KEY_STEP: Final = 1 << 16
 
-__all__ = ["JobRunner", "JobSetting"]
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -73,115 +72,116 @@ class JobRunner:
     Parameters
     ----------
     chain
-        Where it is opened.
+        Sends the job's transactions and reads its on-chain state.
     transport
-        How miners are reached.
-    setting
-        What it is.
-    own_runs
-        What runs units on this machine; None where that cannot be.
+        Connects to the miners.
+    config
+        The job's terms, key and verification rules.
+    local_runs
+        Runs units on this machine; None if that is impossible.
     journal
-        Where it is noted; None for nowhere.
-    needs
-        What is known of the fuel of calls.
-    warn
-        Told when most of the budget is spent.
-    warn_here
-        Told, once each, what does not work on this machine.
-    tell_wait
-        Told once what is waited for, when nothing has happened for a while.
+        Stores the job and its receipts; None to store nothing.
+    estimates
+        Known fuel use by kind of call.
+    warn_budget
+        Called when most of the budget is spent.
+    warn_machine
+        Called once for each kind of failure on this machine.
+    warn_waiting
+        Called once, with the reason, when the job has made no progress for a while.
     clock
-        Seconds.
+        Returns monotonic time in seconds.
     """
 
     def __init__(
         self,
         chain: JobContract,
         transport: WorkTransport,
-        setting: JobSetting,
+        config: JobConfig,
         *,
         local_runs: LocalExecution | None = None,
         journal: JobJournal | None = None,
-        needs: Needs | None = None,
-        warn: Callable[[str], None] = lambda _: None,
-        warn_here: Callable[[str], None] = lambda _: None,
-        tell_wait: Callable[[str], None] = lambda _: None,
+        estimates: FuelEstimates | None = None,
+        warn_budget: Callable[[str], None] = lambda _: None,
+        warn_machine: Callable[[str], None] = lambda _: None,
+        warn_waiting: Callable[[str], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.state = "new"
         self.problem = ""
         self.opened: OpenedJob | None = None
-        self.assignments: list[AssignmentSession] = []
-        plan = setting.plan
-        self._chain, self._transport, self._setting = chain, transport, setting
-        self._clock, self._tell_wait = clock, tell_wait
-        self._record = JobRecord(journal, setting, chain.requester, clock, warn_here)
-        self._patience = Patience(setting.patience, clock)
+        self.assignments: list[AssignmentState] = []
+        plan = config.plan
+        self._chain, self._transport, self._config = chain, transport, config
+        self._clock, self._warn_waiting = clock, warn_waiting
+        self._writer = JournalWriter(journal, config, chain.requester, clock, warn_machine)
+        self._stall_timer = StallTimer(config.patience, clock)
         self._tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
-        self.purse = JobBudget(budget=plan.budget, free=plan.budget)
-        self.dispatcher = Scheduler(
+        self.budget = JobBudget(total=plan.budget, free=plan.budget)
+        self.scheduler = Scheduler(
             plan.replicas,
-            setting.sample,
+            config.sample,
             local_runs=local_runs,
             spawn=self._tasks.spawn,
-            purse=self.purse,
-            needs=needs,
-            keep=self._record.keep,
-            warn=warn_here,
+            budget=self.budget,
+            estimates=estimates,
+            keep=self._writer.keep,
+            warn=warn_machine,
             clock=clock,
         )
-        self._upkeep = Upkeep(
+        self._rebalancer = Rebalancer(
             chain,
             plan,
-            self.purse,
-            self.dispatcher,
+            self.budget,
+            self.scheduler,
             self.assignments,
             spawn=self._tasks.spawn,
-            warn=warn,
+            warn=warn_budget,
             clock=clock,
         )
+        self._recovery = ReorganisationRecovery(chain, config, self.budget, self.scheduler, self.assignments)
         self._began_at = clock()
-        self._head = self._highest = 0
+        self._head = 0
         self._balance: int | None = None
-        self._generation = 0
+        self._connections: list[Connection] = []
         self._closing = asyncio.Event()
         self._hurry = False
         self._over = asyncio.Event()
         self._is_ending = False
         self._opening_may_come = False
 
-    # ------------------------------------------------------------ from whoever orders
+    # ------------------------------------------------------------ requests from the client
 
     def add(self, unit: WorkUnit) -> None:
-        """Take a unit on."""
+        """Schedule a unit, or fail it if the job is closing."""
         if self._is_ending or self.state == "closed":
-            unit.started()
-            unit.failed(JobClosed(self.problem or "the job is over: make another executor"))
+            unit.on_start()
+            unit.on_error(JobClosed(self.problem or "the job is over: create a new executor"))
             return
-        self.dispatcher.add(unit)
-        self.dispatcher.fill()
+        self.scheduler.add(unit)
+        self.scheduler.fill()
 
     def stop(self, unit: WorkUnit) -> None:
-        """Let nobody run a unit any more."""
-        self.dispatcher.stop(unit)
-        self.dispatcher.fill()
+        """Cancel a unit, even if it is running."""
+        self.scheduler.stop(unit)
+        self.scheduler.fill()
 
     async def top_up(self, amount: int) -> None:
-        """Add to the budget.
+        """Add `amount` wei to the budget.
 
         Raises
         ------
         JobError, ChainAccessError
-            Where that cannot be.
+            If the job is not open or the transaction fails.
         """
         if self.opened is None:
-            raise JobNotOpened("the job is not open yet: it is opened with the first call; try again then")
+            raise JobNotOpened("the job is not open yet: submit the first call, then try again")
         await self._chain.top_up(self.opened.number, amount)
-        self.purse.top_up(amount)
-        self._upkeep.funded(self.opened.number)
+        self.budget.top_up(amount)
+        self._rebalancer.funded(self.opened.number)
 
     async def close(self, *, hurry: bool = False) -> None:
-        """End the job: what it still has is ended at once if there is hurry, and awaited otherwise."""
+        """Close the job after its remaining units, or stop them at once if `hurry` is set."""
         self._hurry = self._hurry or hurry
         self._closing.set()
         if self.state == "new":
@@ -189,11 +189,11 @@ class JobRunner:
             self._over.set()
         await self._over.wait()
 
-    # ------------------------------------------------------------ its life
+    # ------------------------------------------------------------ life cycle
 
     async def run(self) -> None:
-        """Open the job and see it through."""
-        self._tasks.spawn(self._mind())
+        """Open the job, run it and close it."""
+        self._tasks.spawn(self._watch_for_stall())
         try:
             await self._open()
             await self._assign()
@@ -203,7 +203,7 @@ class JobRunner:
             LOGGER.info("job %s failed: %s", self.number, error)
             self.problem = str(error)
             failure = error if isinstance(error, JobError) else JobError(str(error))
-            self.dispatcher.fail_all(failure)
+            self.scheduler.fail_all(failure)
         finally:
             try:
                 await self._finish()
@@ -217,52 +217,50 @@ class JobRunner:
 
     async def _open(self) -> None:
         self.state = "opening"
-        setting, plan = self._setting, self._setting.plan
-        self._record.begin()
+        config, plan = self._config, self._config.plan
+        self._writer.begin()
         with suppress(ChainAccessError):
             self._balance = await self._chain.balance()
         head = await self._chain.head()
-        self._record.opening(nonce=await self._chain.nonce(), block=head.number)
-        # Whatever ends the waiting: a transaction that was sent may be in a block later, with the budget.
+        self._writer.opening(nonce=await self._chain.nonce(), block=head.number)
+        # However the wait ends, a later block may include the transaction and lock the budget.
         self._opening_may_come = True
         try:
-            self.opened = await self._chain.open(plan, setting.session_key.address)
+            self.opened = await self._chain.open(plan, config.session_key.address)
         except JobError as error:
             self._opening_may_come = isinstance(error, OpeningOverdue)
             raise
-        self.purse.free = plan.budget - (plan.share * len(plan.named) if plan.named else 0)
-        LOGGER.info("job %s is open since block %s", self.opened.number, self.opened.block)
-        self._record.note(self.view, force=True)
+        self.budget.free = plan.budget - (plan.share * len(plan.named) if plan.named else 0)
+        LOGGER.info("job %s opened in block %s", self.opened.number, self.opened.block)
+        self._writer.write(self.view, force=True)
 
     async def _assign(self) -> None:
-        """Wait until the miners are drawn; have it done as soon as that can be."""
+        """Request the draw as early as possible, and wait until the miners are assigned."""
         self.state = "assigning"
         assigning: asyncio.Task[None] | None = None
         number, is_first = 0, True
-        while not self._hurry and (self.dispatcher.live or not self._closing.is_set()):
+        while not self._hurry and (self.scheduler.live or not self._closing.is_set()):
             opened = self._still_open()
             try:
                 head = await self._chain.wait_head(number, HEAD_SECONDS)
-                number = self._head = head.number
-                self._highest = max(self._highest, number)
-                job = await self._chain.job(opened.number)
-                if job is None or job.session_key != self._setting.session_key.address:
-                    await self._find_again()
+                number = head.number
+                job = await self._read_job(head)
+                if job is None:
                     continue
                 if job.state is JobState.ASSIGNED:
-                    await self._look(job)
+                    await self._sync_assignments(job)
                     return
             except ChainAccessError as error:
-                await self._node_away(error)
+                await self._back_off(error)
                 continue
             if job.state is not JobState.OPEN:
-                raise JobClosed(f"job {opened.number} was ended before its miners were drawn")
+                raise JobClosed(f"job {opened.number} was closed before its miners were drawn")
             if head.number > opened.block + ASSIGN_WITHIN_BLOCKS:
                 price = format_amount(Wei(job.max_price))
                 raise NoMiners(
-                    f"nobody could assign job {opened.number} within {ASSIGN_WITHIN_BLOCKS} blocks: no "
-                    f"miner asks for at most {price} per fuel; raise max_price (`noria price` shows what "
-                    "miners ask), or wait for others to join"
+                    f"job {opened.number} was not assigned within {ASSIGN_WITHIN_BLOCKS} blocks: no miner "
+                    f"asks {price} per fuel or less; raise max_price (`noria price` lists current prices), "
+                    "or wait for more miners"
                 )
             if assigning is not None and assigning.done():
                 refusal = assigning.exception()
@@ -273,57 +271,47 @@ class JobRunner:
             if assigning is None and head.number + 1 >= opened.block + ASSIGN_AFTER_BLOCKS:
                 draw = self._chain.assign(opened.number, is_certain=is_first)
                 assigning, is_first = self._tasks.spawn(draw), False
-            self._record.note(self.view)
+            self._writer.write(self.view)
 
     def _still_open(self) -> OpenedJob:
         assert self.opened is not None
         return self.opened
 
-    async def _find_again(self) -> None:
-        """Find the job's number after a reorganisation; places of the old one are void."""
-        former = self._still_open()
-        found = await find_reopened(
-            self._chain,
-            former,
-            self._setting.session_key.address,
-            self._setting.plan.budget,
-            is_synced=self._head >= self._highest,
-        )
-        if found is None:
-            self.problem = f"a reorganisation took job {former.number} back: it waits for a block again"
-            return
-        self.problem = ""
-        self.opened = found
-        self._generation += 1
-        for assignment in self.assignments:
-            assignment.close("a reorganisation took the job back")
-            self.dispatcher.assignment_lost(assignment.k)
-        self.assignments.clear()
-        self.purse.assignments.clear()
-        self.purse.raising.clear()
-        LOGGER.warning("a reorganisation made job %s of job %s", found.number, former.number)
+    async def _read_job(self, head: Head) -> Job | None:
+        """Read the job at a new head. If a reorganisation reverted it, try to recover and return None."""
+        self._head = head.number
+        self._recovery.on_head(head.number)
+        opened = self._still_open()
+        job = await self._chain.job(opened.number)
+        if job is not None and job.session_key == self._config.session_key.address:
+            return job
+        if found := await self._recovery.recover_job(opened):
+            self.opened, self.problem = found, ""
+        else:
+            self.problem = f"a reorganisation reverted job {opened.number}: it waits for a block again"
+        return None
 
     async def _work(self) -> None:
         self.problem = ""
-        watcher = self._tasks.spawn(self._watch())
+        watcher = self._tasks.spawn(self._follow_chain())
         try:
             while True:
-                if self._hurry or (self._closing.is_set() and not self.dispatcher.live):
+                if self._hurry or (self._closing.is_set() and not self.scheduler.live):
                     return
                 if watcher.done():
                     watcher.result()
                     return
-                self.dispatcher.tick()
-                self._upkeep.look(self._still_open().number)
-                self.problem = self._upkeep.take_problem() or self.problem
-                self._record.note(self.view)
-                if self._record.is_asked_to_close:
-                    raise JobClosed("the job was cancelled from elsewhere (`noria job cancel`)")
-                await asyncio.wait([watcher], timeout=TICK_SECONDS if self.dispatcher.live else IDLE_SECONDS)
+                self.scheduler.tick()
+                self._rebalancer.tick(self._still_open().number)
+                self.problem = self._rebalancer.take_problem() or self.problem
+                self._writer.write(self.view)
+                if self._writer.is_asked_to_close:
+                    raise JobClosed("another process cancelled the job (`noria job cancel`)")
+                await asyncio.wait([watcher], timeout=TICK_SECONDS if self.scheduler.live else IDLE_SECONDS)
         finally:
             watcher.cancel()
 
-    async def _watch(self) -> None:
+    async def _follow_chain(self) -> None:
         """Follow the chain."""
         number = self._head
         while True:
@@ -331,128 +319,127 @@ class JobRunner:
                 head: Head = await self._chain.wait_head(number, HEAD_SECONDS)
                 if head.number == number:
                     continue
-                number = self._head = head.number
-                self._highest = max(self._highest, number)
+                number = head.number
                 opened = self._still_open()
-                job = await self._chain.job(opened.number)
-                if job is None or job.session_key != self._setting.session_key.address:
-                    await self._find_again()
+                job = await self._read_job(head)
+                if job is None:
                     continue
                 if job.state in (JobState.CLOSING, JobState.ENDED):
                     raise JobClosed(
-                        f"job {opened.number} is over: its deadline has passed, or somebody closed it"
+                        f"job {opened.number} is over: its deadline has passed, or another process closed it"
                     )
                 if job.state is JobState.OPEN:
-                    # A reorganisation took the draw back.
+                    # A reorganisation reverted the draw.
                     self._tasks.spawn(self._chain.assign(opened.number))
                     continue
-                await self._look(job)
+                await self._sync_assignments(job)
                 self.problem = ""
             except ChainAccessError as error:
-                await self._node_away(error)
+                await self._back_off(error)
 
-    async def _node_away(self, error: ChainAccessError) -> None:
-        """Wait a little for a node that cannot be asked."""
-        self.problem = f"the node cannot be asked: {error}"
-        await asyncio.sleep(AWAY_SECONDS)
+    async def _back_off(self, error: ChainAccessError) -> None:
+        """Record a failed request to the node and pause before the retry."""
+        self.problem = f"cannot query the node: {error}"
+        await asyncio.sleep(NODE_RETRY_SECONDS)
 
-    async def _look(self, job: Job) -> None:
-        """Read the places: new ones begin, caps that have changed are noted."""
+    async def _sync_assignments(self, job: Job) -> None:
+        """Read the assignments from the chain, start new ones and update changed caps."""
         rows = await self._chain.assignments(job.number)
-        if not self.purse.raising:
-            self.purse.free = job.free
-        known = {assignment.who.k: assignment for assignment in self.assignments}
+        if not self.budget.raising:
+            self.budget.free = job.free
+        known = {assignment.claimant.k: assignment for assignment in self.assignments}
         for row in rows:
             assignment = known.get(row.k)
             if assignment is None:
-                self._begin(job, row)
-            elif assignment.who.miner != row.miner:
-                # Drawn anew after a reorganisation.
-                assignment.close("a reorganisation drew another miner")
-                self.dispatcher.assignment_lost(assignment.k)
-                self.assignments.remove(assignment)
-                self._generation += 1
-                self._begin(job, row)
-            elif row.k not in self.purse.raising and row.cap != assignment.ledger.cap:
-                assignment.ledger.cap = max(row.cap, assignment.ledger.allowed)
-                assignment.raised()
+                self._start_assignment(job, row)
+            elif assignment.claimant.miner != row.miner:
+                self._recovery.discard_redrawn(assignment)
+                self._start_assignment(job, row)
+            elif row.k not in self.budget.raising and row.cap != assignment.budget.cap:
+                assignment.set_cap(row.cap)
         with suppress(ChainAccessError):
             self._balance = await self._chain.balance()
 
-    def _begin(self, job: Job, row: ChainAssignment) -> None:
-        setting = self._setting
-        who = Claimant(setting.domain.genesis_root, job.number, row.k, row.miner)
+    def _start_assignment(self, job: Job, row: ChainAssignment) -> None:
+        config = self._config
+        claimant = Claimant(config.domain.genesis_root, job.number, row.k, row.miner)
         terms = JobTerms(
-            domain=setting.domain,
+            domain=config.domain,
             job=job.number,
-            session_key=setting.session_key,
-            program=setting.plan.program,
-            details=setting.plan.details,
-            rules=setting.rules,
+            session_key=config.session_key,
+            program=config.plan.program,
+            details=config.plan.details,
+            rules=config.rules,
             peer=self._transport.peer_id,
-            module=setting.module,
+            module=config.module,
         )
-        ledger = self.purse.add_assignment(row.k, row.price + job.royalty, row.cap)
+        budget = self.budget.add_assignment(row.k, row.price + job.royalty, row.cap)
 
-        assignment = AssignmentSession(
-            who,
+        assignment = AssignmentState(
+            claimant,
             terms,
-            ledger,
-            Connection(self._transport, setting.protocol, self._clock),
-            find=lambda: self._chain.contact(row.miner),
-            events=self.dispatcher,
-            expected_fuel=lambda: self.dispatcher.expected_fuel,
-            banned=lambda reason: self._record.ban(row.miner, reason),
-            key=self._generation * KEY_STEP + row.k,
+            budget,
+            self.scheduler,
+            key=self._recovery.scheduler_key(row.k),
+            on_ban=lambda reason: self._writer.ban(row.miner, reason),
             clock=self._clock,
         )
         self.assignments.append(assignment)
-        self.dispatcher.assignments[assignment.k] = assignment
-        bans = self._record.bans()
+        self.scheduler.assignments[assignment.k] = assignment
+        bans = self._writer.bans()
         if row.miner in bans:
-            ledger.is_banned = True
-            assignment.close(f"it lied before: {bans[row.miner].reason}")
-        else:
-            self._tasks.spawn(assignment.run())
+            assignment.exclude(f"it was banned earlier: {bans[row.miner].reason}")
+            return
+        connection = Connection(self._transport, config.protocol, self._clock)
+        self._connections.append(connection)
+        session = AssignmentSession(assignment, connection, lambda: self._chain.contact(row.miner))
+        self._tasks.spawn(session.run())
 
-    # ------------------------------------------------------------ patience
+    # ------------------------------------------------------------ stall detection
 
-    async def _mind(self) -> None:
-        """See to it that nobody waits for nothing."""
+    async def _watch_for_stall(self) -> None:
+        """Fail waiting units when the job has stalled."""
         while True:
             await asyncio.sleep(TICK_SECONDS)
-            counts = self.dispatcher.counts
+            counts = self.scheduler.counts
             is_moving = (
-                not self.dispatcher.live
-                or self.dispatcher.is_running_here
+                not self.scheduler.live
+                or self.scheduler.is_running_locally
                 or any(assignment.is_at_work for assignment in self.assignments)
             )
-            # Blocks are progress as long as the job waits for one of them.
+            # New blocks count as progress only while the job waits for the chain.
             head = 0 if self.state == "running" else self._head
-            pieces = sum(assignment.pieces for assignment in self.assignments)
-            told = (counts.done, counts.failed, counts.stopped, counts.news, pieces, len(self.assignments))
-            self._patience.look((self.state, self.number, head, *told), is_moving=is_moving)
-            if self._patience.should_tell():
-                self._tell_wait(first_line(explain(self.view())))
-            if self._patience.is_over:
-                message = stalled_message(explain(self.view()), self._patience.waited)
+            pieces = sum(connection.pieces for connection in self._connections)
+            progress = (
+                counts.done,
+                counts.failed,
+                counts.stopped,
+                counts.messages,
+                pieces,
+                len(self.assignments),
+            )
+            self._stall_timer.observe((self.state, self.number, head, *progress), is_moving=is_moving)
+            if self._stall_timer.should_notify():
+                self._warn_waiting(first_line(explain(self.view())))
+            if self._stall_timer.is_over:
+                message = stalled_message(explain(self.view()), self._stall_timer.waited)
                 LOGGER.warning("job %s has stalled", self.number)
-                self._patience.begin_again()
-                self.dispatcher.fail_all(JobStalled(message))
+                self._stall_timer.reset()
+                self.scheduler.fail_all(JobStalled(message))
 
-    # ------------------------------------------------------------ the end
+    # ------------------------------------------------------------ closing
 
     async def _finish(self) -> None:
-        """Approve the last batches, end the job, and leave."""
+        """Approve the last batches, close the job on chain and stop its tasks."""
         self._is_ending = True
         if self._hurry:
-            self.dispatcher.fail_all(JobClosed("the job was ended"))
+            self.scheduler.fail_all(JobClosed("the job was closed"))
         if self.opened is not None:
             self.state = "closing"
             with suppress(TimeoutError, asyncio.CancelledError):
                 async with asyncio.timeout(1.0 if self._hurry else FLUSH_SECONDS):
                     await self._flush()
-            await self._end_on_chain()
+            await self._close_on_chain()
         elif not self._opening_may_come:
             self.state = "failed" if self.problem else "closed"
         for assignment in self.assignments:
@@ -460,12 +447,12 @@ class JobRunner:
         with suppress(TimeoutError):
             async with asyncio.timeout(2.0):
                 await self._tasks.stop()
-        self._record.leave(self.view)
+        self._writer.release(self.view)
 
     async def _flush(self) -> None:
-        """Wait until each miner has the approvals of all that it has released."""
+        """Wait until each miner has approvals for all its released results."""
         if self._hurry:
-            # What was cancelled must have been told.
+            # Only wait for the cancellations to reach the miners.
             while any(assignment.is_usable and assignment.is_cancelling for assignment in self.assignments):
                 await asyncio.sleep(0.01)
             return
@@ -475,7 +462,7 @@ class JobRunner:
         while any(assignment.is_usable and not assignment.is_settled for assignment in self.assignments):
             await asyncio.sleep(0.01)
 
-    async def _end_on_chain(self) -> None:
+    async def _close_on_chain(self) -> None:
         opened = self._still_open()
         try:
             async with asyncio.timeout(CLOSE_SECONDS):
@@ -484,27 +471,27 @@ class JobRunner:
             if job is not None and job.state is JobState.ENDED:
                 self.state = "closed"
         except (ChainAccessError, TimeoutError) as error:
-            self.problem = self.problem or f"the job could not be ended on chain yet: {error}"
-            LOGGER.warning("job %s could not be ended on chain yet: %s", opened.number, error)
+            self.problem = self.problem or f"the job could not be closed on chain yet: {error}"
+            LOGGER.warning("job %s could not be closed on chain yet: %s", opened.number, error)
 
-    # ------------------------------------------------------------ what is known
+    # ------------------------------------------------------------ status
 
     def view(self) -> JobView:
-        """Return a snapshot."""
-        setting, plan, counts = self._setting, self._setting.plan, self.dispatcher.counts
+        """Return a snapshot of the job."""
+        config, plan, counts = self._config, self._config.plan, self.scheduler.counts
         assignments: tuple[AssignmentView, ...] = tuple(assignment.view() for assignment in self.assignments)
         return JobView(
             state=self.state,
             requester=checksum_address(self._chain.requester),
-            budget=str(self.purse.budget),
+            budget=str(self.budget.total),
             max_price=str(plan.max_price),
             miners=plan.miners,
             replicas=plan.replicas,
             job=self.number,
             balance=None if self._balance is None else str(self._balance),
-            free=str(max(0, self.purse.free)),
-            spent=str(self.purse.spent),
-            sample=setting.sample,
+            free=str(max(0, self.budget.free)),
+            spent=str(self.budget.spent),
+            sample=config.sample,
             is_directed=bool(plan.named),
             opened_block=0 if self.opened is None else self.opened.block,
             head_block=self._head,
@@ -512,7 +499,7 @@ class JobRunner:
             done=counts.done,
             failed=counts.failed,
             stopped=counts.stopped,
-            waiting=self.dispatcher.waiting,
+            waiting=self.scheduler.waiting,
             fuel=counts.fuel,
             places=assignments,
             problem=self.problem,

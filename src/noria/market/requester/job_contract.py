@@ -1,4 +1,4 @@
-"""A requester's jobs on the chain: what it has the contracts do, and what it reads of them."""
+"""The requester's transactions and queries to the `JobMarket` contract (protocol 5.2)."""
 
 from __future__ import annotations
 
@@ -54,31 +54,31 @@ __all__ = [
 ]
 
 PRICE_FACTOR: Final = 8
-"""Highest price unless another is named, in floor prices."""
+"""Default maximum price, as a multiple of the floor price."""
 ASSIGN_GAS: Final = 4_000_000
-"""More than any draw takes; what is not used is not paid."""
+"""Enough for any draw. Unused gas costs nothing."""
 EPOCH_END: Final = 64
-"""The last 64th of an epoch is no time to open a job whose miners are drawn."""
+"""Jobs with drawn miners are not opened in the last 64th of an epoch."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobPlan:
-    """What a job shall be.
+    """The arguments with which a job is opened.
 
     Attributes
     ----------
     program, details
-        Its terms.
+        The program id and the free-form details that make up the job's terms.
     budget, share
-        Wei in all, and for each place at first.
+        The whole budget and each assignment's initial cap, in wei.
     max_price
-        Wei per fuel, royalty included.
+        Highest price in wei per fuel, including the royalty.
     miners, replicas, public
-        As `noria.market.contracts.open_call` takes them.
+        See `noria.market.contracts.open_call`.
     named
-        Miners of one's own choice, instead of a draw.
+        Miners to hire directly; empty for a draw.
     deadline
-        Unix seconds; 0 for none.
+        Unix time in seconds; 0 for no deadline.
     """
 
     program: ProgramId
@@ -95,38 +95,38 @@ class JobPlan:
 
 @dataclass(frozen=True, slots=True)
 class OpenedJob:
-    """A job that stands on the chain."""
+    """A job's number and the block that opened it."""
 
     number: int
     block: int
 
 
 class Sender(Protocol):
-    """Signs transactions of one account, one after the other."""
+    """Signs and sends the transactions of one account in order."""
 
     @property
     def address(self) -> Address:
-        """The account."""
+        """The sending account."""
         ...
 
     async def send_call(
         self, to: Address, data: bytes, value: int = 0, *, gas: int | None = None
     ) -> TransactionResult:
-        """Send a transaction, and wait until a block has it."""
+        """Send a transaction and wait until a block includes it."""
         ...
 
 
 class JobContract:
-    """One requester's jobs on a chain.
+    """The `JobMarket` contract, bound to one requester's account.
 
     Parameters
     ----------
     access
-        The chain.
+        Reads the chain.
     sender
-        Of the requester's account.
+        Sends transactions from the requester's account.
     until_draw_is_safe
-        Awaited before a job is opened whose miners are drawn; see `slots_to_wait`.
+        Awaited before opening a job with drawn miners; see `slots_to_wait`.
     """
 
     def __init__(
@@ -141,11 +141,11 @@ class JobContract:
 
     @property
     def requester(self) -> Address:
-        """Who pays."""
+        """The paying account."""
         return self._sender.address
 
     async def balance(self) -> Wei:
-        """Return what the requester has."""
+        """Return the requester's balance."""
         return await self.access.balance(self.requester)
 
     async def nonce(self) -> int:
@@ -153,25 +153,27 @@ class JobContract:
         return await self.access.nonce(self.requester)
 
     async def usual_price(self) -> int:
-        """Return the price at which work counts in full, wei per fuel."""
+        """Return the floor price in wei per fuel."""
         return await read_floor_price(self.access)
 
     async def open(self, plan: JobPlan, session_key: Address) -> OpenedJob:
-        """Open a job, and wait until a block has it.
+        """Open a job and wait until a block includes it.
 
         Raises
         ------
-        NotFunded, JobNotOpened
-            Where that cannot be.
+        NotFunded
+            If the account cannot pay the budget and the fees.
+        JobNotOpened
+            If the node or the contract refuses the transaction.
         OpeningOverdue
-            Where no block has taken it in time, though one may do so later.
+            If the transaction is not included in time. A later block may still include it.
         """
         balance = await self.balance()
         if balance < plan.budget:
             raise NotFunded(
                 f"{checksum_address(self.requester)} has {format_amount(balance)}, the budget is "
                 f"{format_amount(plan.budget)}: send it money (`noria wallet faucet` on a local network), or "
-                "ask for a smaller budget"
+                "use a smaller budget"
             )
         if plan.named:
             data = open_directed_call(
@@ -214,10 +216,10 @@ class JobContract:
             event = decode_event(log)
             if isinstance(event, Opened) and event.requester == self.requester:
                 return OpenedJob(event.job, result.block_number)
-        raise JobNotOpened("the job was not opened: the block has its transaction and no word of a job")
+        raise JobNotOpened("the job was not opened: its transaction emitted no Opened event")
 
     async def reopened(self, opened: OpenedJob, session_key: Address) -> OpenedJob | None:
-        """Find a job again after a reorganisation: the same session key under a number nearby."""
+        """Find a job after a reorganisation by searching nearby job numbers for its session key."""
         for number in (opened.number, *range(max(1, opened.number - 8), opened.number + 9)):
             job = await read_job(self.access, number)
             if job is not None and job.session_key == session_key and job.requester == self.requester:
@@ -225,45 +227,40 @@ class JobContract:
         return None
 
     async def job(self, number: int) -> Job | None:
-        """Return a job."""
+        """Return a job; None if it does not exist."""
         return await read_job(self.access, number)
 
     async def assignments(self, number: int) -> Sequence[ChainAssignment]:
-        """Return a job's places."""
+        """Return a job's assignments."""
         return await read_assignments(self.access, number)
 
     async def assign(self, number: int, *, is_certain: bool = False) -> None:
-        """Have the miners drawn.
+        """Draw the job's miners.
 
-        Parameters
-        ----------
-        number
-            The job's.
-        is_certain
-            Whether to send it without asking first whether it works: in the block after the head it will,
-            though not yet in the head's.
+        `is_certain` skips gas estimation. Use it if the call will succeed in the next block but would still
+        fail in the head's state.
         """
         gas = ASSIGN_GAS if is_certain else None
         await self._sender.send_call(JOB_MARKET, assign_call(number), gas=gas)
 
     async def extend(self, number: int, share: int) -> None:
-        """Have one more miner drawn."""
+        """Draw one more miner, with a cap of `share` wei."""
         await self._sender.send_call(JOB_MARKET, extend_call(number, share))
 
     async def raise_cap(self, number: int, k: int, amount: int) -> None:
-        """Let a place charge more."""
+        """Move `amount` wei from the free budget to an assignment's cap."""
         await self._sender.send_call(JOB_MARKET, raise_cap_call(number, k, amount))
 
     async def top_up(self, number: int, amount: int) -> None:
-        """Add to what is free."""
+        """Add `amount` wei to the free budget."""
         await self._sender.send_call(JOB_MARKET, top_up_call(number), amount)
 
     async def close(self, number: int) -> None:
-        """End a job."""
+        """Close a job."""
         await self._sender.send_call(JOB_MARKET, close_call(number))
 
     async def refund(self, number: int) -> None:
-        """Take the rest back."""
+        """Refund the unspent budget."""
         await self._sender.send_call(JOB_MARKET, refund_call(number))
 
     async def head(self) -> Head:
@@ -271,19 +268,19 @@ class JobContract:
         return await self.access.head()
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
-        """Wait for a block."""
+        """Wait for a block above number `after`, or for the timeout, and return the head."""
         return await self.access.wait_head(after, timeout_seconds)
 
     async def contact(self, miner: Address) -> MinerContact | None:
-        """Return where a miner is."""
+        """Return a miner's peer id and addresses; None if it is not registered."""
         return await self.access.contact(miner)
 
 
 def slots_to_wait(slot: int, epoch_slots: int) -> int:
-    """Return after how many slots a job should be opened, so that its miners are drawn in the same epoch.
+    """Return how many slots to delay a job so that its opening and its draw fall in the same epoch.
 
-    A job that waits while an epoch begins is drawn by the randomness of the epoch's first block. Who makes
-    that block and the one before it could choose the miners (``docs/threats.md``).
+    A draw after an epoch boundary uses the randomness of the new epoch's first block. A miner that produces
+    both that block and the one before could choose the job's miners (``docs/threats.md``).
     """
     left = epoch_slots - slot % epoch_slots
     return left if left <= epoch_slots // EPOCH_END else 0

@@ -1,7 +1,7 @@
-"""What a requester must not forget: its jobs, their session keys, the receipts, and who has lied.
+"""Persistent storage for a requester's jobs, session keys, receipts and banned miners.
 
-One SQLite file in the user's data folder, readable by its owner alone. A session key can spend its job's
-budget and nothing else. Every process of the user writes its own jobs; any of them can list all.
+The journal is one SQLite file in the user's data folder, readable only by its owner. A session key can spend
+only its job's budget. Each of the user's processes writes its own jobs and can list all jobs.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from noria.primitives.databases import open_database, run_script, transaction
 from noria.primitives.types import Address, Hash32
 
 JOURNAL_VARIABLE: Final = "NORIA_JOBS"
-"""Environment variable that names another file."""
+"""Environment variable that overrides the journal's path."""
 NAME: Final = "jobs.sqlite"
 LOG_BYTES_MAX: Final = 16 << 10
-"""Of each unit's log that is kept."""
+"""Bytes stored of each unit's log."""
 BUSY_SECONDS: Final = 10.0
-"""How long a write waits for another process's."""
+"""How long a write waits for another process's lock."""
 RECENT_SECONDS: Final = 900.0
-"""A job that was noted in this time is left to its process if that cannot be looked up from here.
+"""A process that cannot be looked up counts as alive if it updated its job within this time.
 
-A process notes its job every few seconds. The rest is for clocks that differ and machines that sleep.
+A process updates its job every few seconds. The margin allows for clock skew and suspended machines.
 """
 HOST_NAMESPACE: Final = "pid:[4026531836]"
-"""Linux's own name for the process numbers of the host, outside of containers."""
+"""Linux's fixed name for the host's PID namespace, outside containers."""
 BAN_SECONDS: Final = 7 * 24 * 3600
-"""How long a miner that lied is left alone."""
+"""How long a miner stays banned after an invalid claim."""
 LIVE_STATES: Final = ("opening", "assigning", "running", "closing")
 VERSION: Final = 2
-"""Columns that were added since do not change it: programs of the earlier release open the file as well."""
+"""Schema version. Added columns do not change it, so that the previous release can still open the file."""
 
 _SCHEMA: Final = """
 create table if not exists jobs (
@@ -96,42 +96,42 @@ class JournalError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class StoredJob:
-    """A job of this user.
+    """A job's row in the journal.
 
     Attributes
     ----------
     id
-        Its row.
+        Row id.
     chain
-        Genesis root of its chain.
+        Genesis root of the job's chain.
     number
-        Its number there; None before it is open.
+        The job's number on chain; None before it is open.
     requester
-        Who pays.
+        The paying account.
     session_key
-        32 secret bytes; the representation leaves them out.
+        32 secret bytes, omitted from the representation.
     title
-        What it was opened for, for people.
+        Display name.
     node
-        URL of the node that was used.
+        URL of the node that the job used.
     state
-        As `noria.market.requester.status.JobView` has it.
+        See `noria.market.requester.status.JobView`.
     budget
-        Wei as text.
+        Wei as decimal text.
     created, updated
-        Unix seconds.
+        Unix time in seconds.
     pid
-        Process that works on it.
+        Id of the process that runs the job.
     is_alive
-        Whether that process is still there. A process of another machine or container cannot be looked up: it
-        counts as alive if it has noted the job within `RECENT_SECONDS`.
+        Whether that process still exists. A process on another machine or in another container cannot be
+        looked up: it counts as alive if it updated the job within `RECENT_SECONDS`.
     wants_close
-        Whether another process has asked to end it.
+        Whether another process has asked to close the job.
     view
-        Its latest snapshot as JSON of a `JobView`, if there is one.
+        The latest `JobView` as JSON, if any.
     opening_nonce, opening_block
-        The account's next nonce and the chain's head just before the job's opening was sent; None if that has
-        never been tried.
+        The account's next nonce and the head's number just before the opening transaction was sent; None if
+        sending was never attempted.
     """
 
     id: int
@@ -153,13 +153,13 @@ class StoredJob:
     opening_block: int | None = None
 
     def __repr__(self) -> str:
-        """Leave the key out: representations end in logs."""
+        """Omit the session key, because representations end up in logs."""
         return f"StoredJob(id={self.id}, number={self.number}, state={self.state!r}, title={self.title!r})"
 
 
 @dataclass(frozen=True, slots=True)
 class StoredReceipt:
-    """A receipt as it was kept: encoded, with what belongs to it."""
+    """An encoded receipt with its signature, result commitment, price and log."""
 
     k: int
     index: int
@@ -175,7 +175,7 @@ class StoredReceipt:
 
 @dataclass(frozen=True, slots=True)
 class StoredBan:
-    """A miner that lied to this user."""
+    """A miner that sent this user an invalid claim."""
 
     miner: Address
     reason: str
@@ -193,17 +193,17 @@ def journal_path() -> Path:
 
 
 class JobJournal:
-    """The file. Any thread may use it; every write is on the disk when it returns, save for a power cut.
+    """The journal file. Thread-safe. A completed write survives a crash, but not necessarily a power cut.
 
     Parameters
     ----------
     path
-        `journal_path` if left out.
+        Location of the file; defaults to `journal_path`.
 
     Raises
     ------
     JournalError
-        Where it cannot be opened.
+        If the file cannot be opened.
     """
 
     def __init__(self, path: Path | None = None) -> None:
@@ -211,7 +211,7 @@ class JobJournal:
         self._lock = threading.Lock()
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # The file must never have been readable by others.
+            # Create the file first, so that other users can never read it.
             os.close(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600))
             self._database = open_database(self.path, synchronous="NORMAL", busy_seconds=BUSY_SECONDS)
             try:
@@ -223,12 +223,12 @@ class JobJournal:
             raise JournalError(f"the journal {self.path} cannot be opened: {error}") from None
 
     def _prepare(self) -> None:
-        """Make or complete the tables, unless that was done before."""
+        """Create missing tables and columns."""
         database = self._database
         if self._version() == VERSION and not _missing(database):
             return
         with transaction(database):
-            # Another process may have been faster.
+            # Check again: another process may have migrated the file meanwhile.
             self._version()
             run_script(database, _SCHEMA)
             for name in _missing(database):
@@ -238,11 +238,13 @@ class JobJournal:
     def _version(self) -> int:
         version: int = self._database.execute("pragma user_version").fetchone()[0]
         if not 0 <= version <= VERSION:
-            raise JournalError(f"{self.path} is of version {version}: 1 to {VERSION} are read")
+            raise JournalError(
+                f"{self.path} has version {version}, but this release reads versions 1 to {VERSION}"
+            )
         return version
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         with self._lock:
             self._database.close()
 
@@ -258,7 +260,7 @@ class JobJournal:
         node: str,
         budget: int,
     ) -> int:
-        """Note a job that is about to be opened; return its row."""
+        """Record a job that is about to be opened and return its row id."""
         now = time.time()
         pid = os.getpid()
         row = (
@@ -284,11 +286,11 @@ class JobJournal:
         return cursor.lastrowid
 
     def note_opening(self, job: int, *, nonce: int, block: int) -> None:
-        """Note that a job's opening is about to be sent: with this nonce or a later one, after this block."""
+        """Record that the opening transaction will follow `block`, with `nonce` or a later one."""
         self._do("update jobs set opening_nonce = ?, opening_block = ? where id = ?", (nonce, block, job))
 
     def update(self, job: int, *, number: int | None, state: str, view: bytes) -> bool:
-        """Note where a job stands; return whether another process has asked to end it."""
+        """Store a job's status; return whether another process has asked to close it."""
         self._do(
             "update jobs set number = ?, state = ?, view = ?, updated = ? where id = ?",
             (number, state, view, time.time(), job),
@@ -297,7 +299,7 @@ class JobJournal:
         return bool(wanted)
 
     def adopt(self, job: int) -> None:
-        """Take over a job of a process that is gone."""
+        """Take over a job from a dead process."""
         pid = os.getpid()
         self._do(
             "update jobs set pid = ?, process_start = ?, machine = ? where id = ?",
@@ -305,18 +307,18 @@ class JobJournal:
         )
 
     def release(self, job: int) -> None:
-        """Leave a job to whoever looks after leftovers next, though this process may live on for long."""
+        """Give up a job, so that job recovery can close it while this process still runs."""
         self._do("update jobs set process_start = 0 where id = ?", (job,))
 
     def set_state(self, job: int, state: str, number: int | None = None) -> None:
-        """Note a job's state, and its number where that is known, alone."""
+        """Store only a job's state and, if known, its number."""
         self._do(
             "update jobs set state = ?, number = coalesce(?, number), updated = ? where id = ?",
             (state, number, time.time(), job),
         )
 
     def ask_close(self, job: int) -> None:
-        """Ask the process that works on a job to end it."""
+        """Ask the process that runs a job to close it."""
         self._do("update jobs set wants_close = 1 where id = ?", (job,))
 
     def jobs(self, *, chain: Hash32 | None = None, limit: int = 1000) -> list[StoredJob]:
@@ -326,14 +328,14 @@ class JobJournal:
         return [_job(row) for row in rows]
 
     def find(self, number: int, chain: Hash32 | None = None) -> StoredJob | None:
-        """Return the latest job with a number."""
+        """Return the latest job with this number, or None."""
         rows = self._do(f"{_SELECT} where number = ? order by id desc", (number,)).fetchall()
         return next((job for job in map(_job, rows) if chain is None or job.chain == chain), None)
 
     def leftovers(self, chain: Hash32) -> list[StoredJob]:
-        """Return jobs that are not over and that nobody works on; those that end may have a process still.
+        """Return orphaned jobs and closing jobs, least recently updated first.
 
-        What was noted longest ago comes first.
+        The process of a closing job may still be alive.
         """
         states = ", ".join("?" * len(LIVE_STATES))
         where = f"where chain = ? and state in ({states}) order by updated, id"
@@ -343,7 +345,7 @@ class JobJournal:
     # ------------------------------------------------------------ receipts
 
     def add_receipts(self, job: int, receipts: Iterable[tuple[SignedReceipt, bytes]]) -> None:
-        """Keep receipts, each with the log of its unit."""
+        """Store receipts, each with its unit's log."""
         rows = [
             (
                 job,
@@ -366,7 +368,7 @@ class JobJournal:
             )
 
     def receipts(self, job: int) -> list[StoredReceipt]:
-        """Return a job's receipts, by place and index."""
+        """Return a job's receipts, ordered by assignment and index."""
         rows = self._do(
             "select k, position, unit, receipt, signature, nonce, seal, price, milliseconds, log"
             " from receipts where job = ? order by k, position",
@@ -377,22 +379,22 @@ class JobJournal:
     # ------------------------------------------------------------ miners
 
     def ban(self, chain: Hash32, miner: Address, reason: str) -> None:
-        """Note that a miner lied."""
+        """Ban a miner for `BAN_SECONDS`."""
         self._do("insert or replace into bans values (?, ?, ?, ?)", (chain, miner, reason, time.time()))
 
     def unban(self, chain: Hash32, miner: Address) -> None:
-        """Forget what a miner did."""
+        """Lift a miner's ban."""
         self._do("delete from bans where chain = ? and miner = ?", (chain, miner))
 
     def bans(self, chain: Hash32) -> dict[Address, StoredBan]:
-        """Return who is banned now."""
+        """Return the bans in force."""
         rows = self._do(
             "select miner, reason, at from bans where chain = ? and at > ?",
             (chain, time.time() - BAN_SECONDS),
         ).fetchall()
         return {Address(miner): StoredBan(Address(miner), reason, at) for miner, reason, at in rows}
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
     def _do(self, statement: str, values: tuple[Any, ...] = ()) -> sqlite3.Cursor:
         with self._lock, self._guard():
@@ -403,16 +405,16 @@ class JobJournal:
 
 
 class _Guard:
-    """Names the errors of the database."""
+    """Converts SQLite errors to `JournalError`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def __enter__(self) -> None:
-        """Begin."""
+        """Enter the guarded block."""
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        """Name what went wrong."""
+        """Re-raise an SQLite error as `JournalError`."""
         if isinstance(error, sqlite3.Error):
             raise JournalError(f"the journal {self._path} cannot be used: {error}") from None
 
@@ -460,18 +462,18 @@ def _is_alive(pid: int, process_start: int, *, machine: str | None, noted: float
         return True
     if machine == here or (machine is not None and _is_before_reboot(machine, here)):
         return False
-    # Only the machine and container of a process can tell that it is gone.
+    # A process can be looked up only from its own machine and container.
     return time.time() - noted < RECENT_SECONDS
 
 
 def _is_before_reboot(machine: str, here: str) -> bool:
-    """Tell whether a process ran on this host, outside of containers, before the host was started again."""
+    """Return whether a process ran on this host, outside containers, before the last reboot."""
     is_same_host = machine.partition(" ")[0] == here.partition(" ")[0]
     return is_same_host and machine.endswith(HOST_NAMESPACE) and here.endswith(HOST_NAMESPACE)
 
 
 def _start_of(pid: int) -> int:
-    """Return when a process started, in the system's ticks; 0 if it is gone. A number alone comes again."""
+    """Return a process's start time in clock ticks, or 0 if it is gone. This detects reused PIDs."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         return int(fields[19])
@@ -480,12 +482,12 @@ def _start_of(pid: int) -> int:
 
 
 def _machine() -> str:
-    """Name the host, its boot and the namespace in which this process's number means something."""
+    """Identify the host, boot and PID namespace in which this process's id is valid."""
     boot = namespace = "unknown"
     with suppress(OSError):
         boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
         namespace = str(Path("/proc/self/ns/pid").readlink())
-    # Without an id of its own, a host counts as another one after each boot.
+    # A host without a machine id counts as a new host after each boot.
     host = boot
     with suppress(OSError):
         host = Path("/etc/machine-id").read_text().strip() or boot

@@ -1,4 +1,4 @@
-"""Runs of one's own: the opinion that no miner can influence."""
+"""Local re-execution: a result that no miner can influence (protocol 5.3)."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 
 class LocalExecution(Protocol):
-    """What runs a unit on this machine."""
+    """Runs units on this machine."""
 
     async def is_ready(self) -> bool:
-        """Tell whether units can run now, without the program being compiled first."""
+        """Return whether units can run without compiling the program first."""
         ...
 
     async def run(self, input: bytes, fuel_limit: int) -> Outcome:
-        """Run a unit of the job's program; raise whatever this machine cannot do."""
+        """Run a unit of the job's program; raise an exception if this machine fails."""
         ...
 
 
 class PoolExecution:
-    """Own runs in worker processes, which start when the first is wanted.
+    """Runs units in worker processes, which start on first use.
 
     Parameters
     ----------
     program
-        The job's.
+        The job's program and its path.
     cache
         Folder of compiled code.
     workers
-        Runs at once.
+        Maximum number of concurrent runs.
     """
 
     def __init__(self, program: ProgramSource, cache: Path, workers: int = 1) -> None:
@@ -48,12 +48,12 @@ class PoolExecution:
         self._is_closed = False
 
     async def is_ready(self) -> bool:
-        """Tell whether the program is compiled.
+        """Return whether the program is compiled.
 
         Raises
         ------
         CacheFailure, MachineFailure
-            Where the cache cannot be used.
+            If the cache is unusable.
         """
         return await asyncio.to_thread(lambda: Sandbox(self._cache).load_cached(self._program.id) is not None)
 
@@ -63,7 +63,7 @@ class PoolExecution:
         Raises
         ------
         MachineFailure, CacheFailure, InvalidProgram, PoolClosed
-            Where this machine cannot, or is no longer asked to.
+            If this machine cannot run the unit, or after `close`.
         """
         unit = self._started().submit(self._program, input, fuel_limit)
         try:
@@ -73,7 +73,7 @@ class PoolExecution:
             raise
 
     def close(self) -> None:
-        """Stop everything."""
+        """Cancel all runs and stop the workers."""
         with self._lock:
             self._is_closed = True
             pool = self._pool
@@ -89,15 +89,15 @@ class PoolExecution:
             return self._pool
 
 
-def private_choice(share: float, source: random.Random | None = None) -> Callable[[], bool]:
-    """Return what tells of each unit whether it is run here, too: at random, so that no miner can know.
+def random_sampler(share: float, source: random.Random | None = None) -> Callable[[], bool]:
+    """Return a function that picks units for re-execution at random, so that miners cannot predict them.
 
     Parameters
     ----------
     share
-        Of the units, 0 to 1.
+        Probability that a unit is picked, 0 to 1.
     source
-        Of randomness, for tests; the system's own if left out.
+        Random generator for tests; defaults to the system's secure generator.
     """
     drawn = secrets.SystemRandom() if source is None else source
     return lambda: share > 0 and drawn.random() < share

@@ -1,4 +1,4 @@
-"""The receipts of one place and the batches made of them: what is approved, and what proves a receipt."""
+"""The receipts of one assignment, its batch approvals and inclusion proofs (protocol 3, 5.4)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 from noria.market.messages import Approval, BatchOffer
 from noria.market.requester.claim_checks import Claimant, InvalidClaim, check_offer
-from noria.market.requester.verified_result import Proven
+from noria.market.requester.verified_result import InclusionProof
 from noria.market.typed_data import Domain, sign_approval
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
@@ -17,11 +17,11 @@ from noria.work.receipts import Receipt
 
 APPROVALS_MAX: Final = 64
 INDEX_AHEAD_MAX: Final = 4_096
-"""How far ahead of the first receipt that is missing an index may be."""
+"""How far a receipt's index may be ahead of the first missing index."""
 OVERLAPPING_MAX: Final = 8
-"""Batches that are looked at for one receipt, where some overlap."""
-BATCHES_BESIDE: Final = 64
-"""Batches that a miner may have approved beside two for each receipt."""
+"""Maximum number of overlapping batches searched for one receipt."""
+EXTRA_BATCHES: Final = 64
+"""A miner gets at most two approvals per receipt, plus this number."""
 
 
 @dataclass(slots=True)
@@ -31,86 +31,88 @@ class _Held:
 
 
 class ReceiptLedger:
-    """Receipts and approvals of one place.
+    """Receipts and approvals of one assignment.
 
     Parameters
     ----------
-    who
-        Whose receipts they are.
+    claimant
+        The assignment that the receipts name.
     domain, session_key
-        For approvals.
+        EIP-712 domain and key for signing approvals.
     """
 
-    def __init__(self, who: Claimant, domain: Domain, session_key: PrivateKey) -> None:
-        self._who, self._domain, self._key = who, domain, session_key
+    def __init__(self, claimant: Claimant, domain: Domain, session_key: PrivateKey) -> None:
+        self._claimant, self._domain, self._key = claimant, domain, session_key
         self._held: dict[int, _Held] = {}
         self._first = 0
         """Every receipt below this is in an approved batch."""
         self._next = 0
-        """First index of which nothing has come."""
+        """Lowest index not yet received."""
         self._batches: list[Batch] = []
         self._signed: dict[Hash32, Approval] = {}
-        self._untold: dict[Hash32, None] = {}
+        self._unacknowledged: dict[Hash32, None] = {}
 
     def receive(self, receipt: Receipt) -> None:
-        """Take note of a receipt.
+        """Record a receipt.
 
         Raises
         ------
         InvalidClaim
-            Where another receipt has its index, or it is far from all others.
+            If its index is already used or too far ahead.
         """
         index = receipt.index
         if index < self._first or index in self._held:
             raise InvalidClaim(f"it used index {index} for two receipts")
         if index > self._next + INDEX_AHEAD_MAX:
-            raise InvalidClaim(f"its receipt has index {index}, and {self._next} is the next one")
+            raise InvalidClaim(f"its receipt has index {index}, but the next index is {self._next}")
         self._held[index] = _Held(receipt)
         while self._next in self._held:
             self._next += 1
 
     def verified(self, index: int) -> None:
-        """Note that a receipt was found right."""
+        """Mark a receipt as verified."""
         held = self._held.get(index)
         if held is not None:
             held.is_verified = True
 
     def consider(self, offer: BatchOffer) -> bool:
-        """Look at a batch that is offered; tell whether there is an approval of it to send now.
+        """Check an offered batch; return whether there is a new approval to send.
 
-        One with receipts that have not come, or are not found right yet, waits until it is offered again. A
-        receipt may be in several: the chain takes one of them, whatever was approved.
+        A batch with missing or unverified receipts waits until the miner offers it again. Approved batches
+        may overlap, because the chain accepts each receipt only once.
 
         Raises
         ------
         InvalidClaim
-            Where it is not made of the receipts with its indices, or there is no end of them.
+            If the batch does not match its receipts, or the miner offers too many batches.
         """
         root = Hash32(offer.root)
         if root in self._signed:
             # Offered again: the approval was lost.
-            is_news = root not in self._untold
-            self._untold[root] = None
-            return is_news
-        if len(self._signed) >= BATCHES_BESIDE + 2 * self._next:
+            is_new = root not in self._unacknowledged
+            self._unacknowledged[root] = None
+            return is_new
+        if len(self._signed) >= EXTRA_BATCHES + 2 * self._next:
             raise InvalidClaim(
-                f"it offers {len(self._signed)} batches of {self._next} receipts, and still others"
+                f"it offered too many batches: over {len(self._signed)} for {self._next} receipts"
             )
         found: list[Receipt] = []
         for index in range(offer.first_index, offer.first_index + offer.count):
-            receipt = self._right(index)
+            receipt = self._verified_receipt(index)
             if receipt is None:
                 return False
             found.append(receipt)
         batch = check_offer(offer, found)
-        signature = sign_approval(self._key, self._domain, self._who.job, self._who.k, batch.commitment)
+        signature = sign_approval(
+            self._key, self._domain, self._claimant.job, self._claimant.k, batch.commitment
+        )
         self._signed[root] = Approval(root, signature)
-        self._untold[root] = None
+        self._unacknowledged[root] = None
         self._keep(batch)
         return True
 
-    def _right(self, index: int) -> Receipt | None:
-        """Return a receipt that was found right."""
+    def _verified_receipt(self, index: int) -> Receipt | None:
+        """Return the receipt with this index if it is verified."""
         held = self._held.get(index)
         if held is not None:
             return held.receipt if held.is_verified else None
@@ -118,16 +120,16 @@ class ReceiptLedger:
         return None if batch is None else batch.receipts[index - batch.commitment.first_index]
 
     def _batch_of(self, index: int) -> Batch | None:
-        """Return the latest batch that begins at or before a receipt and has it."""
-        assignment = bisect_right(self._batches, index, key=lambda each: each.commitment.first_index)
-        for batch in reversed(self._batches[max(0, assignment - OVERLAPPING_MAX) : assignment]):
+        """Return the last batch that contains a receipt."""
+        position = bisect_right(self._batches, index, key=lambda each: each.commitment.first_index)
+        for batch in reversed(self._batches[max(0, position - OVERLAPPING_MAX) : position]):
             if index < batch.commitment.first_index + batch.commitment.count:
                 return batch
         return None
 
     def _keep(self, batch: Batch) -> None:
         first, count = batch.commitment.first_index, batch.commitment.count
-        # What it takes the place of is not needed any more.
+        # Drop the batches that the new one covers.
         begin = bisect_left(self._batches, first, key=lambda each: each.commitment.first_index)
         end = begin
         while end < len(self._batches):
@@ -136,8 +138,8 @@ class ReceiptLedger:
                 break
             end += 1
         del self._batches[begin:end]
-        assignment = bisect_right(self._batches, first, key=lambda each: each.commitment.first_index)
-        self._batches.insert(assignment, batch)
+        position = bisect_right(self._batches, first, key=lambda each: each.commitment.first_index)
+        self._batches.insert(position, batch)
         for index in range(first, first + count):
             self._held.pop(index, None)
         if first <= self._first:
@@ -145,21 +147,21 @@ class ReceiptLedger:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every receipt is in a batch whose approval the miner has."""
-        return not self._held and not self._untold
+        """Whether the miner has an approval for every receipt."""
+        return not self._held and not self._unacknowledged
 
     def approvals(self) -> list[Approval]:
-        """Return the approvals that the miner has not been told."""
-        return [self._signed[root] for root in list(self._untold)[:APPROVALS_MAX]]
+        """Return the approvals that the miner has not acknowledged."""
+        return [self._signed[root] for root in list(self._unacknowledged)[:APPROVALS_MAX]]
 
-    def told(self, approvals: list[Approval]) -> None:
-        """Note that the miner has them."""
+    def acknowledge(self, approvals: list[Approval]) -> None:
+        """Record that the miner received these approvals."""
         for approval in approvals:
-            self._untold.pop(Hash32(approval.root), None)
+            self._unacknowledged.pop(Hash32(approval.root), None)
 
-    def find_proof(self, index: int) -> Proven | None:
-        """Return a receipt's place in an approved batch."""
+    def find_proof(self, index: int) -> InclusionProof | None:
+        """Return the proof that a receipt is in an approved batch, if it is."""
         batch = self._batch_of(index)
         if batch is None:
             return None
-        return Proven(batch.commitment, batch.proof(index - batch.commitment.first_index))
+        return InclusionProof(batch.commitment, batch.proof(index - batch.commitment.first_index))

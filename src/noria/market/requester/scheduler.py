@@ -1,10 +1,9 @@
-"""Which unit goes to which miners, when it is settled, and who has lied.
+"""Choose the miners for each unit and react to their results and failures.
 
-No sockets here: places are told what to order, open and cancel, and report what came. All of it belongs to
-one event loop. A unit goes to as many different places as there are replicas; a copy that fails, or whose
-miner is lost or banned, is replaced at another one, and near the end slow copies are run elsewhere, too.
-
-Units are ordered as long as the budget pays for all that are under way, the oldest first.
+The scheduler does no I/O and belongs to one event loop. It asks assignments to order, reveal and cancel
+replicas, and they report back. Each replica of a unit goes to a different assignment. The scheduler replaces
+a replica that fails or whose miner is lost or banned, and duplicates stragglers near the end of a job. It
+orders units oldest first, as long as the budget covers all units in flight.
 """
 
 from __future__ import annotations
@@ -14,60 +13,55 @@ import time
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final
 
-from noria.market.requester.assignment_link import AssignmentLink
 from noria.market.requester.budget import JobBudget
-from noria.market.requester.cover import Cover
 from noria.market.requester.errors import NoMachine, UnitRefused
-from noria.market.requester.first_runs import FirstRuns
-from noria.market.requester.funds import Funds
-from noria.market.requester.local_execution import LocalExecution, private_choice
-from noria.market.requester.needs import Needs
-from noria.market.requester.pace import Pace
+from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
+from noria.market.requester.local_execution import LocalExecution, random_sampler
+from noria.market.requester.reservations import Reservations, UnreservedFunds
 from noria.market.requester.settling import Settling
+from noria.market.requester.timeouts import StragglerDetector
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import Claim, Replica, UnitState, WorkUnit
+from noria.market.requester.units import AssignmentLink, Claim, Replica, UnitState, WorkUnit
 from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.workers import Outcome
 
-TROUBLES_MAX: Final = 4
-"""Failed copies after which a unit is given up."""
+FAILURES_MAX: Final = 4
+"""Number of failed replicas after which a unit fails."""
 LOOK_AHEAD: Final = 64
-"""Units with a missing copy that are looked at in one go."""
+"""Maximum number of units with missing replicas to handle in one pass."""
 SHORT_SECONDS: Final = 15.0
-"""How long to wait for enough miners before own runs take the place of replicas."""
+"""How long to wait for enough miners before local runs replace the missing replicas."""
 
 
 class Scheduler:
-    """Hands units out and settles them.
+    """Distributes a job's units among its assignments.
 
     Parameters
     ----------
     replicas
-        Claims that must agree.
+        Number of claims that must agree.
     sample
-        Share of the units that is run here, too.
-    own_runs
-        What runs them; None where this machine cannot.
+        Share of the units to re-execute locally, 0 to 1.
+    local_runs
+        Runs units on this machine; None if that is impossible.
     spawn
-        Runs something beside.
-    purse
-        The job's money; None if it never ends.
-    needs
-        What is known of the fuel of calls.
+        Starts a background task.
+    budget
+        The job's money; None for an unlimited budget.
+    estimates
+        Known fuel use by kind of call.
     keep
-        Told of every unit that is settled, before whoever waits for it.
+        Called with each verified result, before the unit's own callback.
     warn
-        Told once if this machine cannot run units.
+        Called once if a local run fails.
     clock, source
-        Seconds, and randomness for the sample; for tests.
+        Monotonic time in seconds and the sample's random generator; tests replace them.
 
     Attributes
     ----------
-    places
-        By number; the owner adds them.
-    wants_place
-        Whether units wait for a further miner.
+    assignments
+        Assignments by key. The owner adds them.
     """
 
     def __init__(
@@ -77,8 +71,8 @@ class Scheduler:
         *,
         local_runs: LocalExecution | None,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
-        purse: JobBudget | None = None,
-        needs: Needs | None = None,
+        budget: JobBudget | None = None,
+        estimates: FuelEstimates | None = None,
         keep: Callable[[VerifiedResult], None] = lambda _: None,
         warn: Callable[[str], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
@@ -86,85 +80,89 @@ class Scheduler:
     ) -> None:
         self.replicas = replicas
         self._local_runs, self._clock = local_runs, clock
-        self._is_sampled = private_choice(sample, source)
-        self._needs = needs or Needs()
-        self._first_runs = FirstRuns(self._needs, local_runs, spawn=spawn, found=self._on_found, clock=clock)
-        self._table = UnitTable(replicas, self._first_runs.ended)
+        self._is_sampled = random_sampler(sample, source)
+        self._estimates = estimates or FuelEstimates()
+        self._probes = FuelProbes(
+            self._estimates, local_runs, spawn=spawn, found=self._on_estimate, clock=clock
+        )
+        self._table = UnitTable(replicas, self._probes.ended)
         self.assignments, self.counts = self._table.assignments, self._table.counts
-        self._cover = Cover(self._table, purse, self._needs, self._first_runs, clock)
-        self._settling = Settling(
+        self._reservations = Reservations(self._table, budget, self._estimates, self._probes, clock)
+        self._verifier = Settling(
             self._table, self, local_runs, spawn=spawn, keep=keep, warn=warn, clock=clock
         )
-        self._pace = Pace()
+        self._stragglers = StragglerDetector()
         self._numbers = 0
         self._short_since: float | None = None
         self._is_filling = False
 
     @property
     def wants_assignment(self) -> bool:
-        """Whether units wait for a further miner."""
+        """Whether units are waiting for another miner."""
         return self._table.wants_assignment
 
     @property
     def waiting(self) -> int:
-        """Units that no miner has."""
+        """Number of units not yet sent to a miner."""
         return len(self._table.backlog)
 
     @property
     def live(self) -> int:
-        """Units that have not ended."""
+        """Number of unfinished units."""
         return len(self._table)
 
     @property
-    def is_running_here(self) -> bool:
-        """Whether this machine runs a unit."""
-        return any(state.own_running for state in self._table.active)
+    def is_running_locally(self) -> bool:
+        """Whether a local re-execution is in progress."""
+        return any(state.local_running for state in self._table.active)
 
     @property
     def expected_fuel(self) -> float | None:
-        """Fuel of a unit, as far as known."""
+        """Mean fuel of the finished units; None before the first."""
         return self.counts.fuel / self.counts.done if self.counts.done else None
 
-    # ------------------------------------------------------------ from whoever orders
+    # ------------------------------------------------------------ requests from the client
 
     def add(self, unit: WorkUnit) -> None:
-        """Take a unit on."""
-        self._first_runs.added(unit)
-        self._table.queue(unit, wants_own_run=self._local_runs is not None and self._is_sampled())
+        """Queue a unit."""
+        self._probes.added(unit)
+        self._table.queue(unit, wants_local_run=self._local_runs is not None and self._is_sampled())
 
     def stop(self, unit: WorkUnit) -> None:
-        """Let nobody run a unit any more; it fails with `CancelledError` unless it has ended."""
+        """Cancel a unit: it fails with `CancelledError` unless it has ended."""
         self._table.stop(unit)
 
     def fail_all(self, error: Exception) -> None:
-        """End all units that have not ended."""
+        """Fail all unfinished units."""
         self._table.fail_all(error)
 
     def funded(self) -> None:
-        """Take note that the budget has grown."""
-        self._cover.funded()
+        """Resume ordering after a top-up."""
+        self._reservations.funded()
         self.fill()
 
-    def _on_found(self, kind: Hashable) -> None:
-        """Take note that more is known of a kind of units."""
+    def _on_estimate(self, kind: Hashable) -> None:
+        """Apply a new fuel estimate to the units of a kind."""
         for state in list(self._table.active):
             unit = state.unit
             if unit is None or unit.kind != kind:
                 continue
-            is_silent = all(copy.seal is None and copy.claim is None for copy in state.copies)
-            if is_silent and self._needs.limit(unit) > state.fuel_limit:
-                # It would burn all of its fuel for nothing.
-                self._table.take_back(state)
+            is_silent = all(
+                replica.commitment is None and replica.claim is None for replica in state.replicas
+            )
+            if is_silent and self._estimates.limit(unit) > state.fuel_limit:
+                # With its current limit the unit would only run out of fuel.
+                self._table.withdraw(state)
             else:
-                state.need = self._cover.need(state)
-        self._table.backlog.bring_back(kind)
-        self._cover.relieve()
+                state.need = self._reservations.need(state)
+        self._table.backlog.resume(kind)
+        self._reservations.shed_excess()
         self.fill()
 
-    # ------------------------------------------------------------ handing out
+    # ------------------------------------------------------------ ordering
 
     def fill(self) -> None:
-        """Give out what can be given out now."""
+        """Order as many replicas as capacity and budget allow."""
         if self._is_filling:
             return
         self._is_filling = True
@@ -181,40 +179,42 @@ class Scheduler:
         elif self._short_since is None:
             self._short_since = now
         self._table.wants_assignment = bool(self.live) and len(usable) < self.replicas
-        free, funds = self._free_of(usable), self._cover.funds()
-        self._fill_again(usable, free, funds)
+        free, funds = self._undisputed(usable), self._reservations.funds()
+        self._replace_missing(usable, free, funds)
         backlog = self._table.backlog
         while (state := backlog.pop()) is not None:
             unit = state.unit
             assert unit is not None
-            if self._first_runs.must_wait(unit):
-                backlog.put_aside(state, unit.kind)
+            if self._probes.must_wait(unit):
+                backlog.defer(state, unit.kind)
                 continue
-            if self._is_short(now):
-                self._make_do(state, usable)
-            if not self._give(state, free, funds, at_least=state.required):
+            if self._lacks_miners(now):
+                self._fall_back_to_local_run(state, usable)
+            if not self._order_missing(state, free, funds, at_least=state.required):
                 backlog.add(state, is_next=True)
                 return
 
-    def _free_of(self, usable: list[AssignmentLink]) -> list[AssignmentLink]:
-        return [assignment for assignment in usable if not self.is_in_question(assignment.k)]
+    def _undisputed(self, usable: list[AssignmentLink]) -> list[AssignmentLink]:
+        return [assignment for assignment in usable if not self.is_in_dispute(assignment.k)]
 
-    def _fill_again(self, usable: list[AssignmentLink], free: list[AssignmentLink], funds: Funds) -> None:
-        again = self._table.again
-        for _ in range(min(len(again), LOOK_AHEAD)):
-            state = again.popleft()
-            if not state.ended and self._is_short(self._clock()):
-                self._make_do(state, usable)
-                self._settling.judge(state)
+    def _replace_missing(
+        self, usable: list[AssignmentLink], free: list[AssignmentLink], funds: UnreservedFunds
+    ) -> None:
+        queue = self._table.under_replicated
+        for _ in range(min(len(queue), LOOK_AHEAD)):
+            state = queue.popleft()
+            if not state.ended and self._lacks_miners(self._clock()):
+                self._fall_back_to_local_run(state, usable)
+                self._verifier.verify(state)
             if _is_over(state):
                 continue
             missing = state.required - len(state.live())
             if missing <= 0:
-                self._maybe_open(state)
+                self._maybe_reveal(state)
                 continue
-            self._give(state, free, funds, at_least=1)
+            self._order_missing(state, free, funds, at_least=1)
             if not _is_over(state) and state.required > len(state.live()):
-                again.append(state)
+                queue.append(state)
                 self._table.wants_assignment = self.wants_assignment or not self._candidates(state, usable, 0)
 
     def _candidates(
@@ -227,20 +227,22 @@ class Scheduler:
         ]
 
     def has_others(self, state: UnitState) -> bool:
-        """Tell whether places are left that can be asked for their opinion of a unit."""
+        """Return whether a usable assignment has not tried this unit yet."""
         return bool(self._candidates(state, self._table.usable(), 0))
 
-    def _give(self, state: UnitState, usable: list[AssignmentLink], funds: Funds, *, at_least: int) -> bool:
-        """Order missing copies of a unit; tell whether at least so many could be ordered, or it has ended."""
+    def _order_missing(
+        self, state: UnitState, usable: list[AssignmentLink], funds: UnreservedFunds, *, at_least: int
+    ) -> bool:
+        """Order a unit's missing replicas; return whether `at_least` were ordered or the unit has ended."""
         missing = state.required - len(state.live())
         assignments = self._candidates(state, usable)
         if len(assignments) < min(at_least, missing):
             return False
         assignments.sort(key=lambda assignment: assignment.eagerness(), reverse=True)
-        chosen = self._cover.choose(state, assignments, missing, funds)
+        chosen = self._reservations.choose(state, assignments, missing, funds)
         if not chosen:
             return state.ended
-        if not state.copies and not self._begin(state):
+        if not state.replicas and not self._begin(state):
             return True
         for assignment in chosen:
             self._order(state, assignment)
@@ -249,108 +251,112 @@ class Scheduler:
     def _begin(self, state: UnitState) -> bool:
         unit = state.unit
         assert unit is not None
-        if not state.is_begun and not unit.started():
+        if not state.is_started and not unit.on_start():
             # It was cancelled while it waited.
             self.stop(unit)
             return False
-        unit.limit_to(self._needs.limit(unit))
+        unit.limit_to(self._estimates.limit(unit))
         state.unit_id, state.fuel_limit = unit.unit_id, unit.fuel_limit
-        if self._needs.expected(unit) is None:
-            self._first_runs.ordered(unit)
-        state.is_begun, state.first_at = True, state.first_at or self._clock()
+        if self._estimates.expected(unit) is None:
+            self._probes.ordered(unit)
+        state.is_started, state.first_at = True, state.first_at or self._clock()
         self._table.active[state] = None
         return True
 
     def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
         self._numbers += 1
         now = self._clock()
-        copy = Replica(state, assignment.k, self._numbers, now, is_sealed=state.required > 1, waits_since=now)
-        state.copies.append(copy)
+        replica = Replica(
+            state, assignment.k, self._numbers, now, needs_commitment=state.required > 1, waits_since=now
+        )
+        state.replicas.append(replica)
         state.tried.add(assignment.k)
-        assignment.order(copy)
+        assignment.order(replica)
 
-    def _is_short(self, now: float) -> bool:
+    def _lacks_miners(self, now: float) -> bool:
         since = self._short_since
         return self._local_runs is not None and since is not None and now - since > SHORT_SECONDS
 
-    def _make_do(self, state: UnitState, usable: list[AssignmentLink]) -> None:
-        """Where too few miners are left, an own run is worth more than the replicas that are missing."""
+    def _fall_back_to_local_run(self, state: UnitState, usable: list[AssignmentLink]) -> None:
+        """Replace missing replicas with a local run if too few miners are left."""
         reachable = len([assignment for assignment in usable if assignment.k not in state.tried]) + len(
             state.live()
         )
-        if 1 <= reachable < state.required and not state.own_failed:
+        if 1 <= reachable < state.required and not state.local_failed:
             state.required = reachable
-            state.wants_own_run = True
+            state.wants_local_run = True
 
     def tick(self) -> None:
-        """See to what only time tells: slow copies, units for which nobody is left. Call it now and then."""
-        self._table.backlog.bring_back_unless(self._first_runs.must_wait)
-        self._cover.relieve()
+        """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""
+        self._table.backlog.resume_unless(self._probes.must_wait)
+        self._reservations.shed_excess()
         self.fill()
-        free, funds = self._free_of(self._table.usable()), self._cover.funds()
+        free, funds = self._undisputed(self._table.usable()), self._reservations.funds()
         now = self._clock()
-        limit = self._pace.patience(others_wait=bool(self.waiting))
+        limit = self._stragglers.timeout(others_wait=bool(self.waiting))
         for state in list(self._table.active):
             if state.ended or len(state.live()) > state.required:
                 continue
-            since = [copy.waits_since for copy in state.live() if copy.waits_since is not None]
+            since = [replica.waits_since for replica in state.live() if replica.waits_since is not None]
             is_late = any(now - each > limit for each in since)
             if is_late and (chosen := self._candidates(state, free)):
                 assignment = max(chosen, key=lambda assignment: assignment.eagerness())
-                if funds.pays([assignment], state.need):
+                if funds.can_pay([assignment], state.need):
                     self.counts.replaced += 1
-                    funds.take([assignment], state.need)
+                    funds.reserve([assignment], state.need)
                     self._order(state, assignment)
 
-    # ------------------------------------------------------------ from places
+    # ------------------------------------------------------------ events from assignments
 
-    def on_seal(self, copy: Replica, seal: Hash32) -> None:
-        """Take note of a seal."""
-        if copy.seal is None:
-            self.counts.news += 1
-            copy.seal, copy.waits_since = seal, None
-            if not copy.is_dropped:
-                self._pace.took(self._clock() - copy.ordered_at)
-        elif copy.seal != seal:
-            self.ban(copy.k, f"it sealed unit {copy.number} twice, differently")
+    def on_commitment(self, replica: Replica, commitment: Hash32) -> None:
+        """Record a result commitment, and request the reveals once enough have arrived."""
+        if replica.commitment is None:
+            self.counts.messages += 1
+            replica.commitment, replica.waits_since = commitment, None
+            if not replica.is_dropped:
+                self._stragglers.record(self._clock() - replica.ordered_at)
+        elif replica.commitment != commitment:
+            self.ban(replica.k, f"it sent two different commitments for unit {replica.number}")
             return
-        self._maybe_open(copy.state)
+        self._maybe_reveal(replica.state)
 
-    def _maybe_open(self, state: UnitState) -> None:
+    def _maybe_reveal(self, state: UnitState) -> None:
         if state.ended:
             return
-        ready = [copy for copy in state.live() if copy.seal is not None or copy.claim is not None]
+        ready = [
+            replica for replica in state.live() if replica.commitment is not None or replica.claim is not None
+        ]
         if len(ready) < state.required:
             return
-        for copy in ready:
-            if copy.claim is None and not copy.is_open:
-                copy.is_open = True
-                copy.waits_since = self._clock()
-                self.assignments[copy.k].open(copy)
+        for replica in ready:
+            if replica.claim is None and not replica.reveal_requested:
+                replica.reveal_requested = True
+                replica.waits_since = self._clock()
+                self.assignments[replica.k].reveal(replica)
 
-    def on_claim(self, copy: Replica, claim: Claim) -> None:
-        """Take note of a result whose receipt holds."""
-        state = copy.state
-        self.counts.news += 1
-        copy.claim, copy.waits_since = claim, None
-        if copy.seal is None and not copy.is_dropped:
-            self._pace.took(self._clock() - copy.ordered_at)
+    def on_claim(self, replica: Replica, claim: Claim) -> None:
+        """Record a result that has a valid receipt."""
+        state = replica.state
+        self.counts.messages += 1
+        replica.claim, replica.waits_since = claim, None
+        if replica.commitment is None and not replica.is_dropped:
+            self._stragglers.record(self._clock() - replica.ordered_at)
         if not state.ended:
-            self._settling.judge(state)
-            self._maybe_open(state)
+            self._verifier.verify(state)
+            self._maybe_reveal(state)
         elif state.accepted is not None:
-            self._settling.compare_late(copy, claim.key, state.accepted)
+            self._verifier.compare_late(replica, claim.key, state.accepted)
         else:
-            self._table.accept_copy(copy)
+            self._table.accept_copy(replica)
 
-    def on_failed(self, copy: Replica, reason: str, message: str, *, refused: bool = False) -> None:
-        """Take note that a place did not run a copy."""
-        state = copy.state
-        # Also of a place that was given up for lost: otherwise nobody would ask it for this unit again.
-        copy.is_dropped = True
+    def on_failed(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
+        """Replace a replica that its miner did not run, or fail the unit."""
+        state = replica.state
+        # Handle replicas of lost assignments too, or their miner would never be offered this unit again.
+        replica.is_dropped = True
         if state.ended:
             return
-        state.troubles.append(f"{reason}: {message}" if message else reason)
+        state.failures.append(f"{reason}: {message}" if message else reason)
         others = [
             assignment
             for assignment in self.assignments.values()
@@ -359,75 +365,77 @@ class Scheduler:
         if not others:
             if refused:
                 self._table.fail(
-                    state, UnitRefused(f"no miner takes the unit: {'; '.join(state.troubles[-3:])}")
+                    state, UnitRefused(f"no miner accepts the unit: {'; '.join(state.failures[-3:])}")
                 )
                 return
             state.tried = {other.k for other in state.live()}
-        if len(state.troubles) >= TROUBLES_MAX:
-            told = "; ".join(dict.fromkeys(state.troubles))
+        if len(state.failures) >= FAILURES_MAX:
+            reasons = "; ".join(dict.fromkeys(state.failures))
             self._table.fail(
-                state, NoMachine(f"miners could not run the unit: {told}; this says nothing about it")
+                state, NoMachine(f"miners could not run the unit: {reasons}; the unit itself may be fine")
             )
             return
-        self._table.miss(state)
+        self._table.request_replica(state)
 
     def assignment_lost(self, k: int) -> None:
-        """Give what a place has not told to others; it may come back."""
+        """Move a lost assignment's unanswered replicas to other miners. The assignment may return."""
         for state in list(self._table.active):
-            for copy in state.copies:
-                if copy.k == k and copy.claim is None and not copy.is_dropped:
-                    copy.is_dropped = True
-                    self._table.miss(state)
+            for replica in state.replicas:
+                if replica.k == k and replica.claim is None and not replica.is_dropped:
+                    replica.is_dropped = True
+                    self._table.request_replica(state)
 
-    def assignment_back(self, copies: list[Replica]) -> None:
-        """Count a place's copies again."""
-        for copy in copies:
-            state = copy.state
-            # Meanwhile the place may have been given the unit again: it has one voice.
-            if not state.ended and all(other.k != copy.k for other in state.live()):
-                copy.is_dropped = False
-                # Whoever has been forgotten as tried meanwhile must not be given the unit a second time.
-                state.tried.add(copy.k)
+    def assignment_back(self, replicas: list[Replica]) -> None:
+        """Count the replicas of a reconnected assignment again."""
+        for replica in replicas:
+            state = replica.state
+            # The unit may have been reassigned to the same miner; count one result per miner.
+            if not state.ended and all(other.k != replica.k for other in state.live()):
+                replica.is_dropped = False
+                # `tried` may have been reset meanwhile, and the miner must not get the unit twice.
+                state.tried.add(replica.k)
 
     def assignment_banned(self, k: int) -> None:
-        """Discard everything that a place said and that is not settled."""
-        concerned = [state for state in self._table.active if any(copy.k == k for copy in state.copies)]
+        """Discard a banned assignment's unverified claims."""
+        concerned = [
+            state for state in self._table.active if any(replica.k == k for replica in state.replicas)
+        ]
         for state in concerned:
-            for copy in state.copies:
-                if copy.k == k:
-                    copy.is_dropped, copy.claim = True, None
-            # A dispute with the liar is none any more.
+            for replica in state.replicas:
+                if replica.k == k:
+                    replica.is_dropped, replica.claim = True, None
+            # A dispute with the banned miner no longer needs extra votes.
             state.required = min(state.required, self.replicas)
-            self._table.miss(state)
+            self._table.request_replica(state)
         for state in concerned:
             if not state.ended:
-                self._settling.judge(state)
+                self._verifier.verify(state)
 
-    # ------------------------------------------------------------ what is found out
+    # ------------------------------------------------------------ verification and fuel
 
-    def is_in_question(self, k: int) -> bool:
-        """Tell whether this machine is finding out if a place has lied: it gets nothing more until then."""
-        return self._table.disputes.await_own_run(k)
+    def is_in_dispute(self, k: int) -> bool:
+        """Return whether an assignment is paused while a local run checks its disputed claim."""
+        return self._table.disputes.awaits_local_run(k)
 
     def on_asked(self, k: int, fuel: int) -> None:
-        """Take note of the fuel that a place wants to be paid for the next result that it holds."""
-        self._cover.asked(k, fuel)
+        """Record the fuel that a miner demands payment for before it releases its next result."""
+        self._reservations.on_asked(k, fuel)
 
     def is_covered(self) -> bool:
-        """Tell whether there is money for all units under way, as far as known."""
-        return self._cover.is_enough()
+        """Return whether the budget covers the estimated price of all in-flight units."""
+        return self._reservations.is_enough()
 
     def learn(self, unit: WorkUnit, outcome: Outcome, *, is_short: bool) -> None:
-        """Take note of the fuel that a unit burned, and whether that was too little for it."""
+        """Update the fuel estimates; `is_short` means that the unit must rerun with more fuel."""
         if is_short:
-            self._needs.exceeded(unit.kind, outcome.fuel)
+            self._estimates.exceeded(unit.kind, outcome.fuel)
         else:
-            self._cover.settled()
-        if is_short or self._needs.learn(unit.kind, outcome.fuel, unit.calls):
-            self._on_found(unit.kind)
+            self._reservations.on_paid()
+        if is_short or self._estimates.learn(unit.kind, outcome.fuel, unit.calls):
+            self._on_estimate(unit.kind)
 
     def ban(self, k: int, reason: str) -> None:
-        """Have nothing more to do with a place that lies."""
+        """Ban an assignment's miner and reschedule its units."""
         self.assignments[k].ban(reason)
         self.assignment_banned(k)
         self.fill()

@@ -1,4 +1,4 @@
-"""Why a job is where it is: a snapshot of it, and the words for people. Nothing here asks anybody."""
+"""Snapshots of a job and readable explanations of its status. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -7,42 +7,43 @@ from typing import Final
 
 import msgspec
 
+from noria.market.contract_values import ASSIGN_AFTER_BLOCKS, ASSIGN_WITHIN_BLOCKS
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Wei
 
 SILENT_SECONDS: Final = 5.0
-"""A miner that has not answered for so long is worth a word."""
+"""The explanation mentions a miner that has not answered for this long."""
 
 
 class AssignmentView(msgspec.Struct, frozen=True):
-    """One place of a job, as the requester sees it.
+    """A snapshot of one assignment. Amounts are wei as decimal text.
 
     Attributes
     ----------
     k
-        Which place.
+        Assignment index.
     miner
-        Its account, checksummed.
+        The miner's checksummed address.
     price
-        Wei per fuel, royalty included, as decimal text like all amounts here.
+        Wei per fuel, including the royalty.
     cap, allowed, earned, committed, paid
-        Wei: what it may charge at most, may charge now, has released results for, has on chain, was paid.
+        The cap, the voucher total, the price of released results, and the totals committed and paid on chain.
     state
         ``finding``, ``unreachable``, ``greeting``, ``ready``, ``silent``, ``banned`` or ``closed``.
     reason
-        Why, where the state is not ``ready``.
+        Why the state is not ``ready``.
     note
-        What the miner says of itself.
+        The miner's own status text.
     workers, window
-        Units that it runs at once, and most that may be ordered.
+        Number of units that the miner runs at once, and the most that it accepts.
     ordered, running, queued, held
-        Units of this job: at the miner in all, and in which state.
+        This job's units at the miner: in total, and by state.
     done, fuel
-        Units that were accepted from it, and their fuel.
+        Number and total fuel of the miner's verified results.
     units_per_second
-        Lately; 0 while unknown.
+        Recent throughput; 0 if unknown.
     silent_seconds
-        Since its last answer.
+        Time since the miner's last answer.
     """
 
     k: int
@@ -69,39 +70,39 @@ class AssignmentView(msgspec.Struct, frozen=True):
 
 
 class JobView(msgspec.Struct, frozen=True):
-    """A job, as the requester sees it.
+    """A snapshot of a job. Amounts are wei as decimal text.
 
     Attributes
     ----------
     state
         ``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``.
     job
-        Its number, once it is open.
+        The job's number, once it is open.
     requester
-        Who pays, checksummed.
+        Checksummed address of the paying account.
     balance
-        Wei that the account has left; None while unknown.
+        The account's balance; None if unknown.
     budget, free, spent
-        Wei: locked in all, not given to a place yet, price of all results so far.
+        The total in escrow, the part not yet in a cap, and the price of all results so far.
     max_price
-        Wei per fuel at most.
+        Highest price in wei per fuel.
     miners, replicas, sample
-        Places wanted, miners for each unit, share of own runs.
+        Requested assignments, miners per unit, and share of units re-executed locally.
     is_directed
-        Whether the miners were named.
+        Whether the user named the miners.
     opened_block, head_block
-        Where the job was opened and where the chain is; 0 while unknown.
+        Numbers of the opening block and the head; 0 if unknown.
     units, done, failed, stopped, waiting
-        Units ordered in all, settled, ended by an error, ended because nobody wanted them any more, and not
-        yet given to any miner. Releases before `stopped` counted those as failed.
+        Units submitted, verified, failed, cancelled, and not yet sent to a miner. Releases without `stopped`
+        counted cancelled units as failed.
     fuel
-        Fuel of settled units.
+        Total fuel of the verified units.
     places
-        The places so far.
+        The job's assignments.
     problem
-        What went wrong last, if that is still so.
+        The latest error, if it persists.
     seconds
-        Since the job was begun.
+        Time since the job started.
     """
 
     state: str
@@ -131,14 +132,14 @@ class JobView(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """One thing that holds a job up.
+    """One reason why a job is delayed.
 
     Attributes
     ----------
     name
-        For programs, such as ``no-miner``.
+        Machine-readable name, such as ``no-miner``.
     message
-        For people, with what to do where there is something.
+        Readable text, with a remedy if there is one.
     """
 
     name: str
@@ -147,14 +148,14 @@ class Reason:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """Why a job is where it is.
+    """A job's status in words.
 
     Attributes
     ----------
     summary
-        One line.
+        State, progress and cost in one line.
     reasons
-        What holds it up, the most important first; empty if nothing does.
+        Causes of delay, most important first; empty if there are none.
     """
 
     summary: str
@@ -164,18 +165,8 @@ class Explanation:
         return "\n".join([self.summary, *(f"- {reason.message}" for reason in self.reasons)])
 
 
-ASSIGN_AFTER_BLOCKS: Final = 2
-ASSIGN_UNTIL_BLOCKS: Final = 64
-
-
 def explain(view: JobView) -> Explanation:
-    """Return why a job is where it is.
-
-    Parameters
-    ----------
-    view
-        Its snapshot.
-    """
+    """Explain a job's status from its snapshot."""
     return Explanation(_summary(view), tuple(_reasons(view)))
 
 
@@ -212,7 +203,7 @@ def _before_open(view: JobView) -> list[Reason]:
             Reason(
                 "not-funded",
                 f"{view.requester} has {_money(view.balance)}, the budget is {_money(view.budget)}: send it "
-                "money (`noria wallet faucet` on a local network), or ask for a smaller budget.",
+                "money (`noria wallet faucet` on a local network), or use a smaller budget.",
             )
         ]
     if view.state == "new":
@@ -229,10 +220,12 @@ def _before_assigned(view: JobView) -> list[Reason]:
                 f"The miners are drawn {ASSIGN_AFTER_BLOCKS} blocks after the opening: {missing} to go.",
             )
         ]
-    if view.head_block - view.opened_block > ASSIGN_UNTIL_BLOCKS:
+    if view.head_block - view.opened_block > ASSIGN_WITHIN_BLOCKS:
         return [
             Reason(
-                "expired", f"Nobody assigned the job within {ASSIGN_UNTIL_BLOCKS} blocks: it is paid back."
+                "expired",
+                f"The job was not assigned within {ASSIGN_WITHIN_BLOCKS} blocks: its budget will be paid "
+                "back.",
             )
         ]
     return [
@@ -261,7 +254,7 @@ def _while_running(view: JobView) -> list[Reason]:
         found.append(
             Reason(
                 "fewer-miners",
-                f"{len(view.places)} of {view.miners} miners were drawn: no more of them ask for at most "
+                f"{len(view.places)} of {view.miners} miners were drawn: the others ask more than "
                 f"{_price(view.max_price)}.",
             )
         )
@@ -269,8 +262,7 @@ def _while_running(view: JobView) -> list[Reason]:
         found.append(
             Reason(
                 "too-few-miners",
-                f"{len(ready)} of {len(view.places)} miners can be given units, and each unit goes to "
-                f"{view.replicas}.",
+                f"{len(ready)} of {len(view.places)} miners are ready, but each unit needs {view.replicas}.",
             )
         )
     for assignment in view.places:
@@ -302,41 +294,43 @@ def _while_running(view: JobView) -> list[Reason]:
 
 
 def _of_assignment(view: JobView, assignment: AssignmentView) -> list[Reason]:
-    who = f"Miner {assignment.miner} (place {assignment.k})"
+    miner = f"Miner {assignment.miner} (assignment {assignment.k})"
     because = f": {assignment.reason}" if assignment.reason else ""
     match assignment.state:
         case "finding":
-            return [Reason("no-contact", f"{who} has no known address yet{because}.")]
+            return [Reason("no-contact", f"{miner} has no known address yet{because}.")]
         case "unreachable":
-            return [Reason("unreachable", f"{who} cannot be reached{because}.")]
+            return [Reason("unreachable", f"{miner} cannot be reached{because}.")]
         case "greeting":
-            return [Reason("greeting", f"{who} has not accepted the job yet{because}.")]
+            return [Reason("greeting", f"{miner} has not accepted the job yet{because}.")]
         case "silent":
-            return [Reason("silent", f"{who} does not answer{because}; its units go to others.")]
+            return [Reason("silent", f"{miner} does not answer{because}; its units go to others.")]
         case "banned":
-            return [Reason("banned", f"{who} is banned{because}.")]
+            return [Reason("banned", f"{miner} is banned{because}.")]
         case "closed":
-            return [Reason("place-closed", f"{who} takes no more units{because}.")]
+            return [Reason("place-closed", f"{miner} takes no more units{because}.")]
     found = []
     if assignment.held and int(assignment.allowed) >= int(assignment.cap):
         found.append(
             Reason(
-                "cap-reached", f"{who} holds {assignment.held} results: its share of the budget is used up."
+                "cap-reached", f"{miner} holds {assignment.held} results: its share of the budget is used up."
             )
         )
     elif assignment.held:
-        found.append(Reason("held", f"{who} holds {assignment.held} results until its allow is raised."))
+        found.append(
+            Reason("held", f"{miner} holds {assignment.held} results until its next payment voucher.")
+        )
     if assignment.note and view.done < view.units:
-        found.append(Reason("note", f"{who} says: {assignment.note}"))
+        found.append(Reason("note", f"{miner} says: {assignment.note}"))
     if assignment.silent_seconds > SILENT_SECONDS and assignment.ordered:
-        found.append(Reason("slow", f"{who} has not answered for {assignment.silent_seconds:.0f} seconds."))
+        found.append(Reason("slow", f"{miner} has not answered for {assignment.silent_seconds:.0f} seconds."))
     return found
 
 
 def _money(text: str) -> str:
     value = int(text)
     if value >= 10**15:
-        # Nobody reads eighteen places.
+        # Eighteen decimals are unreadable.
         return f"{value / 10**18:.4g} NOR"
     return format_amount(Wei(value))
 

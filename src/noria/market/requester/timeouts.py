@@ -1,7 +1,9 @@
-"""When a job counts as stalled: nothing of it moves, and nothing is known that could move it."""
+"""Detect stalled jobs and straggling replicas."""
 
 from __future__ import annotations
 
+import statistics
+from collections import deque
 from collections.abc import Callable, Hashable
 from typing import Final
 
@@ -9,18 +11,26 @@ from noria.market.requester.status import Explanation
 
 PATIENCE_SECONDS: Final = 300.0
 NOTICE_SECONDS: Final = 20.0
-"""After which whoever waits is told once what for."""
+"""Time without progress after which the user gets one notice with the reason."""
+STRAGGLER_FACTOR: Final = 3.0
+STRAGGLER_SECONDS: Final = 1.0
+"""A replica is a straggler if it takes longer than both this and `STRAGGLER_FACTOR` times the median."""
+STUCK_FACTOR: Final = 10.0
+STUCK_SECONDS: Final = 30.0
+"""The `STUCK` limits apply instead while other units wait, or before the first measurement."""
+DURATION_SAMPLES: Final = 128
+"""Number of recent replicas from which the median is taken."""
 
 
-class Patience:
-    """Measures for how long nothing has happened.
+class StallTimer:
+    """Measures the time since a job last made progress.
 
     Parameters
     ----------
     seconds
-        After which a job is stalled.
+        Time without progress after which the job has stalled.
     clock
-        Seconds.
+        Returns monotonic time in seconds.
     """
 
     def __init__(self, seconds: float, clock: Callable[[], float]) -> None:
@@ -28,53 +38,71 @@ class Patience:
         self._clock = clock
         self._since = clock()
         self._seen: Hashable = None
-        self._has_told = False
+        self._has_notified = False
 
     @property
     def waited(self) -> float:
-        """Seconds without progress, as of the last look."""
+        """Seconds since the last observed progress."""
         return self._clock() - self._since
 
     @property
     def is_over(self) -> bool:
-        """Whether it was long enough."""
+        """Whether the timeout has expired."""
         return self.waited > self.seconds
 
-    def look(self, signs: Hashable, *, is_moving: bool) -> None:
-        """Take note of how things are.
+    def observe(self, signs: Hashable, *, is_moving: bool) -> None:
+        """Restart the timer if the job made progress.
 
         Parameters
         ----------
         signs
-            Differ from those of the last look where something has happened since.
+            Any value that changes when the job makes progress.
         is_moving
-            Whether something is under way that takes its time, or nothing is waited for.
+            Whether slow work is in progress, or the job has nothing to wait for.
         """
         if is_moving or signs != self._seen:
             self._seen, self._since = signs, self._clock()
 
-    def begin_again(self) -> None:
-        """Wait from now on."""
+    def reset(self) -> None:
+        """Restart the timer."""
         self._since = self._clock()
 
-    def should_tell(self) -> bool:
-        """Tell once that it is time to say what is waited for."""
-        if self._has_told or self.waited < NOTICE_SECONDS:
+    def should_notify(self) -> bool:
+        """Return True once, when the wait reaches `NOTICE_SECONDS`."""
+        if self._has_notified or self.waited < NOTICE_SECONDS:
             return False
-        self._has_told = True
+        self._has_notified = True
         return True
 
 
 def first_line(explanation: Explanation) -> str:
-    """Return where a job stands and what holds it up most, in one line."""
+    """Return a job's summary and its main cause of delay in one line."""
     reasons = explanation.reasons[:1]
     return " ".join([explanation.summary, *(reason.message for reason in reasons)])
 
 
 def stalled_message(explanation: Explanation, seconds: float) -> str:
-    """Return what whoever waited in vain is told."""
+    """Return the message of a `JobStalled` error."""
     return (
-        f"nothing has happened for {seconds:.0f} seconds, and no miner is left that could do something. "
-        f"{explanation}\nSubmit the calls again when miners are back, hire others (a higher max_price, more "
+        f"nothing has happened for {seconds:.0f} seconds, and no miner is working on the job. "
+        f"{explanation}\nResubmit the calls when miners are back, hire others (a higher max_price, more "
         "miners), or wait longer (patience=…)."
     )
+
+
+class StragglerDetector:
+    """Derives the straggler timeout from the durations of recent replicas."""
+
+    def __init__(self) -> None:
+        self._durations: deque[float] = deque(maxlen=DURATION_SAMPLES)
+
+    def record(self, seconds: float) -> None:
+        """Record the time from a replica's order to its result commitment or result."""
+        self._durations.append(seconds)
+
+    def timeout(self, *, others_wait: bool) -> float:
+        """Return the seconds to wait for a replica before also ordering the unit from another miner."""
+        usual = statistics.median(self._durations) if self._durations else 0.0
+        if others_wait or not self._durations:
+            return max(STUCK_SECONDS, STUCK_FACTOR * usual)
+        return max(STRAGGLER_SECONDS, STRAGGLER_FACTOR * usual)

@@ -1,4 +1,4 @@
-"""All units of a job that have not ended, and the places that they are given to."""
+"""A job's unfinished units and the assignments that run them."""
 
 from __future__ import annotations
 
@@ -6,48 +6,47 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 
-from noria.market.requester.assignment_link import AssignmentLink, Counts
+from noria.market.requester.agreement import Disputes
 from noria.market.requester.backlog import Backlog
-from noria.market.requester.disputes import Disputes
 from noria.market.requester.errors import JobClosed
-from noria.market.requester.units import Replica, UnitState, WorkUnit
+from noria.market.requester.units import AssignmentLink, Replica, UnitCounts, UnitState, WorkUnit
 
 
 class UnitTable:
-    """Keeps units from the moment they are added until whoever waits for them has been told.
+    """Tracks each unit from submission until it has a result or fails.
 
     Parameters
     ----------
     replicas
-        Claims that must agree.
+        Number of claims that must agree.
     ended
-        Told of every unit that ends, or begins anew.
+        Called with each unit that ends or restarts.
 
     Attributes
     ----------
-    places
-        By number.
+    assignments
+        Assignments by key.
     counts
-        What became of the units.
+        Running totals for the job.
     backlog
-        Units that no miner has.
-    again
-        Units of which a copy is missing.
+        Units not yet sent to a miner.
+    under_replicated
+        Units that lack a replica.
     active
-        Units that miners have, in the order in which they were begun.
+        Units sent to miners, in the order in which they started.
     disputes
-        Those of which miners say different things.
-    wants_place
-        Whether units wait for a further miner.
+        Units with conflicting claims.
+    wants_assignment
+        Whether units are waiting for another miner.
     """
 
     def __init__(self, replicas: int, ended: Callable[[WorkUnit], None]) -> None:
         self.replicas, self._ended = replicas, ended
         self.wants_assignment = False
         self.assignments: dict[int, AssignmentLink] = {}
-        self.counts = Counts()
+        self.counts = UnitCounts()
         self.backlog = Backlog()
-        self.again: deque[UnitState] = deque()
+        self.under_replicated: deque[UnitState] = deque()
         self.active: dict[UnitState, None] = {}
         self.disputes = Disputes()
         self._states: dict[WorkUnit, UnitState] = {}
@@ -56,61 +55,61 @@ class UnitTable:
         return len(self._states)
 
     def usable(self) -> list[AssignmentLink]:
-        """Return the places that take units now."""
+        """Return the assignments that accept units now."""
         return [assignment for assignment in self.assignments.values() if assignment.is_usable]
 
-    def under_way(self) -> list[UnitState]:
-        """Return the units of which results are to come, the oldest first."""
+    def in_flight(self) -> list[UnitState]:
+        """Return the units with pending results, oldest first."""
         return [
             state
             for state in self.active
-            if state.own_running or any(copy.claim is None for copy in state.live())
+            if state.local_running or any(replica.claim is None for replica in state.live())
         ]
 
-    # ------------------------------------------------------------ begin
+    # ------------------------------------------------------------ queueing
 
-    def queue(self, unit: WorkUnit, *, wants_own_run: bool) -> None:
-        """Let a unit wait for miners."""
+    def queue(self, unit: WorkUnit, *, wants_local_run: bool) -> None:
+        """Add a unit to the backlog."""
         self.counts.units += 1
-        self._add(unit, wants_own_run, age=self.counts.units, is_next=unit.is_next)
+        self._add(unit, wants_local_run, age=self.counts.units, is_next=unit.is_next)
 
-    def _add(self, unit: WorkUnit, wants_own_run: bool, *, age: int, is_next: bool) -> UnitState:
+    def _add(self, unit: WorkUnit, wants_local_run: bool, *, age: int, is_next: bool) -> UnitState:
         state = self._states[unit] = UnitState(
-            unit, unit.unit_id, unit.fuel_limit, unit.input_bytes, self.replicas, wants_own_run, age=age
+            unit, unit.unit_id, unit.fuel_limit, unit.input_bytes, self.replicas, wants_local_run, age=age
         )
         self.backlog.add(state, is_next=is_next)
         return state
 
-    def queue_again(self, unit: WorkUnit, former: UnitState) -> None:
-        """Let a unit whose state has ended begin anew, before all that have not begun."""
-        state = self._add(unit, former.wants_own_run, age=former.age, is_next=True)
-        state.is_begun, state.first_at = True, former.first_at
+    def requeue(self, unit: WorkUnit, former: UnitState) -> None:
+        """Restart a unit whose state has ended, ahead of all units that have not started."""
+        state = self._add(unit, former.wants_local_run, age=former.age, is_next=True)
+        state.is_started, state.first_at = True, former.first_at
 
-    def take_back(self, state: UnitState) -> None:
-        """Take a unit back from the miners, to begin anew: what is not released costs nothing."""
+    def withdraw(self, state: UnitState) -> None:
+        """Cancel a unit's replicas and queue it again. Unreleased results cost nothing."""
         unit = state.unit
         assert unit is not None
         self.end(state)
-        self.queue_again(unit, state)
+        self.requeue(unit, state)
 
-    def miss(self, state: UnitState) -> None:
-        """Note that a copy of a unit is missing."""
-        if not state.ended and state not in self.again:
-            self.again.append(state)
+    def request_replica(self, state: UnitState) -> None:
+        """Record that a unit lacks a replica."""
+        if not state.ended and state not in self.under_replicated:
+            self.under_replicated.append(state)
 
-    # ------------------------------------------------------------ end
+    # ------------------------------------------------------------ ending
 
     def stop(self, unit: WorkUnit) -> None:
-        """Let nobody run a unit any more; it fails with `CancelledError` unless it has ended."""
+        """Cancel a unit: it fails with `CancelledError` unless it has ended."""
         state = self._states.get(unit)
         if state is None:
             return
         self.counts.stopped += 1
         self.end(state)
-        unit.failed(CancelledError())
+        unit.on_error(CancelledError())
 
     def fail_all(self, error: Exception) -> None:
-        """End all units that have not ended."""
+        """Fail all unfinished units."""
         for state in list(self._states.values()):
             self.fail(state, error)
 
@@ -123,35 +122,35 @@ class UnitTable:
             self.counts.stopped += 1
         else:
             self.counts.failed += 1
-        if not state.is_begun:
-            # Whoever waits for it must see it begin before it ends.
-            unit.started()
+        if not state.is_started:
+            # A unit's owner must see it start before it fails.
+            unit.on_start()
         self.end(state)
-        unit.failed(error)
+        unit.on_error(error)
 
     def end(self, state: UnitState) -> None:
-        """Forget a unit; who waits for it is told by the caller."""
+        """Remove a unit and cancel its pending replicas. The caller invokes the unit's callback."""
         unit, state.unit = state.unit, None
         state.ended = True
         if unit is not None:
             self._states.pop(unit, None)
             self._ended(unit)
-            # If others waited for what it would tell, one of them is the next to try.
-            self.backlog.bring_back(unit.kind)
+            # If this unit was the probe of its kind, a deferred unit takes over.
+            self.backlog.resume(unit.kind)
         self.active.pop(state, None)
-        self.disputes.note(state, is_disputed=False)
+        self.disputes.update(state, is_disputed=False)
         state.outcome = None
-        for copy in state.copies:
-            if copy.claim is not None and state.accepted is None:
-                # Nobody wants the unit any more, so nobody compares; the work was done.
-                self.accept_copy(copy)
-            elif copy.claim is None and not copy.is_verified:
-                copy.is_dropped = True
-                self.assignments[copy.k].cancel(copy)
+        for replica in state.replicas:
+            if replica.claim is not None and state.accepted is None:
+                # The claims of an abandoned unit are never compared. The miner did the work, so pay it.
+                self.accept_copy(replica)
+            elif replica.claim is None and not replica.is_verified:
+                replica.is_dropped = True
+                self.assignments[replica.k].cancel(replica)
 
-    def accept_copy(self, copy: Replica) -> None:
-        """Note that a copy's claim is right."""
-        copy.is_verified = True
-        self.assignments[copy.k].verified(copy)
-        # Its receipt is kept by the place; the output is not needed any more.
-        copy.claim = None
+    def accept_copy(self, replica: Replica) -> None:
+        """Mark a replica's claim as verified."""
+        replica.is_verified = True
+        self.assignments[replica.k].verified(replica)
+        # Free the output. The assignment keeps the receipt.
+        replica.claim = None

@@ -1,23 +1,23 @@
-"""What a requester orders: a unit in parts, its copies at miners, and what these claim."""
+"""Units, their replicas, the miners' claims, and the interfaces between scheduler and assignment."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from copy import copy
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
-from noria.work.receipts import Status
 from noria.work.workers import Outcome
 
 BLOB_FROM_BYTES: Final = 1024
-"""Shortest shared part that travels by itself, once for all units."""
+"""A shared part of at least this size is uploaded once for all units."""
 
 Key: TypeAlias = tuple[int, bytes, int]
-"""What replicas must agree on: status, output's name, fuel."""
+"""The values on which replicas must agree: status, output id and fuel."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,16 +27,16 @@ class Part:
     Attributes
     ----------
     data
-        The bytes.
+        The part's content.
     blob
-        Its name, if it travels by itself; None if with the unit.
+        Its blob id if it is uploaded separately; None if the order contains it.
     """
 
     data: bytes
     blob: BlobId | None
 
     def message(self) -> BytesPart | BlobPart:
-        """Return the part as an order names it."""
+        """Return the part's form in an order."""
         if self.blob is None:
             return BytesPart(self.data)
         return BlobPart(self.blob, len(self.data))
@@ -49,49 +49,48 @@ def make_part(data: bytes, *, is_shared: bool = False) -> Part:
 
 
 class WorkUnit:
-    """A unit that somebody waits for.
+    """A unit to run, with the callbacks that report its progress.
 
     Parameters
     ----------
     program, parts, fuel_limit
-        The unit; its input are the parts one after the other.
-    settled, failed
-        Told how it ended: exactly one of them is called, once.
+        Define the unit. Its input is the concatenation of the parts.
+    on_result, on_error
+        Exactly one of these is called, once, when the unit ends.
+    on_start
+        Called at most once, before the first miner gets the unit. Returning False cancels the unit.
     long_limit
-        The fuel limit for a unit that needs more than `fuel_limit`; None if it is to end there.
-    again
-        Told of an attempt that ran out of fuel, was paid for, and is made again with `long_limit`.
+        Fuel limit to use if `fuel_limit` is too low; None to let the unit run out of fuel.
+    on_retry
+        Called with a paid attempt that ran out of fuel and is repeated with `long_limit`.
     kind
-        What units that need similar amounts of fuel have in common: the function. None if that is not known.
+        Groups units with similar fuel use, usually by function; None if unknown.
     calls
-        How many calls the unit joins. It ends once enough fuel has burned, before the last if need be.
+        Number of calls in the unit. It may stop before the last once it has burned enough fuel.
     is_next
-        Whether it continues work that has begun, and so goes before units that wait.
-    started
-        Told before the first miner gets it; it answers whether the unit is still wanted. Called once at most;
-        if the answer is no, the unit fails.
+        Whether the unit continues started work and so goes ahead of waiting units.
 
     Raises
     ------
     ValueError
-        If there are more parts than a message holds.
+        If there are no parts, or more than an order can hold.
     """
 
     __slots__ = (
-        "again",
         "base_limit",
         "calls",
-        "failed",
         "fuel_limit",
         "input_bytes",
         "input_id",
         "is_next",
         "kind",
         "long_limit",
+        "on_error",
+        "on_result",
+        "on_retry",
+        "on_start",
         "parts",
         "program",
-        "settled",
-        "started",
         "unit_id",
     )
 
@@ -101,17 +100,17 @@ class WorkUnit:
         parts: tuple[Part, ...],
         fuel_limit: int,
         *,
-        settled: Callable[[VerifiedResult], None],
-        failed: Callable[[Exception], None],
-        started: Callable[[], bool] = lambda: True,
+        on_result: Callable[[VerifiedResult], None],
+        on_error: Callable[[Exception], None],
+        on_start: Callable[[], bool] = lambda: True,
         long_limit: int | None = None,
-        again: Callable[[VerifiedResult], None] = lambda _: None,
+        on_retry: Callable[[VerifiedResult], None] = lambda _: None,
         kind: Hashable = None,
         calls: int = 1,
         is_next: bool = False,
     ) -> None:
         if not 1 <= len(parts) <= PARTS_MAX:
-            raise ValueError(f"an input has 1 to {PARTS_MAX} parts, not {len(parts)}")
+            raise ValueError(f"an input must have 1 to {PARTS_MAX} parts, not {len(parts)}")
         data = self.join(parts)
         self.program = program
         self.parts = parts
@@ -120,19 +119,32 @@ class WorkUnit:
         self.input_bytes = len(data)
         self.input_id: BlobId = blob_id(data)
         self.limit_to(fuel_limit)
-        self.settled = settled
-        self.failed = failed
-        self.started = started
-        self.again = again
+        self.on_result = on_result
+        self.on_error = on_error
+        self.on_start = on_start
+        self.on_retry = on_retry
+
+    def with_callbacks(
+        self,
+        *,
+        on_result: Callable[[VerifiedResult], None],
+        on_error: Callable[[Exception], None],
+        on_start: Callable[[], bool],
+        on_retry: Callable[[VerifiedResult], None],
+    ) -> WorkUnit:
+        """Return a copy with other callbacks. It shares the input, which is not hashed again."""
+        unit = copy(self)
+        unit.on_result, unit.on_error, unit.on_start, unit.on_retry = on_result, on_error, on_start, on_retry
+        return unit
 
     def limit_to(self, fuel_limit: int) -> None:
-        """Set the fuel limit, which is part of the unit's name."""
+        """Set the fuel limit and recompute the unit id, which depends on it."""
         self.fuel_limit = fuel_limit
         self.unit_id: UnitId = unit_id(self.program, self.input_id, fuel_limit)
 
     @staticmethod
     def join(parts: tuple[Part, ...]) -> bytes:
-        """Return the input."""
+        """Concatenate the parts."""
         return parts[0].data if len(parts) == 1 else b"".join(part.data for part in parts)
 
     @property
@@ -143,14 +155,14 @@ class WorkUnit:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """What a miner says of a unit, checked as far as that goes without another opinion.
+    """A miner's result that passed `check_result` but has not been compared yet.
 
     Attributes
     ----------
     signed
-        Its receipt.
+        The miner's signed receipt.
     output, log
-        Whose names the receipt has; the log has none.
+        The unit's output and log. The receipt covers only the output.
     """
 
     signed: SignedReceipt
@@ -159,54 +171,54 @@ class Claim:
 
     @property
     def key(self) -> Key:
-        """What must be the same at all replicas."""
+        """The values on which all replicas must agree."""
         receipt = self.signed.receipt
         return (int(receipt.status), bytes(receipt.output_id), receipt.fuel)
 
 
 def outcome_key(outcome: Outcome) -> Key:
-    """Return what an own run says, to compare with claims."""
+    """Return a local run's result in the form in which claims are compared."""
     return (int(outcome.status), bytes(blob_id(outcome.output)), outcome.fuel)
 
 
 @dataclass(slots=True, eq=False)
 class Replica:
-    """A unit at one place.
+    """One execution of a unit by one miner.
 
     Attributes
     ----------
     state
-        Of the unit.
+        The unit's state, shared by all its replicas.
     k
-        The place.
+        The assignment's key in the scheduler.
     number
-        The unit's name there.
+        Identifies the replica in messages.
     ordered_at
-        When, on the dispatcher's clock.
-    seal
-        What the miner sealed, once it has.
-    claim
-        What it says, once it has been opened.
-    is_open
-        Whether its result has been asked for.
+        Time of the order on the scheduler's clock.
+    needs_commitment
+        Whether the miner must commit to its result before revealing it.
+    commitment, claim
+        The result commitment and the revealed result, once received.
+    reveal_requested
+        Whether the scheduler has asked for the result.
     waits_since
-        When something was asked for that has not come; None if nothing is.
+        Time of the pending order or reveal request; None if neither is pending.
     is_dropped
-        Whether nobody counts on it any more.
+        Whether the scheduler has given up on this replica.
     is_verified
-        Whether its claim is what was accepted.
+        Whether its claim was accepted.
     asked
-        Fuel that the miner wants to be paid for it, once it has said so.
+        Fuel that the miner demands payment for; 0 until it reports that.
     """
 
     state: UnitState
     k: int
     number: int
     ordered_at: float
-    is_sealed: bool
-    seal: Hash32 | None = None
+    needs_commitment: bool
+    commitment: Hash32 | None = None
     claim: Claim | None = None
-    is_open: bool = False
+    reveal_requested: bool = False
     waits_since: float | None = None
     is_dropped: bool = False
     is_verified: bool = False
@@ -215,61 +227,61 @@ class Replica:
 
 @dataclass(slots=True)
 class Trial:
-    """A run on this machine that finds out whether the budget pays for a unit.
+    """A local run that measures whether a unit is affordable.
 
     Attributes
     ----------
     fuel
-        What the unit burned; 0 while that is not known.
+        Fuel that the unit burned; 0 if unknown.
     is_over
         Whether the run has ended.
-    is_too_dear
-        Whether the unit needs more than the budget pays for.
+    is_unaffordable
+        Whether the unit needs more fuel than the budget pays for.
     """
 
     fuel: int = 0
     is_over: bool = False
-    is_too_dear: bool = False
+    is_unaffordable: bool = False
 
 
 @dataclass(slots=True, eq=False)
 class UnitState:
-    """How far a unit is.
+    """The progress of one unit.
 
     Attributes
     ----------
     unit
-        What runs; None once it has ended, so that its input is let go.
+        The unit; None once it has ended, to free its input.
     unit_id, fuel_limit, input_bytes
-        Of the unit.
+        Copied from the unit, to check results that arrive after its end.
     required
-        Claims that must agree.
-    wants_own_run
-        Whether this machine runs it, too.
-    copies
-        At places, including those that failed.
+        Number of claims that must agree.
+    wants_local_run
+        Whether to re-execute the unit locally.
+    replicas
+        All ordered replicas, including failed ones.
     tried
-        Places that get it no more.
+        Keys of the assignments that must not get the unit again.
     outcome
-        Of the own run.
-    own_running, own_failed
-        Whether that is under way, and whether this machine cannot do it.
+        Result of the local run.
+    local_running, local_failed
+        Whether the local run is in progress, and whether it failed.
     accepted
-        What was accepted, once it has ended well.
+        The accepted result, once there is one.
     ended
-        Whether whoever waits has been told.
-    is_begun
-        Whether whoever waits has been told that it begins.
+        Whether the unit has finished, failed or been restarted.
+    is_started
+        Whether `WorkUnit.on_start` has been called.
     first_at
-        When it was ordered first; 0 before.
-    troubles
-        Why copies failed.
+        Time of the first order; 0 before it.
+    failures
+        Reasons why replicas failed.
     age
-        Number of the unit among all of the job.
+        The unit's position in the order of submission.
     need
-        Fuel for which money is set aside.
+        Fuel for which money is reserved.
     trial
-        What a run on this machine has told of the unit's fuel, if there was one.
+        The local measurement of the unit's fuel, if any.
     """
 
     unit: WorkUnit | None
@@ -277,26 +289,126 @@ class UnitState:
     fuel_limit: int
     input_bytes: int
     required: int
-    wants_own_run: bool
-    copies: list[Replica] = field(default_factory=list)
+    wants_local_run: bool
+    replicas: list[Replica] = field(default_factory=list)
     tried: set[int] = field(default_factory=set)
     outcome: Outcome | None = None
-    own_running: bool = False
-    own_failed: bool = False
+    local_running: bool = False
+    local_failed: bool = False
     accepted: Key | None = None
     ended: bool = False
-    is_begun: bool = False
+    is_started: bool = False
     first_at: float = 0.0
-    troubles: list[str] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
     age: int = 0
     need: int = 0
     trial: Trial | None = None
 
     def live(self) -> list[Replica]:
-        """Return the copies that count."""
-        return [copy for copy in self.copies if not copy.is_dropped]
+        """Return the replicas that have not been dropped."""
+        return [replica for replica in self.replicas if not replica.is_dropped]
 
 
-def status_name(status: Status) -> str:
-    """Return a status in words."""
-    return status.name.lower().replace("_", " ")
+class AssignmentLink(Protocol):
+    """The scheduler's interface to an assignment."""
+
+    @property
+    def k(self) -> int:
+        """The assignment's key in the scheduler."""
+        ...
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the assignment accepts units now."""
+        ...
+
+    @property
+    def price(self) -> int:
+        """Wei per fuel, royalty included."""
+        ...
+
+    def slack(self) -> int:
+        """Return the wei left after paying for in-flight units; negative if the cap must rise."""
+        ...
+
+    def room(self) -> int:
+        """Return how many more units the assignment can accept now."""
+        ...
+
+    def eagerness(self) -> float:
+        """Return a score that is higher the sooner the miner would run another unit."""
+        ...
+
+    def order(self, replica: Replica) -> None:
+        """Queue a replica for the miner."""
+        ...
+
+    def reveal(self, replica: Replica) -> None:
+        """Ask the miner to reveal a committed result."""
+        ...
+
+    def cancel(self, replica: Replica) -> None:
+        """Cancel a replica."""
+        ...
+
+    def verified(self, replica: Replica) -> None:
+        """Record that a replica's claim was verified."""
+        ...
+
+    def ban(self, reason: str) -> None:
+        """Ban the miner."""
+        ...
+
+
+@dataclass(slots=True)
+class UnitCounts:
+    """Running totals for a job's units."""
+
+    units: int = 0
+    done: int = 0
+    failed: int = 0
+    stopped: int = 0
+    fuel: int = 0
+    disputes: int = 0
+    local_runs: int = 0
+    replaced: int = 0
+    messages: int = 0
+    """Number of result commitments and results received."""
+
+
+class AssignmentEvents(Protocol):
+    """An assignment's interface to `noria.market.requester.scheduler.Scheduler`."""
+
+    @property
+    def expected_fuel(self) -> float | None:
+        """Mean fuel of the job's finished units; None before the first."""
+
+    def on_commitment(self, replica: Replica, commitment: Hash32) -> None:
+        """Record a result commitment."""
+
+    def on_claim(self, replica: Replica, claim: Claim) -> None:
+        """Record a result that has a valid receipt."""
+
+    def on_failed(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
+        """Record that the miner did not run a replica."""
+
+    def on_asked(self, k: int, fuel: int) -> None:
+        """Record the fuel that the miner demands payment for before it releases its next result."""
+
+    def assignment_lost(self, k: int) -> None:
+        """Move the assignment's unanswered replicas to other miners."""
+
+    def assignment_back(self, replicas: list[Replica]) -> None:
+        """Count the replicas of a reconnected assignment again."""
+
+    def assignment_banned(self, k: int) -> None:
+        """Discard the assignment's unverified claims."""
+
+    def fill(self) -> None:
+        """Order as many replicas as capacity and budget allow."""
+
+    def is_in_dispute(self, k: int) -> bool:
+        """Return whether a local run is checking a disputed claim of the assignment."""
+
+    def is_covered(self) -> bool:
+        """Return whether the budget covers all in-flight units."""

@@ -1,10 +1,9 @@
-"""What a choice of replicas and own runs is worth, and the cheapest that is worth enough.
+"""The confidence that replicas and local re-execution give, and the cheapest way to reach a target.
 
-The model is the worst of its kind: a share p of the miners lies, in every unit, and all liars tell the same
-lie, so that their answers agree. The draw cannot know them. A wrong result is returned only if all r replicas
-of a unit lie and its own run, with probability s, does not happen: ``p^r · (1 - s)``. Where answers differ,
-an own run decides. Where this machine cannot run units, further replicas do, and a third liar may join the
-first: `third_opinion`.
+The model assumes the worst case: a share p of the miners is dishonest, cheats on every unit and colludes on
+the same wrong result. The draw cannot identify them. The client returns a wrong result only if all r replicas
+are dishonest and the unit is not in the sample s: ``p^r · (1 - s)``. A local run decides disputes. If this
+machine cannot run units, further replicas decide, and these can be dishonest too (`third_opinion`).
 """
 
 from __future__ import annotations
@@ -14,31 +13,31 @@ from typing import Final
 
 REPLICAS_MAX: Final = 8
 LIARS: Final = 0.1
-"""Share of lying miners that is assumed where nobody has said otherwise."""
-OWN_RUN_COST: Final = 4.0
-"""What a run on one's own machine is worth, in runs by a miner: who orders work has little time to spare."""
+"""Default share of dishonest miners."""
+LOCAL_RUN_COST: Final = 4.0
+"""Cost of a local run, in runs by a miner. Requesters have little computing time to spare."""
 SAMPLE_MAX: Final = 0.5
-"""Largest share of units that is run again without being asked for."""
+"""Largest sample that `choose` picks by default."""
 
 
-class Unreachable(ValueError):
-    """A confidence that no choice reaches."""
+class ConfidenceUnreachable(ValueError):
+    """No policy within the limits reaches the requested confidence."""
 
 
 @dataclass(frozen=True, slots=True)
 class VerificationPolicy:
-    """How results are checked.
+    """How results are verified.
 
     Attributes
     ----------
     replicas
-        Miners that run each unit.
+        Number of miners that run each unit.
     sample
-        Share of the units that this machine runs again.
+        Share of the units to re-execute locally.
     liars
-        The share of lying miners for which the rest holds.
+        Assumed share of dishonest miners.
     confidence
-        Least probability that a returned result is right.
+        Lower bound on the probability that a returned result is correct.
     """
 
     replicas: int
@@ -48,57 +47,59 @@ class VerificationPolicy:
 
     @property
     def cost(self) -> float:
-        """Expected price of a unit, in runs by one miner; own runs cost no money."""
+        """Expected price of a unit, in runs by one miner. Local runs are free."""
         return float(self.replicas)
 
 
 def _share(name: str, value: float) -> float:
     if not 0.0 <= value <= 1.0:
-        raise ValueError(f"{name} is a share, 0 to 1, not {value}")
+        raise ValueError(f"{name} must be a share from 0 to 1, not {value}")
     return value
 
 
 def wrong_probability(replicas: int, sample: float, liars: float, *, third_opinion: bool = False) -> float:
-    """Return the most that a returned result is wrong with.
+    """Return an upper bound on the probability that a returned result is wrong.
 
     Parameters
     ----------
     replicas
-        Miners that run each unit, at least 1.
+        Number of miners that run each unit, 1 to `REPLICAS_MAX`.
     sample
-        Share of the units that this machine runs again, at random.
+        Share of the units to re-execute locally, 0 to 1.
     liars
-        Share of lying miners.
+        Share of dishonest miners, 0 to 1.
     third_opinion
-        Whether differing answers are decided by a majority with further miners rather than by an own run.
+        Whether a majority with further miners decides disputes, instead of a local run.
 
     Raises
     ------
     ValueError
-        Where a number makes no sense.
+        If an argument is out of range.
     """
     if not 1 <= replicas <= REPLICAS_MAX:
-        raise ValueError(f"replicas are 1 to {REPLICAS_MAX}, not {replicas}")
+        raise ValueError(f"replicas must be 1 to {REPLICAS_MAX}, not {replicas}")
     p, s = _share("liars", liars), _share("sample", sample)
     wrong = p**replicas
     if third_opinion and replicas > 1:
-        # Of two different answers one gains the majority by one more voice of its kind.
+        # One further vote breaks a tie, and that vote can be dishonest.
         wrong += _lost_majority(replicas, p)
     return wrong * (1.0 - s)
 
 
 def _lost_majority(replicas: int, p: float) -> float:
-    """Return the probability that answers differ and liars get a majority of all in the end."""
+    """Return the probability that results differ and dishonest miners win the majority."""
     lost = 0.0
-    pending = {(lies, replicas - lies): _binomial(replicas, lies, p) for lies in range(1, replicas)}
+    pending = {
+        (invalid, replicas - invalid): _binomial(replicas, invalid, p) for invalid in range(1, replicas)
+    }
     for _ in range(REPLICAS_MAX):
         following: dict[tuple[int, int], float] = {}
-        for (lies, truths), probability in pending.items():
-            if lies > truths:
+        for (invalid, valid), probability in pending.items():
+            if invalid > valid:
                 lost += probability
-            elif lies == truths:
+            elif invalid == valid:
                 for more, chance in ((1, p), (0, 1.0 - p)):
-                    key = (lies + more, truths + 1 - more)
+                    key = (invalid + more, valid + 1 - more)
                     following[key] = following.get(key, 0.0) + probability * chance
         pending = following
     return lost
@@ -110,26 +111,26 @@ def _binomial(n: int, k: int, p: float) -> float:
     return comb(n, k) * p**k * (1.0 - p) ** (n - k)
 
 
-def catch_probability(replicas: int, sample: float, liars: float, lies: int = 1) -> float:
-    """Return the probability that a miner that lies so many times is caught.
+def catch_probability(replicas: int, sample: float, liars: float, invalid: int = 1) -> float:
+    """Return the probability of catching a miner that sends `invalid` invalid results.
 
-    Each lie is caught unless all other replicas tell the same and no own run happens.
+    An invalid result escapes only if all other replicas match it and the unit does not run locally.
 
     Raises
     ------
     ValueError
-        Where a number makes no sense.
+        If an argument is out of range.
     """
-    if lies < 0:
-        raise ValueError(f"lies are counted from 0, not {lies}")
+    if invalid < 0:
+        raise ValueError(f"the number of invalid results must be at least 0, not {invalid}")
     escapes = (
         wrong_probability(replicas, sample, liars) / liars if liars else (1.0 - sample) * (replicas == 1)
     )
-    return float(1.0 - escapes**lies)
+    return float(1.0 - escapes**invalid)
 
 
 def evaluate(replicas: int, sample: float, liars: float = LIARS) -> VerificationPolicy:
-    """Return what a choice is worth."""
+    """Return the policy with these settings, including its confidence."""
     return VerificationPolicy(replicas, sample, liars, 1.0 - wrong_probability(replicas, sample, liars))
 
 
@@ -140,30 +141,30 @@ def choose(
     replicas_min: int = 1,
     replicas_max: int = REPLICAS_MAX,
     sample_max: float = SAMPLE_MAX,
-    own_run_cost: float = OWN_RUN_COST,
+    local_run_cost: float = LOCAL_RUN_COST,
 ) -> VerificationPolicy:
-    """Return the cheapest choice whose results are right with at least this probability.
+    """Return the cheapest policy that reaches a confidence.
 
     Parameters
     ----------
     confidence
-        Wanted probability, below 1.
+        Required probability that a result is correct; at least 0 and below 1.
     liars
-        Assumed share of lying miners.
+        Assumed share of dishonest miners.
     replicas_min, replicas_max, sample_max
-        Bounds of the choice.
-    own_run_cost
-        What an own run is worth, in runs by a miner.
+        Limits on the policy.
+    local_run_cost
+        Cost of a local run, in runs by a miner.
 
     Raises
     ------
-    Unreachable
-        Where nothing within the bounds is enough.
+    ConfidenceUnreachable
+        If no policy within the limits is enough.
     ValueError
-        Where a number makes no sense.
+        If an argument is out of range.
     """
     if not 0.0 <= confidence < 1.0:
-        raise ValueError(f"confidence is at least 0 and below 1, not {confidence}")
+        raise ValueError(f"confidence must be at least 0 and below 1, not {confidence}")
     allowed = 1.0 - confidence
     best: tuple[float, int, float] | None = None
     for replicas in range(replicas_min, replicas_max + 1):
@@ -171,12 +172,12 @@ def choose(
         sample = 0.0 if wrong <= allowed else 1.0 - allowed / wrong
         if sample > sample_max:
             continue
-        cost = replicas + sample * own_run_cost
+        cost = replicas + sample * local_run_cost
         if best is None or cost < best[0]:
             best = (cost, replicas, sample)
     if best is None:
-        raise Unreachable(
-            f"a confidence of {confidence} cannot be had with {replicas_max} replicas while {liars:.0%} of "
-            "the miners may lie: ask for less, or assume fewer liars"
+        raise ConfidenceUnreachable(
+            f"{replicas_max} replicas cannot reach a confidence of {confidence} if {liars:.0%} of the "
+            "miners are dishonest: ask for less, or lower `liars`"
         )
     return evaluate(best[1], best[2], liars)

@@ -1,4 +1,4 @@
-"""What a requester holds of a unit once it has a result: who said so, signed, and how it was checked."""
+"""A verified result and the signed receipts that support it."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from noria.work.receipts import Receipt, Status
 
 
 @dataclass(frozen=True, slots=True)
-class Proven:
-    """A receipt's place in a batch that the requester has approved."""
+class InclusionProof:
+    """Proof that a receipt is in a batch that the requester approved."""
 
     commitment: BatchCommitment
     proof: ReceiptProof
@@ -21,24 +21,24 @@ class Proven:
 
 @dataclass(frozen=True, slots=True)
 class SignedReceipt:
-    """A miner's claim of how a unit ended, with its signature.
+    """A receipt with the miner's signature.
 
     Attributes
     ----------
     receipt
-        What is claimed.
+        The miner's claim about the unit.
     signature
-        The miner's account over the receipt's leaf hash.
+        Signature of the miner's account over the receipt's leaf hash.
     nonce
-        Of the seal that came first; zeros where there was none.
+        Nonce of the result commitment; zero if there was none.
     seal
-        That seal, or None.
+        The result commitment, or None.
     milliseconds
-        How long the miner says that it ran.
+        Running time as reported by the miner.
     price
-        Wei that it costs, royalty included.
+        Price in wei, including the royalty.
     find_proof
-        Returns the receipt's place in an approved batch, as soon as there is one.
+        Returns the receipt's inclusion proof once its batch is approved.
     """
 
     receipt: Receipt
@@ -47,27 +47,27 @@ class SignedReceipt:
     seal: Hash32 | None
     milliseconds: int
     price: Wei
-    find_proof: Callable[[], Proven | None] = field(repr=False, compare=False, default=lambda: None)
+    find_proof: Callable[[], InclusionProof | None] = field(repr=False, compare=False, default=lambda: None)
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedResult:
-    """A unit's result, as it was accepted.
+    """The accepted result of a unit.
 
     Attributes
     ----------
     unit_id, program, input_id, fuel_limit
-        The unit.
+        Identify the unit.
     status, output, fuel, log
-        How it ended.
+        The unit's outcome.
     replicas
-        Claims of miners that say just that. May be empty after a run of one's own.
+        Receipts that match the outcome. May be empty after a local run.
     own_run
-        Whether this machine ran it again and found the same.
+        Whether a local run confirmed the outcome.
     cost
-        Wei of all claims that are paid for, wrong ones excluded.
+        Total price of the matching receipts in wei.
     seconds
-        From the first order to the result.
+        Time from the first order to the result.
     """
 
     unit_id: UnitId

@@ -1,4 +1,4 @@
-"""What a budget pays for: calls of known and unknown size, and no attempt that could not have succeeded."""
+"""A budget pays for calls of known and unknown size, and never for a hopeless attempt."""
 
 import asyncio
 from pathlib import Path
@@ -8,36 +8,36 @@ import pytest
 from noria._core import CacheFailure
 from noria.market.access import InsufficientFunds
 from noria.market.requester.errors import BudgetSpent, NotFunded
+from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.journal import JobJournal, JournalError
-from noria.market.requester.needs import Needs
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 from tests.market.requester.fakes import (
     PRICE,
     UNIT_FUEL_MAX,
+    Behaviour,
     FakeMiner,
+    TrackedUnit,
     TruthfulRuns,
-    Wanted,
-    Ways,
     truth,
 )
 from tests.market.requester.jobs import RunningJob, running_job
 
 LONG = 10**12
 HEAVY = truth(b"heavy 00", LONG).fuel
-"""More than carries weight here."""
+"""Above the fuel limit for weight."""
 
 
-def heavy(job: RunningJob, count: int) -> list[Wanted]:
+def heavy(job: RunningJob, count: int) -> list[TrackedUnit]:
     data = [b"heavy %02d" % number for number in range(count)]
     return job.order(*data, fuel_limit=UNIT_FUEL_MAX, long_limit=LONG, kind="heavy")
 
 
 def miners(count: int = 4) -> list[FakeMiner]:
-    return [FakeMiner(number, Ways(workers=1)) for number in range(count)]
+    return [FakeMiner(number, Behaviour(workers=1)) for number in range(count)]
 
 
-def results(wanted: list[Wanted]) -> int:
+def results(wanted: list[TrackedUnit]) -> int:
     """Each unit has its result or `BudgetSpent`; return how many have results."""
     errors = [each.future.exception() for each in wanted]
     assert all(error is None or isinstance(error, BudgetSpent) for error in errors)
@@ -53,7 +53,7 @@ async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> N
         assert results(wanted) == count
         # The oldest first, and nothing else is paid for.
         assert [each.future.exception() is None for each in wanted] == [True] * count + [False] * 4
-        assert job.runner.purse.spent == count * price
+        assert job.runner.budget.spent == count * price
         assert not any(each.attempts for each in wanted)
         job.check_money()
         error = str(wanted[-1].future.exception())
@@ -61,22 +61,22 @@ async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> N
         assert "executor.top_up" in error
 
 
-async def test_without_an_own_run_one_attempt_tells_what_all_need() -> None:
+async def test_without_a_local_run_one_attempt_sets_the_limit_for_all() -> None:
     async with running_job(miners(), budget=100 * HEAVY * PRICE) as job:
         wanted = heavy(job, 12)
         await job.results(wanted)
         assert results(wanted) == 12
         attempts = [attempt for each in wanted for attempt in each.attempts]
         assert [attempt.status for attempt in attempts] == [Status.OUT_OF_FUEL]
-        assert job.runner.purse.spent == 2 * (12 * HEAVY + UNIT_FUEL_MAX) * PRICE
+        assert job.runner.budget.spent == 2 * (12 * HEAVY + UNIT_FUEL_MAX) * PRICE
         view = job.runner.view()
         assert (view.units, view.done, view.failed) == (12, 12, 0)
 
 
-async def test_what_an_estimate_has_told_needs_no_attempt() -> None:
-    needs = Needs()
-    needs.learn("heavy", HEAVY)
-    async with running_job(miners(), needs=needs, budget=100 * HEAVY * PRICE) as job:
+async def test_an_estimate_avoids_the_failed_attempt() -> None:
+    estimates = FuelEstimates()
+    estimates.learn("heavy", HEAVY)
+    async with running_job(miners(), estimates=estimates, budget=100 * HEAVY * PRICE) as job:
         wanted = heavy(job, 3)
         await job.results(wanted)
         assert results(wanted) == 3
@@ -85,7 +85,7 @@ async def test_what_an_estimate_has_told_needs_no_attempt() -> None:
 
 async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> None:
     price, attempt = 2 * HEAVY * PRICE, 2 * UNIT_FUEL_MAX * PRICE
-    # Nothing tells beforehand that some calls are heavy: both are attempted.
+    # The heavy calls cannot be predicted, so both are attempted.
     budget = price + price // 2 + 2 * attempt
     async with running_job(miners(), local_runs=TruthfulRuns(), budget=budget) as job:
         mixed = [b"light 01", b"heavy 01", b"heavy 02", b"light 02", b"light 03"]
@@ -93,9 +93,9 @@ async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> 
         await job.results(wanted)
         done = [each.future.exception() is None for each in wanted]
         assert done in ([True, True, False, True, True], [True, False, True, True, True])
-        # The one that was too dear cost nothing more.
+        # The unaffordable call cost nothing more.
         lights = sum(2 * truth(data, LONG).fuel * PRICE for data in mixed if data.startswith(b"light"))
-        assert job.runner.purse.spent == price + lights + 2 * attempt
+        assert job.runner.budget.spent == price + lights + 2 * attempt
 
 
 async def test_a_small_call_after_a_large_one_is_paid_from_what_is_left() -> None:
@@ -134,13 +134,13 @@ async def test_without_money_for_fees_no_miner_is_blamed() -> None:
 
 async def test_a_miner_that_demands_everything_does_not_get_the_budget() -> None:
     limit = 100_000_000
-    greedy = [FakeMiner(0, Ways(workers=1, demands=10**25, releases=False)), *miners(4)[1:]]
+    greedy = [FakeMiner(0, Behaviour(workers=1, demands=10**25, releases=False)), *miners(4)[1:]]
     budget = 200 * limit * PRICE
     async with running_job(greedy, local_runs=TruthfulRuns(), budget=budget) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(60)], fuel_limit=limit)
         await job.results(wanted)
         assert results(wanted) == 60
-        assert job.runner.assignments[0].ledger.cap < budget // 4
+        assert job.runner.assignments[0].budget.cap < budget // 4
         job.check_money()
 
 
@@ -148,13 +148,13 @@ async def test_a_miner_that_demands_everything_does_not_get_the_budget() -> None
 
 
 class FullDisk(TruthfulRuns):
-    """Own runs on a machine whose cache cannot be written."""
+    """Local execution with an unwritable cache."""
 
     async def run(self, input: bytes, fuel_limit: int) -> Outcome:
         raise CacheFailure("no space left on device")
 
 
-async def test_a_full_disk_here_costs_no_result_and_is_told() -> None:
+async def test_a_full_disk_here_costs_no_result_and_is_reported() -> None:
     warned: list[str] = []
     async with running_job(miners(3), sample=1.0, local_runs=FullDisk(), warned=warned) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(20)])
@@ -162,7 +162,7 @@ async def test_a_full_disk_here_costs_no_result_and_is_told() -> None:
         assert results(wanted) == 20
         assert len(warned) == 1
         assert "no space left on device" in warned[0]
-        assert not any(assignment.ledger.is_banned for assignment in job.runner.assignments)
+        assert not any(assignment.budget.is_banned for assignment in job.runner.assignments)
 
 
 async def test_where_this_machine_cannot_decide_another_miner_does() -> None:
@@ -170,7 +170,7 @@ async def test_where_this_machine_cannot_decide_another_miner_does() -> None:
         return Outcome(outcome.status, b"a lie", outcome.log, outcome.fuel, 0.0)
 
     honest = [FakeMiner(number) for number in (0, 2, 3)]
-    async with running_job([FakeMiner(1, Ways(lie=lie)), *honest], local_runs=FullDisk()) as job:
+    async with running_job([FakeMiner(1, Behaviour(lie=lie)), *honest], local_runs=FullDisk()) as job:
         wanted = job.order(*[b"unit %d" % number for number in range(10)])
         await job.results(wanted)
         assert results(wanted) == 10
@@ -200,6 +200,6 @@ async def test_a_journal_that_cannot_be_written_costs_no_result(
         assert results([*wanted, *more]) == 11
         assert len(warned) == 1
         await job.runner.close()
-    # What was kept meanwhile is written as soon as that is possible.
+    # Buffered receipts are written as soon as the journal recovers.
     assert len(journal.receipts(journal.jobs()[0].id)) == 2 * 12
     journal.close()

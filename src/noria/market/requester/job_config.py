@@ -1,0 +1,74 @@
+"""The configuration of a `JobRunner`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from noria.market.requester.claim_checks import ClaimRules
+from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.typed_data import Domain
+from noria.primitives.keys import PrivateKey
+from noria.work.ids import ProgramId
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobConfig:
+    """The complete configuration of one job.
+
+    Attributes
+    ----------
+    plan
+        The arguments with which the job is opened.
+    sample
+        Share of the units to re-execute locally, 0 to 1.
+    session_key
+        A key generated for this job; signs its vouchers and approvals.
+    domain, rules
+        The EIP-712 domain for signatures, and the rules for receipts.
+    protocol
+        Name of the work protocol.
+    title, node
+        Display name and node URL, stored in the journal.
+    patience
+        Seconds without progress or a working miner after which waiting units fail.
+    module
+        The program to upload; None if the miners already have it.
+    """
+
+    plan: JobPlan
+    sample: float
+    session_key: PrivateKey
+    domain: Domain
+    rules: ClaimRules
+    protocol: str
+    title: str = ""
+    node: str = ""
+    patience: float = PATIENCE_SECONDS
+    module: bytes | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobTerms:
+    """The values that all assignments of an open job share.
+
+    Attributes
+    ----------
+    job
+        The job's number on chain.
+    peer
+        The requester's peer id.
+    program, details
+        See `JobPlan`.
+    domain, session_key, rules, module
+        See `JobConfig`.
+    """
+
+    domain: Domain
+    job: int
+    session_key: PrivateKey
+    program: ProgramId
+    details: bytes
+    rules: ClaimRules
+    peer: str
+    module: bytes | None = None

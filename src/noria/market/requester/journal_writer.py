@@ -1,0 +1,136 @@
+"""Write a running job's status, receipts and bans to the journal."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import msgspec
+
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
+from noria.market.requester.status import JobView
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import Address
+
+WRITE_SECONDS: Final = 0.5
+RETRY_SECONDS: Final = 30.0
+"""Delay after a failed write. It is long because each attempt may block on another process's lock."""
+RECEIPTS_WAITING_MAX: Final = 10_000
+"""Maximum number of unwritten receipts in memory; beyond it, the oldest are lost."""
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+class JournalWriter:
+    """Writes one job's entries in the journal.
+
+    A job opens only after its session key is stored. Later write failures do not stop it: the writer logs
+    them, keeps the data and retries.
+
+    Parameters
+    ----------
+    journal
+        The user's journal; None to store nothing.
+    config, requester
+        The job's configuration and paying account.
+    clock
+        Returns monotonic time in seconds.
+    warn
+        Called once if a write fails while the job runs.
+    """
+
+    def __init__(
+        self,
+        journal: JobJournal | None,
+        config: JobConfig,
+        requester: Address,
+        clock: Callable[[], float],
+        warn: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self.is_asked_to_close = False
+        """Whether another process has asked to close the job."""
+        self._journal, self._config, self._requester = journal, config, requester
+        self._clock, self._warn = clock, warn
+        self._has_warned = False
+        self._row: int | None = None
+        self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
+        self._next_write = 0.0
+
+    def begin(self) -> None:
+        """Store the job and its session key before the job is opened."""
+        config = self._config
+        if self._journal is not None:
+            self._row = self._journal.create(
+                config.domain.genesis_root,
+                self._requester,
+                config.session_key.secret,
+                title=config.title,
+                node=config.node,
+                budget=config.plan.budget,
+            )
+
+    def opening(self, *, nonce: int, block: int) -> None:
+        """Record that the opening transaction will follow `block`, with `nonce` or a later one."""
+        if self._journal is not None and self._row is not None:
+            self._journal.note_opening(self._row, nonce=nonce, block=block)
+
+    def keep(self, result: VerifiedResult) -> None:
+        """Buffer a unit's receipts until the next write."""
+        if self._journal is not None:
+            log = result.log[:LOG_BYTES_MAX]
+            self._receipts.extend((signed, log) for signed in result.replicas)
+
+    def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> None:
+        """Write the buffered receipts and the job's status, if a write is due or forced."""
+        if self._journal is None or self._row is None or (not force and self._clock() < self._next_write):
+            return
+        view = get_view()
+        try:
+            if self._receipts:
+                self._journal.add_receipts(self._row, self._receipts)
+                self._receipts.clear()
+            wants_close = self._journal.update(
+                self._row, number=view.job, state=view.state, view=msgspec.json.encode(view)
+            )
+        except JournalError as error:
+            LOGGER.warning("job %s continues, but its receipts are not written yet: %s", view.job, error)
+            self._next_write = self._clock() + RETRY_SECONDS
+            if not self._has_warned:
+                self._has_warned = True
+                self._warn(f"the job continues, but its receipts are not written yet: {error}")
+            return
+        self._next_write = self._clock() + WRITE_SECONDS
+        self.is_asked_to_close = self.is_asked_to_close or wants_close
+
+    def release(self, get_view: Callable[[], JobView]) -> None:
+        """Write the final status and leave any remaining steps to job recovery."""
+        self.write(get_view, force=True)
+        if self._journal is None or self._row is None:
+            return
+        try:
+            self._journal.release(self._row)
+        except JournalError as error:
+            LOGGER.warning("job %s cannot be recovered until this process ends: %s", get_view().job, error)
+
+    def ban(self, miner: Address, reason: str) -> None:
+        """Store a miner's ban."""
+        if self._journal is None:
+            return
+        try:
+            self._journal.ban(self._config.domain.genesis_root, miner, reason)
+        except JournalError as error:
+            LOGGER.warning("miner %s is banned in this job only: %s", checksum_address(miner), error)
+
+    def bans(self) -> Mapping[Address, StoredBan]:
+        """Return the bans in force."""
+        if self._journal is None:
+            return {}
+        try:
+            return self._journal.bans(self._config.domain.genesis_root)
+        except JournalError as error:
+            LOGGER.warning("cannot read the bans from earlier jobs: %s", error)
+            return {}

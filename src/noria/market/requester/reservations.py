@@ -1,0 +1,242 @@
+"""Reserve money for units, so that a job orders exactly the units that it can pay in full."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from noria.market.requester.budget import JobBudget
+from noria.market.requester.errors import BudgetSpent
+from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
+from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.units import AssignmentLink, Trial, UnitState
+
+SPENT_SECONDS: Final = 2.0
+"""The budget counts as spent after this long with no affordable unit and none in flight."""
+UNAFFORDABLE_MAX: Final = 2
+"""After this many unaffordable units in a row, only units that are surely affordable are ordered."""
+UNLIMITED: Final = 1 << 96
+
+
+class Reservations:
+    """Reserves money for units and fails those that the budget cannot pay for.
+
+    Parameters
+    ----------
+    table
+        The job's unfinished units.
+    budget
+        The job's money; None for an unlimited budget.
+    estimates, probes
+        Known fuel use by kind of call, and measurements in progress.
+    clock
+        Returns monotonic time in seconds.
+    """
+
+    def __init__(
+        self,
+        table: UnitTable,
+        budget: JobBudget | None,
+        estimates: FuelEstimates,
+        probes: FuelProbes,
+        clock: Callable[[], float],
+    ) -> None:
+        self._table, self._budget, self._estimates, self._probes = table, budget, estimates, probes
+        self._clock = clock
+        self._spent_since: float | None = None
+        self._unaffordable = 0
+
+    def funds(self) -> UnreservedFunds:
+        """Return a snapshot of the unreserved money."""
+        return UnreservedFunds(
+            UNLIMITED if self._budget is None else self._budget.available, self._table.usable()
+        )
+
+    def need(self, state: UnitState) -> int:
+        """Return the fuel to reserve: the lowest claim, else a trial's result, else an estimate."""
+        unit = state.unit
+        assert unit is not None
+        claimed = [
+            replica.claim.signed.receipt.fuel for replica in state.replicas if replica.claim is not None
+        ]
+        if claimed:
+            return min(claimed)
+        if state.trial is not None and state.trial.fuel:
+            return state.trial.fuel
+        expected = self._estimates.expected(unit)
+        return self._estimates.guess(unit, self._probes.seconds(unit)) if expected is None else expected
+
+    def choose(
+        self, state: UnitState, assignments: list[AssignmentLink], count: int, funds: UnreservedFunds
+    ) -> list[AssignmentLink]:
+        """Choose assignments for a unit and reserve their money; return none if it is unaffordable now.
+
+        Parameters
+        ----------
+        state
+            The unit. It fails if the budget will never pay for it.
+        assignments
+            Candidates, best first.
+        count
+            Number of missing replicas.
+        funds
+            The current snapshot, from which the reservation is deducted.
+        """
+        state.need = self.need(state)
+        chosen = assignments[:count]
+        if not funds.can_pay(chosen, state.need):
+            # Money cannot move between caps, so prefer the assignments with the most left.
+            chosen = sorted(assignments, key=lambda assignment: funds.shortfall(assignment, state.need))[
+                :count
+            ]
+            if not funds.can_pay(chosen, state.need) and not self._may_try(state, chosen, funds):
+                return []
+        self._spent_since = None
+        funds.reserve(chosen, state.need)
+        return chosen
+
+    def _may_try(self, state: UnitState, assignments: list[AssignmentLink], funds: UnreservedFunds) -> bool:
+        """Decide whether to order a unit although the most expensive of its kind is unaffordable.
+
+        The unit waits while others are in flight, since they may use less than was reserved. Then a local run
+        measures it. If that is impossible, it is ordered if the cheapest of its kind is affordable.
+        """
+        unit = state.unit
+        assert unit is not None
+        if any(other is not state for other in self._table.in_flight()):
+            return False
+        least = self._estimates.least(unit)
+        may_do = self._unaffordable < UNAFFORDABLE_MAX and funds.can_pay(assignments, least)
+        now = self._clock()
+        if self._spent_since is None:
+            self._spent_since = now
+        if not may_do and now - self._spent_since < SPENT_SECONDS:
+            return False
+        if self._unaffordable < UNAFFORDABLE_MAX:
+            if state.trial is None:
+                funded = funds.affordable_fuel(assignments, state.need)
+                state.trial = self._probes.start_trial(unit, funded) or Trial(is_over=True)
+            if not state.trial.is_over:
+                return False
+            if may_do and not state.trial.is_unaffordable:
+                state.need = least
+                return True
+        self._unaffordable += 1
+        self._give_up(state, assignments, max(least, state.need))
+        return False
+
+    def _give_up(self, state: UnitState, assignments: Sequence[AssignmentLink], fuel: int) -> None:
+        assert self._budget is not None
+        cost = sum(fuel * assignment.price for assignment in assignments)
+        self._table.fail(state, BudgetSpent(self._budget.spent_message(self._table.counts.done, cost)))
+
+    # ------------------------------------------------------------ units that exceed their reservation
+
+    def on_paid(self) -> None:
+        """Record that a result was paid for."""
+        self._unaffordable = 0
+
+    def funded(self) -> None:
+        """Record that the budget has grown."""
+        self._spent_since, self._unaffordable = None, 0
+
+    def is_enough(self) -> bool:
+        """Return whether the budget covers the estimated price of all in-flight units."""
+        return self.funds().free >= 0
+
+    def on_asked(self, k: int, fuel: int) -> None:
+        """Record the fuel that a miner demands payment for next, up to the unit's limit."""
+        for state in self._table.active:
+            for replica in state.live():
+                if (
+                    replica.k == k
+                    and replica.claim is None
+                    and (replica.reveal_requested or not replica.needs_commitment)
+                ):
+                    if replica.asked != (most := min(fuel, state.fuel_limit)):
+                        replica.asked = most
+                        self.shed_excess()
+                    return
+
+    def shed_excess(self) -> None:
+        """Withdraw the newest units until the budget covers those in flight."""
+        while not self.is_enough():
+            states = self._table.in_flight()
+            later = [
+                state for state in states[1:] if all(replica.claim is None for replica in state.replicas)
+            ]
+            if later:
+                self._table.withdraw(later[-1])
+                continue
+            if states:
+                self._resolve_unaffordable(states[-1])
+            return
+
+    def _resolve_unaffordable(self, state: UnitState) -> None:
+        """Fail an unaffordable unit, unpaid, once all its miners report the same fuel."""
+        replicas = state.live()
+        reported = [
+            replica.asked if replica.claim is None else replica.claim.signed.receipt.fuel
+            for replica in replicas
+        ]
+        if not all(reported):
+            return
+        if min(reported) == max(reported):
+            assert state.unit is not None
+            self._estimates.learn(state.unit.kind, reported[0], state.unit.calls)
+            self._unaffordable += 1
+            self._give_up(state, [self._table.assignments[replica.k] for replica in replicas], reported[0])
+            return
+        # Fuel is deterministic, so one report is false. Replace the miners that demand more.
+        for replica, fuel in zip(replicas, reported, strict=True):
+            if fuel > min(reported) and replica.claim is None:
+                replica.is_dropped = True
+                self._table.assignments[replica.k].cancel(replica)
+        self._table.request_replica(state)
+
+
+class UnreservedFunds:
+    """A snapshot of the unreserved money in each cap and in the free budget.
+
+    Parameters
+    ----------
+    free
+        Wei that are not in any cap.
+    assignments
+        The usable assignments.
+
+    Attributes
+    ----------
+    free
+        Unreserved wei outside the caps; negative if the in-flight units need more than the job has.
+    """
+
+    def __init__(self, free: int, assignments: Iterable[AssignmentLink]) -> None:
+        self.free = free
+        self._left: dict[int, int] = {}
+        for assignment in assignments:
+            left = assignment.slack()
+            self._left[assignment.k] = max(0, left)
+            self.free += min(0, left)
+
+    def shortfall(self, assignment: AssignmentLink, fuel: int) -> int:
+        """Return the wei that an assignment needs from the free budget to pay for `fuel`."""
+        return max(0, fuel * assignment.price - self._left.get(assignment.k, 0))
+
+    def can_pay(self, assignments: Sequence[AssignmentLink], fuel: int) -> bool:
+        """Return whether all the assignments can be paid for `fuel` each."""
+        return sum(self.shortfall(assignment, fuel) for assignment in assignments) <= self.free
+
+    def affordable_fuel(self, assignments: Sequence[AssignmentLink], limit: int) -> int:
+        """Return the most fuel, up to `limit`, that all the assignments can be paid for."""
+        least, most = 0, limit
+        while least < most:
+            middle = (least + most + 1) // 2
+            least, most = (middle, most) if self.can_pay(assignments, middle) else (least, middle - 1)
+        return least
+
+    def reserve(self, assignments: Sequence[AssignmentLink], fuel: int) -> None:
+        """Reserve the price of `fuel` for each assignment."""
+        for assignment in assignments:
+            self.free -= self.shortfall(assignment, fuel)
+            self._left[assignment.k] = max(0, self._left.get(assignment.k, 0) - fuel * assignment.price)
