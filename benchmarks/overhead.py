@@ -36,8 +36,8 @@ from benchmarks.runtime_workloads import WORKLOADS
 from noria.chain.work_archive import WorkArchive, archived_unit
 from noria.cli.network import node_status
 from noria.execution.parameters import DEVNET
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
-from noria.node.devnet.making import Plan, make_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -313,7 +313,9 @@ def main() -> None:
     if options.quick:
         rounds, unit_seconds, node_seconds = 2, 0.05, 5.0
     with tempfile.TemporaryDirectory() as folder:
-        network = make_network(Path(folder) / "network", Plan(nodes=4, units=16 if options.quick else 64))
+        network = make_network(
+            Path(folder) / "network", NetworkPlan(nodes=4, units=16 if options.quick else 64)
+        )
         units_core, *others = sorted(os.sched_getaffinity(0), reverse=True)
         try:
             os.sched_setaffinity(0, others or [units_core])

@@ -40,7 +40,7 @@ from noria.network.transport import Transport
 from noria.node.logs import configure_logging
 from noria.node.sync import Sync
 from noria.work.workers import WorkerPool
-from tests.chain.drawn import GENESIS_SECONDS, PROGRAM, Network
+from tests.chain.harness import GENESIS_SECONDS, PROGRAM, Network
 from tests.chain.transfers import transfer
 from tests.virtual_time import run_virtually
 from tests.work.modules import SPIN
@@ -84,7 +84,7 @@ async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[Co
     module = own / "spin.wasm"
     module.write_bytes(SPIN)
     engine = Engine(str(own / "engine"), spec.engine_json())
-    execution = ExecutionChain(engine, spec, automine=False, clock=wall)
+    execution = ExecutionChain(engine, spec, clock=wall)
     await execution.start()
     pool = WorkerPool(1, cache=own / "compiled")
     runner = PoolRunner(pool, {PROGRAM: module}, cache=own / "compiled")

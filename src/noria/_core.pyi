@@ -55,7 +55,7 @@ class StoreTruncated(StoreError):
     """The data file is shorter than its own page table says."""
 
 class StoreUnsettled(StoreError):
-    """The machine stopped while disk syncs were deferred (`Engine.relax`), so the store may be damaged."""
+    """The machine stopped while disk syncs were deferred (`Engine.defer_sync`), so the store may be damaged."""
 
 class StoreFull(StoreError):
     """The disk is full or the store has reached its maximum size. The commit was rolled back."""
@@ -325,13 +325,13 @@ class Engine:
     def commit(self, block: ExecutedBlock, *, make_head: bool) -> None:
         """Store block, receipts and state in one atomic, durable transaction; with ``make_head`` the same
         transaction makes it the canonical head (reorganising if its parent was not the head)."""
-    def relax(self) -> None:
-        """Let commits return before they reach the disk, until the next `Engine.settle`.
+    def defer_sync(self) -> None:
+        """Let commits return before they reach the disk, until the next `Engine.sync`.
 
         A killed process loses nothing. After a power loss in this period, opening the store raises
         `StoreUnsettled`. This has no effect with ``sync=False``.
         """
-    def settle(self) -> None:
+    def sync(self) -> None:
         """Flush all commits to disk and make later commits durable again."""
     def set_head(self, block_hash: bytes) -> tuple[list[bytes], list[bytes]]:
         """Make a stored block the head. Return the removed (newest first) and added (oldest first) hashes."""
@@ -588,7 +588,7 @@ class Network:
         """Report ``"accept"``, ``"ignore"`` or ``"reject"``. A verdict after the timeout has no effect."""
     def request(self, peer: str, protocol: str, data: bytes, timeout_seconds: float | None = None) -> int:
         """Send a request and return the ticket of the outcome."""
-    def serve(self, protocols: list[str], streams: list[str]) -> None:
+    def serve(self, protocols: list[str]) -> None:
         """Replace the set of protocols for which this node accepts requests."""
     def respond(self, handle: int, data: bytes) -> bool:
         """Respond to a request. Return ``False`` if the request is no longer open."""

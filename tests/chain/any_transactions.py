@@ -17,13 +17,13 @@ from noria.execution.system_contracts import (
     COURT,
     JOB_MARKET,
     MINER_REGISTRY,
-    OWN_CONTRACTS,
+    NORIA_CONTRACTS,
     PROGRAM_REGISTRY,
 )
 from noria.market.contract_calls import assign_call, close_call, open_call, publish_call, refund_call
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, ZERO_ADDRESS, Address, Hash32
-from tests.chain.drawn import PROGRAM, key
+from tests.chain.harness import PROGRAM, key
 from tests.chain.transfers import SINK, authorization_transaction, transfer
 from tests.differential.assembly import STORE_INPUT, assemble, deployment, word
 
@@ -78,7 +78,7 @@ class Writer:
     @classmethod
     def on(cls, spec: ChainSpec, genesis_root: Hash32, leaver: int) -> Writer:
         """Return a writer for a chain."""
-        holders = {*spec.alloc, *OWN_CONTRACTS.values(), BURNED, COURT, Address(SINK), ZERO_ADDRESS}
+        holders = {*spec.alloc, *NORIA_CONTRACTS.values(), BURNED, COURT, Address(SINK), ZERO_ADDRESS}
         return cls(genesis_root, leaver, holders)
 
     def write(self, kind: str, number: int, nonce_of: Callable[[int], int], salt: int) -> bytes:

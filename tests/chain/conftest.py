@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from noria._core import Engine
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import ChainSpec
 
-MakeChain = Callable[..., Awaitable[ExecutionChain]]
+MakeChain = Callable[..., Awaitable[DevChain]]
 
 
 class Wall:
@@ -35,19 +35,19 @@ async def make_chain(engine: Engine, spec: ChainSpec, wall: Wall) -> AsyncIterat
     """Start chains on the test's engine, one after the other or at once, with any options."""
     async with AsyncExitStack() as stack:
 
-        async def make(**options: Any) -> ExecutionChain:
-            return await stack.enter_async_context(ExecutionChain(engine, spec, **{"clock": wall, **options}))
+        async def make(**options: Any) -> DevChain:
+            return await stack.enter_async_context(DevChain(engine, spec, **{"clock": wall, **options}))
 
         yield make
 
 
 @pytest.fixture
-async def chain(make_chain: MakeChain) -> ExecutionChain:
+async def chain(make_chain: MakeChain) -> DevChain:
     """A chain that makes blocks on demand only."""
     return await make_chain(automine=False)
 
 
 @pytest.fixture
-async def automining(make_chain: MakeChain) -> ExecutionChain:
+async def automining(make_chain: MakeChain) -> DevChain:
     """A chain that makes blocks as soon as transactions are pending."""
     return await make_chain()

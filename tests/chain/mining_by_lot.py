@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.consensus.slots import epoch_of
-from tests.chain.drawn import Network, Node, fast_network, final_roots
+from tests.chain.harness import Network, Node, fast_network, final_roots
 from tests.virtual_time import VirtualLoop
 
 

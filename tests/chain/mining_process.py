@@ -22,7 +22,7 @@ PAYLOAD = bytes(range(1, 256)) * 120
 """Makes each block about 30 KB, so that the disk fills soon."""
 
 
-async def mine(data_dir: Path, blocks: int, file_bytes_max: int = 0, relaxed: int = 0) -> None:
+async def mine(data_dir: Path, blocks: int, file_bytes_max: int = 0, deferred: int = 0) -> None:
     async with DevNode(DevConfig(data_dir=data_dir)) as node:
         chain = node.chain
         payload = b""
@@ -32,8 +32,8 @@ async def mine(data_dir: Path, blocks: int, file_bytes_max: int = 0, relaxed: in
             signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
             resource.setrlimit(resource.RLIMIT_FSIZE, (file_bytes_max, resource.RLIM_INFINITY))
         account = node.accounts[0]
-        if relaxed:
-            await chain.relax()
+        if deferred:
+            await chain.defer_sync()
         first = chain.engine.account(chain.head.hash, account.address).nonce
         print("ready", chain.head.number, flush=True)
         try:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from noria.primitives.types import BlsSignature, Hash32
-from tests.chain.drawn import FakeKey, Network, Node
+from tests.chain.harness import FakeKey, Network, Node
 
 NEVER = -1
 ENGINE_STEPS = ("commit", "set_head")

@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine
 from noria.chain.block_tree import KnownBlock
 from noria.chain.certificates import CheckState
 from noria.consensus.blocks import Block
-from tests.chain.drawn import Network, Node
+from tests.chain.harness import Network, Node
 from tests.chain.mortal import NEVER, Mortal
 from tests.virtual_time import VirtualLoop
 

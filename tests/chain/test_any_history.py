@@ -42,7 +42,7 @@ from noria.node.verify import Verified, verify_chain
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, Address, Hash32
 from tests.chain.any_transactions import KINDS, RECORDED_SLOTS, RECORDER, Writer, with_contracts
-from tests.chain.drawn import (
+from tests.chain.harness import (
     PARAMETERS,
     FakeKey,
     Node,
@@ -57,7 +57,7 @@ from tests.chain.drawn import (
 )
 from tests.chain.mortal import NEVER, Mortal
 from tests.chain.network_machine import NetworkMachine, WatchedNode
-from tests.chain.test_drawn_offences import another_block, with_input
+from tests.chain.test_offences import another_block, with_input
 from tests.chain.transfers import transfer
 from tests.consensus.world import FAKE
 from tests.virtual_time import run_virtually

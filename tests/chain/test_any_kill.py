@@ -17,7 +17,7 @@ from noria.consensus.slashing import slashable
 from noria.consensus.slots import epoch_of
 from noria.consensus.votes import Vote, decode_signed_vote
 from noria.primitives.types import HASH_BYTES, Hash32
-from tests.chain.drawn import PARAMETERS, agree, fast_network, final_roots
+from tests.chain.harness import PARAMETERS, agree, fast_network, final_roots
 from tests.chain.mortal import NEVER, Mortal, RecordingKey
 from tests.chain.network_machine import NetworkMachine
 

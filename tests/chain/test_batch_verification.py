@@ -20,7 +20,7 @@ from noria.consensus.signatures import SignatureScheme, Signed
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import Accepted, Rejected
 from noria.primitives.types import BlsPublicKey, BlsSignature
-from tests.chain.drawn import Node, chain_of, fast_network, running, sent
+from tests.chain.harness import Node, chain_of, fast_network, running, sent
 from tests.consensus.world import FAKE
 from tests.virtual_time import run_virtually
 

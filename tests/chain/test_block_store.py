@@ -15,7 +15,7 @@ from noria.consensus.blocks import Block, decode_block
 from noria.consensus.votes import Checkpoint
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from tests.chain.drawn import fast_network, running
+from tests.chain.harness import fast_network, running
 from tests.virtual_time import run_virtually
 
 GENESIS = Hash32(bytes(32))

@@ -11,7 +11,7 @@ import pytest
 from noria._core import Engine, StoreUnsettled
 from noria.chain.recovery import open_engine
 from noria.node.data_dir import store_path
-from tests.chain.drawn import agree, fast_network, final_roots, heads, running
+from tests.chain.harness import agree, fast_network, final_roots, heads, running
 from tests.chain.test_durability import Mined, acknowledged, check_chain, mining, read_line
 from tests.node.networked import Networked, NetworkedNode
 from tests.virtual_time import run_virtually
@@ -50,7 +50,7 @@ def test_after_a_power_cut_the_engine_is_made_again_from_the_blocks(tmp_path: Pa
         # Simulate a power cut while flushes were deferred.
         path = node.folder / "engine"
         (path / MARK).write_text("another run of the system\n")
-        with pytest.raises(StoreUnsettled, match="delete the directory to sync anew"):
+        with pytest.raises(StoreUnsettled, match="delete the directory to sync again"):
             Engine(str(path), network.spec.engine_json())
         engine = open_engine(path, network.spec)
         assert engine.head.number == 0
@@ -68,12 +68,12 @@ def test_after_a_power_cut_the_engine_is_made_again_from_the_blocks(tmp_path: Pa
 
 def test_an_engine_that_was_settled_is_opened_as_it_is(tmp_path: Path) -> None:
     spec = fast_network(tmp_path, 1).spec
-    for settle in (True, False):
+    for sync in (True, False):
         engine = open_engine(tmp_path / "engine", spec)
-        engine.relax()
+        engine.defer_sync()
         assert (tmp_path / "engine" / MARK).exists()
-        if settle:
-            engine.settle()
+        if sync:
+            engine.sync()
             assert not (tmp_path / "engine" / MARK).exists()
         engine.close()
     open_engine(tmp_path / "engine", spec).close()
@@ -88,7 +88,7 @@ class Watched:
         self._engine, self._said = engine, said
 
     def __getattr__(self, name: str) -> Any:
-        if name in ("relax", "settle"):
+        if name in ("defer_sync", "sync"):
             self._said.append(name)
         return getattr(self._engine, name)
 
@@ -114,7 +114,7 @@ def test_only_a_node_that_is_far_behind_does_not_wait_for_the_disk(tmp_path: Pat
         await network.run_to(116)
         assert late.chain.head.node.height >= network.speakers[0].chain.head.node.height - 1
         await network.stop()
-        assert said["late"] == ["relax", "settle"]
+        assert said["late"] == ["defer_sync", "sync"]
         assert [said[str(number)] for number in range(4)] == [[]] * 4
 
     run_virtually(story())

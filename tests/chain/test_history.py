@@ -9,7 +9,7 @@ import pytest
 
 from noria._core import Engine, decode_transactions
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.dev_mining import dev_attributes
 from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import block_start_calls
@@ -20,9 +20,7 @@ from tests.chain.transfers import GWEI, authorization_transaction, transfer
 class History:
     """A chain, a rival engine that grows other branches, and a random number generator."""
 
-    def __init__(
-        self, chain: ExecutionChain, rival: Engine, keys: list[DevAccount], dice: random.Random
-    ) -> None:
+    def __init__(self, chain: DevChain, rival: Engine, keys: list[DevAccount], dice: random.Random) -> None:
         self.chain = chain
         self.rival = rival
         self.keys = keys

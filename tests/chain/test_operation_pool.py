@@ -21,20 +21,15 @@ from noria.chain.validation_outcome import Ignored, ValidationOutcome
 from noria.chain.vote_pool import VOTES_MAX, VotePool
 from noria.consensus.alarms import Alarm, alarm_message, encode_alarm
 from noria.consensus.parameters import DEVNET
-from noria.consensus.slashing import (
-    AttributedVote,
-    VoteEvidence,
-    check_evidence,
-    encode_evidence,
-    slashed,
-)
+from noria.consensus.slashing import AttributedVote, VoteEvidence, check_evidence, encode_evidence
 from noria.consensus.slots import epoch_of
 from noria.consensus.state import MinerRecord
 from noria.consensus.validity import Accepted, Postponed
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, vote_message
 from noria.primitives.types import BlsSignature, Hash32
-from tests.chain import drawn
-from tests.chain.drawn import FakeKey, Network, Node, chain_of, fast_network, running, state_of
+from tests.chain import harness
+from tests.chain.harness import FakeKey, Network, Node, chain_of, fast_network, running, state_of
+from tests.consensus.contract_rules import slashed
 from tests.consensus.world import FAKE, PlainState, address, bls_key
 from tests.virtual_time import run_virtually
 
@@ -118,7 +113,7 @@ def test_voters_for_anything_do_not_drive_out_what_a_block_may_include(
         root = node.chain.rules.genesis_root
         for number, target in ((1, 1), (1, 2), (1, 3), (2, 2), (3, 2)):
             other = vote(0, target, number)
-            cast = SignedVote(other, drawn.address(number), FakeKey(number).sign(vote_message(root, other)))
+            cast = SignedVote(other, harness.address(number), FakeKey(number).sign(vote_message(root, other)))
             assert isinstance(await node.operations.import_vote(cast), Accepted)
         assert node.operations.votes.has(own)
         await network.stop()
@@ -151,7 +146,7 @@ def test_what_the_next_epoch_can_punish_waits_and_what_is_paid_for_goes() -> Non
     assert pool.select(DEVNET, FAKE, ROOT, state, 4)[1] == tuple(sorted(MINERS[:2]))
 
 
-def test_whoever_offends_again_and_again_leaves_room_for_what_others_have_done() -> None:
+def test_a_repeat_offender_cannot_crowd_out_other_evidence() -> None:
     pool = EvidencePool()
     pool.add(DEVNET, twice(0, target=3))
     for which in range(1, 1_000):
@@ -228,7 +223,7 @@ def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
         def offence(number: int, which: int) -> bytes:
             votes = (vote(0, 1), vote(0, 1, which))
             signed = (
-                AttributedVote(it, (drawn.address(number),), FakeKey(number).sign(vote_message(root, it)))
+                AttributedVote(it, (harness.address(number),), FakeKey(number).sign(vote_message(root, it)))
                 for it in votes
             )
             return encode_evidence([VoteEvidence(*signed)])
@@ -243,11 +238,11 @@ def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
         for which in range(1, 50):
             cast = vote(0, 1, 1_000 + which)
             signature = FakeKey(3).sign(vote_message(root, cast))
-            await node.operations.import_vote(SignedVote(cast, drawn.address(3), signature))
+            await node.operations.import_vote(SignedVote(cast, harness.address(3), signature))
         assert not [kind for kind, _ in node.said if kind == "evidence"]
         await network.run_to(40)
         for number in (2, 3):
-            assert state_of(node).miners[drawn.address(number)].slashed_epoch == 1
+            assert state_of(node).miners[harness.address(number)].slashed_epoch == 1
         await network.stop()
 
     run_virtually(story())
@@ -258,7 +253,7 @@ def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) ->
         network = await running(fast_network(tmp_path))
         await network.run_to(17)
         node = network.nodes[0]
-        root, guilty = node.chain.rules.genesis_root, drawn.address(3)
+        root, guilty = node.chain.rules.genesis_root, harness.address(3)
 
         def evidence(target: int) -> bytes:
             votes = (vote(0, target), vote(0, target, 1))
@@ -277,7 +272,7 @@ def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) ->
         epoch = epoch_of(node.chain.rules.parameters, shown.header.slot)
         assert state_of(node).miners[guilty].slashed_epoch == epoch >= 2
         # The node's earlier block did not include the evidence.
-        own = [block.header.slot for block in chain_of(node) if block.header.proposer == drawn.address(0)]
+        own = [block.header.slot for block in chain_of(node) if block.header.proposer == harness.address(0)]
         assert any(17 < slot < 32 for slot in own)
         await network.stop()
 
@@ -306,7 +301,7 @@ def shown(node: Node) -> list[Hash32]:
 async def alarm(node: Node, number: int, root: Hash32) -> ValidationOutcome:
     signature = FakeKey(number).sign(alarm_message(node.chain.rules.genesis_root, root))
     return await node.operations.process_gossip_alarm(
-        encode_alarm(Alarm(root, drawn.address(number), signature))
+        encode_alarm(Alarm(root, harness.address(number), signature))
     )
 
 

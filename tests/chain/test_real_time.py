@@ -10,7 +10,7 @@ import pytest
 from noria.chain.certificates import CheckState
 from noria.chain.unit_runner import PoolRunner
 from noria.work.workers import WorkerPool
-from tests.chain.drawn import GENESIS_SECONDS, PROGRAM, Network, agree, chain_of, running
+from tests.chain.harness import GENESIS_SECONDS, PROGRAM, Network, agree, chain_of, running
 from tests.work.modules import SPIN, place
 
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from noria.execution.parameters import DEVNET
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network
-from noria.node.devnet.making import Plan, make_network
-from noria.node.devnet.processes import Nursery, stop_nodes
+from noria.node.devnet.processes import NodeLauncher, stop_nodes
 
 NODES = 2
 EPOCH_SLOTS = 8
@@ -46,10 +46,10 @@ class User:
 def running_network(folder: Path) -> Iterator[Network]:
     """Make a network of two miners and run it."""
     parameters = replace(DEVNET, epoch_slots=EPOCH_SLOTS)
-    with Nursery() as nursery:
-        network = make_network(folder, Plan(nodes=NODES, units=1, workers=1, parameters=parameters))
+    with NodeLauncher() as launcher:
+        network = make_network(folder, NetworkPlan(nodes=NODES, units=1, workers=1, parameters=parameters))
         try:
-            nursery.start(network, network.nodes)
+            launcher.start(network, network.nodes)
             yield network
         finally:
             stop_nodes(network, network.nodes)

@@ -191,7 +191,7 @@ def test_an_orphaned_job_is_explained(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "running", view())
     done = run("explain", "5")
     assert done.returncode == 0, done
-    assert "Its program is gone" in done.stdout
+    assert "Its process has exited" in done.stdout
 
 
 def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run) -> None:
@@ -226,7 +226,7 @@ def test_a_job_is_cancelled_by_the_process_that_works_on_it(journal: JobJournal,
 def test_a_job_that_is_over_is_not_cancelled_again(journal: JobJournal, run: Run) -> None:
     add(journal, 5, "closed", view(state="closed"))
     done = run("cancel", "5", "--json")
-    assert (done.returncode, json.loads(done.stdout)["text"]) == (0, "job 5 is closed already")
+    assert (done.returncode, json.loads(done.stdout)["text"]) == (0, "job 5 is already closed")
 
 
 def test_an_orphaned_job_needs_its_wallet(journal: JobJournal, run: Run) -> None:

@@ -114,8 +114,8 @@ def test_elements_longer_than_a_read_are_whole(tmp_path: Path) -> None:
     [
         ("[1, 2 3]", "a comma or ] is missing after element 2"),
         ("[1, 2,]", "element 3 is not JSON"),
-        ('[1, {"x": 1, "x": 2}]', "element 2 is not JSON: 'x' stands in it twice"),
-        ("[1, NaN]", "NaN is no number"),
+        ('[1, {"x": 1, "x": 2}]', "element 2 is not JSON: 'x' is a duplicate key"),
+        ("[1, NaN]", "NaN is not a JSON number"),
         ("[1, 2", "missing after element 2"),
         ("[\n1\n]\n[\n2\n]\n", "has extra data after its array"),
         ("[" + "[" * 100_000, "nested too deeply"),

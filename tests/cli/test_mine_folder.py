@@ -6,7 +6,16 @@ from pathlib import Path
 import pytest
 
 from noria.cli.errors import BadArgument, CommandError
-from noria.cli.mine_folder import ACCOUNT, KEY, LOCK, PASSWORD, SETTINGS, MineFolder, Settings, read_account
+from noria.cli.mine_folder import (
+    ACCOUNT,
+    KEY,
+    LOCK,
+    PASSWORD,
+    SETTINGS,
+    MineFolder,
+    SavedNetwork,
+    read_account,
+)
 from noria.execution.accounts import AccountError
 from noria.node.errors import NodeError
 
@@ -24,7 +33,7 @@ def test_keys_are_made_once(tmp_path: Path) -> None:
 def test_its_owner_alone_can_read_it(tmp_path: Path) -> None:
     with MineFolder(tmp_path / "miner") as folder:
         folder.identity()
-        folder.remember(Settings("chain", ["/ip4/127.0.0.1/tcp/1"]))
+        folder.remember(SavedNetwork("chain", ["/ip4/127.0.0.1/tcp/1"]))
     assert stat.S_IMODE((tmp_path / "miner").stat().st_mode) == 0o700
     for name in (PASSWORD, KEY, SETTINGS):
         assert stat.S_IMODE((tmp_path / "miner" / name).stat().st_mode) == 0o600, name
@@ -95,9 +104,9 @@ def test_a_missing_miner_is_reported(tmp_path: Path) -> None:
 def test_damaged_settings_are_named(tmp_path: Path, content: str) -> None:
     (tmp_path / LOCK).touch()
     with MineFolder(tmp_path) as folder:
-        assert folder.settings() == Settings()
+        assert folder.settings() == SavedNetwork()
         (tmp_path / SETTINGS).write_bytes(content.encode("latin-1"))
         with pytest.raises(CommandError, match=r"mine\.json cannot be read"):
             folder.settings()
-        folder.remember(Settings("chain", ["a"]))
-        assert folder.settings() == Settings("chain", ["a"])
+        folder.remember(SavedNetwork("chain", ["a"]))
+        assert folder.settings() == SavedNetwork("chain", ["a"])

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from noria.cli.mine import LOCAL_LISTEN, _config
-from noria.cli.mine_folder import MineFolder, Settings
+from noria.cli.mine_folder import MineFolder, SavedNetwork
 from noria.cli.mine_network import SPEC, find_target
 from noria.cli.mine_steps import MiningOptions
 from noria.execution.accounts import dev_accounts
@@ -40,6 +40,6 @@ def test_a_miner_that_comes_back_listens_where_its_network_is(
     with MineFolder(tmp_path / "miner") as home:
         home.node.mkdir()
         (home.node / SPEC).write_bytes(dev_spec([account.address for account in dev_accounts()], 1).to_json())
-        home.remember(Settings("chain", peers))
+        home.remember(SavedNetwork("chain", peers))
         assert listens(home) == expected
         assert listens(home, [ELSEWHERE]) == (ELSEWHERE,)

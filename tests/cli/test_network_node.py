@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
-from noria.node.devnet.processes import Nursery, running, start_nodes
+from noria.node.devnet.processes import NodeLauncher, running, start_nodes
 
 IMPORT = """
 import importlib
@@ -50,13 +50,13 @@ def test_each_node_gets_its_own_log_and_pid_file(tmp_path: Path) -> None:
         assert f"error: {made.config(node)}" in made.log(node).read_text()
 
 
-def test_a_nursery_that_starts_nothing_leaves_nothing(tmp_path: Path) -> None:
-    with Nursery() as nursery:
-        process = nursery._process
+def test_a_launcher_that_starts_nothing_leaves_nothing(tmp_path: Path) -> None:
+    with NodeLauncher() as launcher:
+        process = launcher._process
     assert process.returncode is not None
     made = network(tmp_path, "node-1")
-    with Nursery() as nursery:
-        nursery.start(made, [])
+    with NodeLauncher() as launcher:
+        launcher.start(made, [])
     assert not made.pid_file(made.nodes[0]).exists()
 
 

@@ -22,11 +22,11 @@ from noria.node.bls_keystore import read_keystore, write_keystore
 from noria.node.data_dir import save_spec, store_path
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
-from tests.chain.drawn import PARAMETERS, Network, address, key, state_of
+from tests.chain.harness import PARAMETERS, Network, address, key, state_of
 from tests.chain.transfers import transfer
 from tests.cli.command import assert_one_line_error, file_with, noria, noria_here, rpc
 from tests.node.served import PASSWORD as SERVED_PASSWORD
-from tests.node.served import drawn_miner, served
+from tests.node.served import served, solo_miner
 from tests.virtual_time import run_virtually
 
 PASSWORD = "a password\n"
@@ -111,7 +111,7 @@ def chain_with_one_that_left(folder: Path) -> Path:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
-    config = drawn_miner(tmp_path, chain_with_one_that_left(tmp_path))
+    config = solo_miner(tmp_path, chain_with_one_that_left(tmp_path))
     accounts, miner_key = tmp_path / "accounts", tmp_path / "new.key.json"
     write_keystore(miner_key, key(NEW), SERVED_PASSWORD, rounds=100)
     store = Keystore(accounts, scrypt_n=2)

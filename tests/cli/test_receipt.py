@@ -7,7 +7,7 @@ import pytest
 
 from noria.client.receipt_files import JobReceipt
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
-from noria.market.typed_data import seal
+from noria.market.typed_data import result_commitment
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32, Wei
@@ -33,7 +33,7 @@ def signed(miner: PrivateKey, k: int) -> SignedReceipt:
         fuel=123_456,
         weight=123_456,
     )
-    sealed = seal(
+    sealed = result_commitment(
         CHAIN, 7, receipt.unit_id, NONCE, receipt.status, receipt.output_id, receipt.fuel, miner.address
     )
     return SignedReceipt(receipt, miner.sign(receipt.leaf().hash), NONCE, sealed, 5, Wei(1000))
@@ -68,7 +68,7 @@ def test_a_valid_receipt_is_described(receipt: Path) -> None:
     assert "job 7" in lines[1]
     for miner in MINERS:
         assert f"{checksum_address(miner.address)} signed receipt" in done.stdout
-    assert done.stdout.count("sealed before the others were known") == 2
+    assert done.stdout.count("committed before any result was revealed") == 2
 
 
 def test_for_programs(receipt: Path) -> None:
@@ -88,10 +88,10 @@ def test_tampering_is_detected(receipt: Path) -> None:
     true = json.loads(receipt.read_text())
     first, second = true["replicas"]
     lies = [
-        ({"fuel": 1}, "says something else"),
+        ({"fuel": 1}, "does not match the file"),
         ({"output": "0x00"}, "not the one that was signed"),
         ({"replicas": [first | {"signature": second["signature"]}]}, "is signed by"),
-        ({"replicas": [first | {"seal": "0x" + "00" * 32}]}, "the seal of"),
+        ({"replicas": [first | {"seal": "0x" + "00" * 32}]}, "the commitment of"),
     ]
     for lie, words in lies:
         receipt.write_text(json.dumps(true | lie))
@@ -102,7 +102,7 @@ def test_tampering_is_detected(receipt: Path) -> None:
 def test_an_invalid_receipt(tmp_path: Path, content: str) -> None:
     (tmp_path / "a").write_text(content)
     done = noria("receipt", "verify", tmp_path / "a")
-    assert_one_line_error(done, 1, "does not hold")
+    assert_one_line_error(done, 1, "is invalid")
     assert "\x1b" not in done.stdout + done.stderr
 
 

@@ -89,7 +89,7 @@ def test_failures_of_single_lines_harm_no_others(script: Path, tmp_path: Path) -
         "MalformedLine", "ValueError", "TypeError",
     ]  # fmt: skip
     assert "Expecting value" in errors[3][1]
-    assert "'x' stands in it twice" in errors[8][1]
+    assert "'x' is a duplicate key" in errors[8][1]
     assert "infinity" in errors[9][1]
     frames = found[5]["error"]["traceback"].splitlines()
     assert frames[1] == '  File "script.py", line 7, in main'
@@ -304,12 +304,6 @@ def test_mistakes_on_the_command_line_are_reported(
     assert (tmp_path / "notes").read_text() == "my notes\n"
 
 
-def test_a_runtime_that_is_not_installed_is_reported(script: Path, tmp_path: Path) -> None:
-    lines = file_with(tmp_path / "in", "1\n")
-    done = noria("run", script, "--map", lines, environment={"NORIA_CACHE": str(tmp_path / "empty")})
-    assert_one_line_error(done, 1, "noria runtime install python")
-
-
 @pytest.mark.parametrize(
     ("data", "words"),
     [
@@ -318,8 +312,8 @@ def test_a_runtime_that_is_not_installed_is_reported(script: Path, tmp_path: Pat
         (b"[1,]", "not JSON"),
         (b"'a'", "not JSON"),
         (b"\xff", "UTF-8"),
-        (b"[-Infinity]", "-Infinity is no number"),
-        (b'[{"a": 1, "a": 1}]', "'a' stands in it twice"),
+        (b"[-Infinity]", "-Infinity is not a JSON number"),
+        (b'[{"a": 1, "a": 1}]', "'a' is a duplicate key"),
         (b"[" * 200_000, "nested too deeply"),
         (b"1" * 5000, "not JSON"),
         (b'"' + b"x" * (64 << 20) + b'"', "longer than"),

@@ -119,7 +119,7 @@ def test_a_bad_amount_is_refused_before_anything_is_sent(value: str, word: str) 
 def test_addresses_are_checked(key_file: Path) -> None:
     mistyped = "0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
     outcome = noria("send", "--to", mistyped, "--value", "1 wei", "--private-key-file", key_file)
-    assert_one_line_error(outcome, 2, "capitals")
+    assert_one_line_error(outcome, 2, "EIP-55 checksum")
     outcome = noria("send", "--to", RECEIVER, "--from", address(0), "--private-key-file", key_file)
     assert_one_line_error(outcome, 2, address(1))
 

@@ -62,7 +62,7 @@ def ends_while_a_call_runs(executor: LocalExecutor) -> None:
     executor.submit(forever)
 
     def watch() -> None:
-        while not (executor._pool._crew.closing and executor._pool.process_ids()):
+        while not (executor._pool._state.closing and executor._pool.process_ids()):
             time.sleep(0.01)
         say(*executor._pool.process_ids())
 

@@ -56,7 +56,7 @@ def test_ctrl_c_stops_the_calls_that_the_interpreter_waits_for(started: list[Pro
     program = start(started, "ends_while_a_call_runs")
     workers = [int(word) for word in program.line().split()]
     program.process.send_signal(signal.SIGINT)
-    assert program.finish() == (-signal.SIGINT, [], "interrupted: the calls that are left are stopped\n")
+    assert program.finish() == (-signal.SIGINT, [], "interrupted: stopping the remaining calls\n")
     for worker in workers:
         assert_gone(worker)
 

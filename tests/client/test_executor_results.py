@@ -14,7 +14,7 @@ from noria.work.functions import CannotTravel, MalformedResult, RemoteError, Rem
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.ids import blob_id
 from noria.work.receipts import RECEIPT_BYTES, Status, decode_receipt
-from noria.work.runtimes import Runtime, RuntimeMissing
+from noria.work.runtimes import Runtime
 from noria.work.workers import ProgramMissing
 from tests.client import tasks
 from tests.client.runtime import python_runtime
@@ -187,15 +187,6 @@ def test_arguments_that_cannot_be_sent_say_which(executor: LocalExecutor) -> Non
         executor.submit(len, {"key": threading.Lock()})
     with pytest.raises(UnencodableValue, match="generator"):
         executor.submit(lambda: (x for x in range(3))).result(PATIENCE)
-
-
-def test_a_runtime_that_is_not_there_says_how_to_get_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("NORIA_CACHE", str(tmp_path))
-    with pytest.raises(RuntimeMissing, match="noria runtime install python"):
-        LocalExecutor()
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_runtime_that_vanished_fails_the_calls(tmp_path: Path) -> None:

@@ -274,7 +274,7 @@ def test_the_attributes_of_a_future(shared: Executor, tmp_path: Path) -> None:
     assert (checked.unit_id, checked.fuel, checked.function) == (receipt.unit_id, future.fuel, "total")
     assert all(replica.is_sealed for replica in checked.replicas)
     path.write_text(path.read_text().replace(f'"fuel": {future.fuel}', f'"fuel": {future.fuel + 1}'))
-    with pytest.raises(InvalidReceiptFile, match="says something else"):
+    with pytest.raises(InvalidReceiptFile, match="does not match the file"):
         verify_receipt_file(path)
 
 

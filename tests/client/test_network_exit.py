@@ -49,7 +49,7 @@ def test_ctrl_c_stops_the_calls_that_the_interpreter_waits_for(start: Start, tmp
     program.process.send_signal(signal.SIGINT)
     code, lines, complaint = program.finish()
     assert (code, lines) == (-signal.SIGINT, ["cancelled"])
-    assert complaint == "interrupted: the calls that are left are stopped\n"
+    assert complaint == "interrupted: stopping the remaining calls\n"
 
 
 def test_a_forked_process_does_not_wait_for_the_calls_of_the_first(start: Start) -> None:

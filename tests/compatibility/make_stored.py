@@ -28,20 +28,20 @@ from unittest.mock import patch
 
 from noria.cli.endpoint import Endpoint
 from noria.cli.errors import CommandError
-from noria.cli.mine_folder import MineFolder, Settings
+from noria.cli.mine_folder import MineFolder, SavedNetwork
 from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.journal import open_journal
 from noria.market.miner.journal_records import (
     AssignmentRecord,
     BatchRecord,
     ReceiptRecord,
-    begin_assignment,
-    keep_allow,
-    keep_income,
-    keep_sums,
-    offer,
-    release,
-    take,
+    insert_assignment,
+    insert_batch,
+    insert_receipt,
+    mark_acknowledged,
+    update_income,
+    update_sums,
+    update_voucher,
 )
 from noria.market.requester.journal import JobJournal
 from noria.primitives.types import Hash32
@@ -141,7 +141,7 @@ def make_folders(made: Path) -> None:
     run("account", "new", "--keystore", made / USER / "keystore", "--password-file", made / "password")
     with MineFolder(made / MINER) as miner:
         miner.identity()
-        miner.remember(Settings("noria-devnet", ["/ip4/192.0.2.1/tcp/30400"]))
+        miner.remember(SavedNetwork("noria-devnet", ["/ip4/192.0.2.1/tcp/30400"]))
     (made / "password").unlink()
 
 
@@ -176,14 +176,14 @@ async def make_miner_journal(path: Path) -> None:
             id=number,
             job=10 + number,
             k=1,
-            mark=b"m" * 32,
+            agreement_hash=b"m" * 32,
             program=b"p" * 32,
             price=10**6,
             royalty=3,
             credits=True,
             state=state,
-            allow_total=2**70,
-            allow_signature=b"a" * 65,
+            voucher_total=2**70,
+            voucher_signature=b"a" * 65,
             spent=spent,
             next_index=3,
             earned=2**65,
@@ -196,10 +196,10 @@ async def make_miner_journal(path: Path) -> None:
             seen=6,
         )
         await journal.write(
-            begin_assignment(place),
-            keep_allow(number, 2**70, b"a" * 65),
-            keep_sums(place),
-            keep_income(place),
+            insert_assignment(place),
+            update_voucher(number, 2**70, b"a" * 65),
+            update_sums(place),
+            update_income(place),
         )
     receipts = [
         ReceiptRecord(
@@ -224,7 +224,9 @@ async def make_miner_journal(path: Path) -> None:
         for index in range(3)
     ]
     approved = BatchRecord(Hash32(b"r" * 32), 0, 2, 600, 600, b"v" * 65, fixed=True)
-    await journal.write(*(release(1, each) for each in receipts), take(1, 0), offer(1, approved))
+    await journal.write(
+        *(insert_receipt(1, each) for each in receipts), mark_acknowledged(1, 0), insert_batch(1, approved)
+    )
     await journal.close()
 
 

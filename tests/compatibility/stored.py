@@ -231,7 +231,7 @@ def _miner_journal(path: Path, genesis_root: Hash32, miner: bytes) -> Any:
                 "places": [
                     [
                         *(each.job, each.k, each.state, each.price, each.earned, each.paid, each.next_index),
-                        *(each.allow_total, each.allow_signature.hex(), each.spent.encode().hex()),
+                        *(each.voucher_total, each.voucher_signature.hex(), each.spent.encode().hex()),
                     ]
                     for each in assignments
                 ],
@@ -243,7 +243,7 @@ def _miner_journal(path: Path, genesis_root: Hash32, miner: bytes) -> Any:
                 "results": [
                     [receipt.index, (receipt.output or b"").hex(), receipt.log.hex(), receipt.nonce.hex()]
                     for each in assignments
-                    for receipt in await journal.untaken(each.id)
+                    for receipt in await journal.unacknowledged(each.id)
                 ],
                 "batches": [
                     [batch.root.hex(), batch.first_index, batch.count, batch.approval.hex(), batch.fixed]

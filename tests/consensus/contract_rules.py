@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.consensus.parameters import BASIS_POINTS, ChainParameters
+from noria.consensus.state import MinerRecord
 from noria.consensus.weight import Snapshot
 from noria.primitives.types import Address
 
@@ -94,6 +95,18 @@ class Penalty:
     burned: int
     wronged: int
     prover: int
+
+
+def slashed(parameters: ChainParameters, record: MinerRecord, epoch: int) -> MinerRecord:
+    """Return a miner's record after a full slash: no bond, no earlier weight, in jail (protocol 4.8)."""
+    return MinerRecord(
+        miner=record.miner,
+        bls_key=record.bls_key,
+        bond_wei=0,
+        last_active_epoch=record.last_active_epoch,
+        jailed_until_epoch=max(record.jailed_until_epoch, epoch + parameters.jail_epochs),
+        slashed_epoch=epoch,
+    )
 
 
 def lesser_penalty(bond_wei: int, batch_price_wei: int, wronged_loss_wei: int) -> Penalty:

@@ -13,10 +13,10 @@ from noria.consensus.alarms import (
     check_alarm,
     decode_alarm,
     encode_alarm,
+    reason_to_ignore,
     record_alarm,
     record_check,
-    record_false,
-    why_unheard,
+    record_false_alarms,
 )
 from noria.consensus.blocks import Block
 from noria.consensus.finality import Tally, enter_epoch
@@ -348,7 +348,7 @@ class Node:
         miner, root, link = alarm.miner, alarm.block_root, self.links.get(alarm.block_root)
         if (miner, root) in self.alarms:
             return
-        if why_unheard(self.alarm_record, alarm, self._epoch, self.unchecked.__contains__) is not None:
+        if reason_to_ignore(self.alarm_record, alarm, self._epoch, self.unchecked.__contains__) is not None:
             return
         if root not in self.tree or link is None or link.envelope is None or not link.envelope.certificate:
             return
@@ -357,7 +357,7 @@ class Node:
         check_alarm(FAKE, self.world.genesis_root, snapshot, alarm)
         self.alarms.add((miner, root))
         if root in self.right:
-            self.alarm_record = record_false(parameters, self.alarm_record, [miner], self._epoch)
+            self.alarm_record = record_false_alarms(parameters, self.alarm_record, [miner], self._epoch)
         elif root not in self.refuted:
             self.alarm_record = record_alarm(self.alarm_record, alarm)
             # Move the check to the front of the queue, even if the node did not sample it.

@@ -26,9 +26,9 @@ from noria.consensus.certificate import (
     decode_certificate,
     encode_certificate,
     input_refutes,
-    named_receipt,
     selected_batch,
     selected_position,
+    selected_receipt,
 )
 from noria.consensus.parameters import DEVNET
 from noria.consensus.state import CreditEntry, MinerRecord
@@ -111,7 +111,7 @@ def test_the_draw_maps_each_number_to_exactly_one_receipt_proportionally(
     of = row(earned + grant, 0, total, grant)
     seen, hits = set(), Counter[tuple[int, int]]()
     for x in range(of.weight):
-        named = named_receipt(view, of, x)
+        named = selected_receipt(view, of, x)
         if x < grant:
             assert named is None
             continue

@@ -42,7 +42,7 @@ def test_randomness_starts_from_the_chain() -> None:
     assert genesis_randomness(Hash32(bytes(32))).eta != genesis.eta
 
 
-def test_a_block_stirs_what_comes_later_but_not_its_own_epoch() -> None:
+def test_a_block_affects_only_later_epochs_randomness() -> None:
     before = genesis_randomness(ROOT)
     after = after_block(DEVNET, before, 9, proof(1))
     assert after.eta == before.eta

@@ -13,7 +13,7 @@ from noria.consensus.parameters import (
     InvalidParameters,
     mainnet_parameters,
 )
-from noria.consensus.weight import bond_cover
+from noria.consensus.weight import bond_weight_limit
 from noria.primitives.types import NOR
 
 MAINNET = mainnet_parameters(
@@ -61,7 +61,7 @@ def test_expected_winners_per_slot() -> None:
 
 
 def test_no_miner_of_four_on_a_devnet_passes_a_third() -> None:
-    bonded = bond_cover(DEVNET, DEVNET.bond_min_wei)
+    bonded = bond_weight_limit(DEVNET, DEVNET.bond_min_wei)
     assert bonded == DEVNET_GRANT_FUEL * 4 // 10
     assert 3 * (DEVNET_GRANT_FUEL + bonded) < 4 * DEVNET_GRANT_FUEL + bonded
 
@@ -79,9 +79,9 @@ def test_each_value_is_bounded(name: str, value: Any) -> None:
     [
         ({"win_numerator": 4, "win_denominator": 3}, "more than one winner"),
         ({"leak_epochs": 65}, "leak_epochs: 65 is above window_epochs 64"),
-        ({"epoch_slots": 7}, "epoch_slots: 7 is not within 8"),
-        ({"floor_min_wei": 7}, "floor_min_wei: 7 .* is not within 8"),
-        ({"slot_seconds": 0}, "slot_seconds: 0 is not within 1"),
+        ({"epoch_slots": 7}, "epoch_slots: 7 is not between 8"),
+        ({"floor_min_wei": 7}, "floor_min_wei: 7 .* is not between 8"),
+        ({"slot_seconds": 0}, "slot_seconds: 0 is not between 1"),
     ],
 )
 def test_contradictions_are_named(change: dict[str, Any], message: str) -> None:

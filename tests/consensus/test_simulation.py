@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from noria.consensus.parameters import DEVNET, DEVNET_GRANT_FUEL
-from noria.consensus.weight import bond_cover
+from noria.consensus.weight import bond_weight_limit
 from tests.consensus.byzantine import (
     LIAR,
     Behaviour,
@@ -30,7 +30,7 @@ from tests.consensus.simulation import Diverged, Partition, Plan, Simulation, We
 
 GRANT = DEVNET_GRANT_FUEL
 WORK = [2 * 10**9] * 40
-BONDED = bond_cover(DEVNET, DEVNET.bond_min_wei)
+BONDED = bond_weight_limit(DEVNET, DEVNET.bond_min_wei)
 EPOCH = DEVNET.epoch_slots
 
 
@@ -169,7 +169,7 @@ def test_three_of_ten_of_any_kind_change_nothing(kind: str) -> None:
         assert slashed == set()
 
 
-def test_each_lie_of_a_forger_is_rejected_by_name() -> None:
+def test_each_forged_message_gets_a_named_rejection() -> None:
     simulation = run(Plan(10, 20, seed=8, byzantine=dict.fromkeys(range(3), Forger())))
     expected = {
         "LotteryLost",
@@ -185,7 +185,7 @@ def test_each_lie_of_a_forger_is_rejected_by_name() -> None:
     assert expected <= set(simulation.rejections)
 
 
-def test_a_true_block_with_a_wrong_input_is_rejected_and_the_true_copy_taken() -> None:
+def test_a_wrong_input_does_not_prevent_importing_the_valid_block() -> None:
     liars = range(3)
     byzantine = dict.fromkeys(liars, WrongInput())
     simulation = run(Plan(10, 14, seed=8, byzantine=byzantine, work=dict.fromkeys(range(10), WORK)))
@@ -198,7 +198,7 @@ def test_a_true_block_with_a_wrong_input_is_rejected_and_the_true_copy_taken() -
         assert simulation.addresses(liars) & {block.header.proposer for block in shown}
 
 
-def test_what_was_said_on_another_network_counts_for_nothing_here() -> None:
+def test_messages_from_another_network_are_rejected() -> None:
     simulation = run(Plan(10, 14, seed=8, byzantine=dict.fromkeys(range(3), ForeignReplay())))
     assert_finalising(simulation)
     assert {"ParentNeverCame", "VoteError"} <= set(simulation.rejections)
@@ -217,7 +217,7 @@ def test_blocks_that_show_work_never_done_are_left_behind() -> None:
             link = link.parent
 
 
-def test_who_cries_wolf_costs_others_one_run_in_leak_epochs() -> None:
+def test_false_alarms_cost_one_run_per_inactivity_window() -> None:
     leak = 4
     plan = Plan(
         8,
@@ -345,7 +345,7 @@ def test_nodes_stop_and_start_at_any_time_and_sign_nothing_twice() -> None:
     assert not simulation.evidence_seen
 
 
-def test_weight_that_sleeps_stops_finality_only_for_leak_epochs() -> None:
+def test_inactive_weight_stops_finality_only_for_leak_epochs() -> None:
     leaky = replace(DEVNET, leak_epochs=4)
     plan = Plan(10, 14, seed=14, byzantine=dict.fromkeys(range(4), Silent()), parameters=leaky)
     simulation = run(plan)
@@ -369,7 +369,7 @@ def test_less_than_a_third_on_both_sides_of_a_partition_finalises_nothing_twice_
     assert simulation.slashed() == simulation.addresses(range(6))
 
 
-def test_the_watch_sees_what_more_than_a_third_can_do() -> None:
+def test_the_monitor_detects_divergence_with_over_a_third_faulty() -> None:
     """With four tenths voting on both sides, each side finalises with seven tenths: the bound matters."""
     with pytest.raises(Diverged, match="others"):
         run(two_faced(8, 16, 12, 12))

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from noria.consensus.headers import (
     SIGNED_HEADER_BYTES_MAX,
-    Header,
+    BlockHeader,
     SignedHeader,
     block_root,
     read_signed_header,
@@ -36,7 +36,6 @@ from noria.consensus.slashing import (
     evidence_hash,
     punishable,
     slashable,
-    slashed,
     surrounds,
 )
 from noria.consensus.state import MinerRecord
@@ -45,7 +44,7 @@ from noria.consensus.wire import FieldOutOfRange, Reader, TooManyItems
 from noria.primitives import rlp
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, BlsSignature, Hash32
-from tests.consensus.contract_rules import Penalty, lesser_penalty, split_penalty
+from tests.consensus.contract_rules import Penalty, lesser_penalty, slashed, split_penalty
 from tests.consensus.hostile import bytes_like, check_decoder, peak_bytes
 from tests.consensus.oracle import ORACLE
 from tests.consensus.world import FAKE, PlainState, address, bls_key
@@ -102,12 +101,12 @@ def test_conditions_against_all_small_votes() -> None:
 # ---------------------------------------------------------------- proposals
 
 
-def header(slot: int = 20, proposer: Address = MINERS[0], payload: int = 0) -> Header:
+def header(slot: int = 20, proposer: Address = MINERS[0], payload: int = 0) -> BlockHeader:
     word = Hash32(bytes([payload]) * 32)
-    return Header(slot, ROOT, proposer, BlsSignature(b"\x03" * 96), OTHER, OTHER, OTHER, word)
+    return BlockHeader(slot, ROOT, proposer, BlsSignature(b"\x03" * 96), OTHER, OTHER, OTHER, word)
 
 
-def signed(head: Header, number: int = 0, root: Hash32 = ROOT) -> SignedHeader:
+def signed(head: BlockHeader, number: int = 0, root: Hash32 = ROOT) -> SignedHeader:
     return SignedHeader(head, FAKE.sign(bls_key(number), block_root(root, head)))
 
 
@@ -123,7 +122,7 @@ def test_two_blocks_for_one_slot_convict() -> None:
         (header(), header(proposer=MINERS[1], payload=1)),
     ],
 )
-def test_what_two_honest_blocks_can_be_convicts_nobody(first: Header, second: Header) -> None:
+def test_two_honest_blocks_are_not_an_offence(first: BlockHeader, second: BlockHeader) -> None:
     with pytest.raises(NoOffence):
         check(ProposalEvidence(signed(first), signed(second)))
 
@@ -134,7 +133,7 @@ def test_two_signatures_of_one_block_are_not_an_offence() -> None:
         check(ProposalEvidence(signed(header()), again))
 
 
-def test_forged_headers_convict_nobody() -> None:
+def test_forged_headers_convict_no_miner() -> None:
     right = signed(header())
     for forged in (
         signed(header(payload=1), 1),
@@ -194,7 +193,7 @@ def test_votes_that_prove_nothing(
         check(VoteEvidence(attributed(*first), attributed(*second)))
 
 
-def test_forged_votes_convict_nobody() -> None:
+def test_forged_votes_convict_no_miner() -> None:
     right = attributed(vote(1, 5), (0, 1))
     for forged in (
         replace(attributed(vote(1, 5, 1), (1,)), signers=(MINERS[0],)),

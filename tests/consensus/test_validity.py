@@ -95,7 +95,7 @@ def jailed(miner: int) -> PlainState:
 
 def test_a_right_block_passes() -> None:
     forward(RIGHT)
-    after = check_contents(WORLD.rules, RIGHT, PARENT)
+    after, _ = check_contents(WORLD.rules, RIGHT, PARENT)
     assert after.root == RIGHT.root(WORLD.genesis_root)
     assert (after.slot, after.height) == (SLOT, 2)
     assert after.payload == read_payload_header(RIGHT.payload)
@@ -251,7 +251,7 @@ def test_the_cheapest_fault_is_named_first() -> None:
 
 def contents(block: Block, parent: ParentView = PARENT) -> BlockState:
     forward(block, parent)
-    return check_contents(WORLD.rules, block, parent)
+    return check_contents(WORLD.rules, block, parent)[0]
 
 
 (VOTES,) = RIGHT.votes
@@ -319,7 +319,7 @@ def test_evidence_of_an_epoch_that_has_not_begun_spoils_the_block() -> None:
 # ---------------------------------------------------------------- outcomes
 
 
-def test_what_the_root_does_not_cover_is_not_remembered() -> None:
+def test_faults_that_the_root_does_not_cover_are_not_cached() -> None:
     assert not WrongSignature.remember
     assert not PayloadBodyMismatch.remember
     rules = [error for error in InvalidBlock.__subclasses__() if error.__module__ == InvalidBlock.__module__]

@@ -20,10 +20,10 @@ from noria.consensus.voting import (
     WouldBeSlashable,
     decide_vote,
     due_tally,
+    fallback_record,
     record_proposal,
     record_vote,
     unfinalised_ancestors,
-    without_record,
 )
 from noria.primitives.types import Hash32
 
@@ -129,14 +129,14 @@ def knows(epoch: int) -> dict[Hash32, BlockNode]:
 
 
 def test_where_the_record_is_lost_no_source_is_below_one_that_may_have_been_voted_from() -> None:
-    assert without_record(BLOCKS, FINAL, 0) == SigningRecord()
+    assert fallback_record(BLOCKS, FINAL, 0) == SigningRecord()
     # Genesis is the only source so far, so a network that starts late can vote.
-    assert without_record(BLOCKS, FINAL, 7) == SigningRecord()
-    assert without_record(knows(3), FINAL, 7) == SigningRecord(source_epoch=3)
+    assert fallback_record(BLOCKS, FINAL, 7) == SigningRecord()
+    assert fallback_record(knows(3), FINAL, 7) == SigningRecord(source_epoch=3)
     # No vote for a target before epoch 7 can have had a later source.
-    assert without_record(knows(8), FINAL, 7) == SigningRecord(source_epoch=5)
-    assert without_record(knows(8), FINAL, 1) == SigningRecord()
-    assert decide(record=without_record(knows(1), FINAL, 3)) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
+    assert fallback_record(knows(8), FINAL, 7) == SigningRecord(source_epoch=5)
+    assert fallback_record(knows(8), FINAL, 1) == SigningRecord()
+    assert decide(record=fallback_record(knows(1), FINAL, 3)) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
 
 
 @given(st.integers(0, 6), st.integers(2, 8), st.data())
@@ -146,7 +146,7 @@ def test_whatever_was_signed_before_the_record_was_lost_is_not_contradicted(
     """`known` is the highest justified checkpoint that the miner has ever known."""
     sources = data.draw(st.lists(st.integers(0, min(known, before - 2)), min_size=1, max_size=3))
     signed = [vote(source, data.draw(st.integers(source + 1, before - 1))) for source in sources]
-    record = without_record(knows(known), FINAL, before)
+    record = fallback_record(knows(known), FINAL, before)
     for source in data.draw(st.lists(st.integers(0, 7), min_size=1, max_size=3)):
         new = vote(source, data.draw(st.integers(max(source + 1, before), 12)), 1)
         try:
@@ -190,7 +190,7 @@ def test_one_block_a_slot() -> None:
 @given(
     st.lists(st.tuples(st.integers(0, 8), st.integers(1, 5), st.integers(0, 2), st.booleans()), max_size=25)
 )
-def test_what_is_signed_can_never_be_punished(wishes: list[tuple[int, int, int, bool]]) -> None:
+def test_signed_messages_are_never_slashable(wishes: list[tuple[int, int, int, bool]]) -> None:
     """Invariant 6 holds for any requests, whether or not the node sent a signature before it stopped."""
     record, signed = SigningRecord(), list[Vote]()
     for source, ahead, which, sent in wishes:

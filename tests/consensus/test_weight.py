@@ -14,7 +14,7 @@ from noria.consensus.weight import (
     Snapshot,
     SnapshotRow,
     TooManyMiners,
-    bond_cover,
+    bond_weight_limit,
     credit_up_to,
     grant_at,
     snapshot_root,
@@ -157,12 +157,12 @@ def test_below_the_least_bond_there_is_no_weight_and_no_grant(bond: int) -> None
 
 
 def test_bonds_cover_weight_and_capacity() -> None:
-    assert bond_cover(SMALL, 29) == 2
+    assert bond_weight_limit(SMALL, 29) == 2
     assert capacity_cover(DEVNET, DEVNET.bond_min_wei - 1) == 0
     assert capacity_cover(DEVNET, DEVNET.bond_min_wei) == DEVNET.bond_min_wei // DEVNET.bond_per_capacity_wei
 
 
-def test_who_is_silent_for_leak_epochs_sleeps() -> None:
+def test_an_inactive_miner_has_no_row() -> None:
     state = one_miner(entry(1, 0, 50))
     assert only_row(replace(state, silent={address(0): 1}), 2)
     assert only_row(replace(state, silent={address(0): 2}), 2) is None

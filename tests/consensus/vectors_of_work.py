@@ -8,7 +8,7 @@ from typing import Any
 from noria.consensus.certificate import (
     certificate_hash,
     encode_certificate,
-    named_receipt,
+    selected_receipt,
 )
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.sampling import check_chance
@@ -126,7 +126,7 @@ def certificates() -> dict[str, Any]:
         row = SnapshotRow(miner, SECRETS[0].public_key, lo, hi, earned + grant, grant)
         named: list[list[int] | None] = []
         for x in range(row.weight):
-            found = named_receipt(view, row, x)
+            found = selected_receipt(view, row, x)
             if found is None:
                 named.append(None)
                 continue

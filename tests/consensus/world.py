@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from noria.consensus.blocks import Block, encode_block, make_block, signed
-from noria.consensus.certificate import Certificate, named_receipt
+from noria.consensus.certificate import Certificate, selected_receipt
 from noria.consensus.fork_choice import BlockNode
 from noria.consensus.genesis import ChainDraft, Genesis, genesis_root, genesis_states
 from noria.consensus.lottery import draw, eta_for, prev_randao, tie_break, vrf_message, wins
@@ -16,7 +16,7 @@ from noria.consensus.parameters import DEVNET, DEVNET_GRANT_FUEL, ChainParameter
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.signatures import SignatureScheme, Signed
-from noria.consensus.slashing import Evidence, slashed
+from noria.consensus.slashing import Evidence
 from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.state import CreditEntry, MinerRecord
 from noria.consensus.validity import BlockState, ChainRules, check_all_evidence, check_contents, check_result
@@ -37,6 +37,7 @@ from noria.primitives.types import (
 from noria.work.batches import Batch, BatchCommitment, build_batch
 from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.receipts import Receipt, Status
+from tests.consensus.contract_rules import slashed
 
 GENESIS_SECONDS: Final = 1_700_000_000
 PROGRAM: Final = program_id(b"a pinned program")
@@ -375,7 +376,7 @@ class World:
         """The valid certificate for a draw."""
         row = parent.taken(epoch_of(self.parameters, slot)).row(address(miner))
         assert row is not None
-        named = named_receipt(parent.state, row, draw(self.proof(parent, miner, slot), row.weight))
+        named = selected_receipt(parent.state, row, draw(self.proof(parent, miner, slot), row.weight))
         return certificate_at(self.batches[row.miner], named[1].weight_offset) if named else None
 
     def block(
@@ -417,7 +418,7 @@ class World:
 
     def link(self, parent: Link, block: Block) -> Link:
         """Validate a block's contents and return it as a parent for further blocks."""
-        after = check_contents(self.rules, block, parent)
+        after, _ = check_contents(self.rules, block, parent)
         return Link(self, after, state_after(self, parent, after, block), parent, block)
 
     def extend(
@@ -449,7 +450,7 @@ def state_after(world: World, parent: Link, after: BlockState, block: Block) -> 
     for aggregate in block.votes:
         tally = next(tally for tally in after.finality.tallies if tally.vote == aggregate.vote)
         for miner in voters(parent.taken(tally.voting_epoch), aggregate):
-            records[miner] = replace(records[miner], sign_of_life_epoch=epoch)
+            records[miner] = replace(records[miner], last_active_epoch=epoch)
             silent[miner] = 0
     for miner in check_all_evidence(world.rules, block, parent):
         records[miner] = slashed(parameters, records[miner], epoch)

@@ -12,7 +12,7 @@ from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import JOB_MARKET, PROGRAM_REGISTRY, SETTLEMENT
 from noria.market import contracts as calls
 from noria.market.access import EventLog
-from noria.market.typed_data import Domain, details_hash, sign_allow, sign_approval
+from noria.market.typed_data import Domain, details_hash, sign_approval, sign_voucher
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from tests.contracts.network import SMALL, Network, accounts, address, network_spec, root
@@ -153,7 +153,7 @@ class Market:
         allow: bytes | None = None,
     ) -> list[calls.MarketEvent]:
         """Commit with a payment voucher for `total`."""
-        signature = sign_allow(key, self.domain, job, k, total) if allow is None else allow
+        signature = sign_voucher(key, self.domain, job, k, total) if allow is None else allow
         return self.send(miner, SETTLEMENT, calls.commit_call(job, k, batch, total, signature))
 
     def commit_approved(

@@ -17,7 +17,7 @@ from noria.execution.spec import ChainSpec, SpecError
 from noria.execution.system_contracts import (
     COURT,
     MINER_REGISTRY,
-    OWN_CONTRACTS,
+    NORIA_CONTRACTS,
     PROGRAM_REGISTRY,
     REWARD_POOL,
     WORK_LEDGER,
@@ -204,7 +204,7 @@ def test_the_code_at_genesis_is_what_a_deployment_leaves(tmp_path: Path) -> None
     spec = base_spec()
     engine = Engine(str(tmp_path / "engine"), spec.engine_json(), sync=False)
     try:
-        for contract in genesis_contracts(parameters, GENESIS_SECONDS)[: len(OWN_CONTRACTS)]:
+        for contract in genesis_contracts(parameters, GENESIS_SECONDS)[: len(NORIA_CONTRACTS)]:
             path = REPOSITORY / "contracts" / f"{contract.name}.vy"
             source = FileInput(0, Path(path.name), path, path.read_text())
             creation = compile_from_file_input(source, output_formats=["bytecode"])["bytecode"]
@@ -272,7 +272,7 @@ def edit(*path: Any, to: Any) -> Any:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (edit("parameters", "epoch_slots", to=7), "parameters.epoch_slots: 7 is not within 8 and"),
+        (edit("parameters", "epoch_slots", to=7), "parameters.epoch_slots: 7 is not between 8 and"),
         (edit("parameters", "epoch_slots", to="8"), "parameters.epoch_slots: '8' is not an integer"),
         (edit("parameters", "leak_epochs", to=5), "parameters.leak_epochs: 5 is above window_epochs 4"),
         (edit("parameters", "bond_min_wei", to="5"), "parameters.bond_min_wei: '5' needs one of the units"),
@@ -282,14 +282,14 @@ def edit(*path: Any, to: Any) -> Any:
         (edit("programs", to=["0x" + "01" * 32] * 2), "programs: an id appears twice"),
         (edit("reward_vault", to="5"), "reward_vault: '5' needs one of the units"),
         (edit("reward_vault", to=hex(2**256 - 1)), "all balances, bonds and the vault together exceed"),
-        (edit("miners", 0, "bond", to="999 wei"), r"bond: 999 wei is below the least bond, 1000 wei"),
+        (edit("miners", 0, "bond", to="999 wei"), r"bond: 999 wei is below the minimum bond, 1000 wei"),
         (
             edit("miners", 0, "capacity", to=101),
-            "capacity: 101 is not within 0 and 100: raise the bond to cover more",
+            "capacity: 101 is not between 0 and 100: raise the bond to cover more",
         ),
-        (edit("miners", 0, "capacity", to=-1), "capacity: -1 is not within"),
+        (edit("miners", 0, "capacity", to=-1), "capacity: -1 is not between"),
         (edit("miners", 0, "peer_id", to="0x"), "peer_id: has 0 bytes"),
-        (edit("miners", 0, "grant", to=2**64), "grant: 18446744073709551616 is not within"),
+        (edit("miners", 0, "grant", to=2**64), "grant: 18446744073709551616 is not between"),
         (lambda c: c["miners"][0].update(colour="red"), r"miners\[0\]: .*unknown field `colour`"),
         (lambda c: c["miners"][1].pop("bls_key"), r"miners\[1\]: .*missing required field `bls_key`"),
         (lambda c: c["miners"][1].update(c["miners"][0]), "miners: 0x.* appears twice"),
@@ -309,15 +309,15 @@ def edit(*path: Any, to: Any) -> Any:
         (edit("timestamp", to=1_700_000_001), "proof_of_possession: is not"),
         (edit("parameters", "miners_max", to=3), "miners: 4, at most 3 are allowed"),
         (edit("genesis_work", 0, "miner", to="0x" + "99" * 20), "miner: 0x9+ is not among the miners"),
-        (edit("genesis_work", 0, "weight", to=0), "weight: 0 is not within 1 and"),
+        (edit("genesis_work", 0, "weight", to=0), "weight: 0 is not between 1 and"),
         (edit("genesis_work", 0, "weight", to=lambda w: w + 1), "weight cannot exceed fuel"),
-        (edit("genesis_work", 0, "count", to=0), "count: 0 is not within 1 and 4096"),
-        (edit("genesis_work", 0, "count", to=4097), "count: 4097 is not within 1 and 4096"),
+        (edit("genesis_work", 0, "count", to=0), "count: 0 is not between 1 and 4096"),
+        (edit("genesis_work", 0, "count", to=4097), "count: 4097 is not between 1 and 4096"),
         (edit("genesis_work", 0, "count", to=2), r"first_index: is 3, but the next receipt .* is 2"),
         (edit("genesis_work", 0, "first_index", to=1), r"first_index: is 1, but the next receipt .* is 0"),
-        (edit("genesis_work", 0, "k", to=2**32), "k: 4294967296 is not within"),
-        (edit("genesis_work", 0, "job", to=-1), "job: -1 is not within"),
-        (edit("genesis_work", 0, "fuel", to=2**64), "fuel: 18446744073709551616 is not within"),
+        (edit("genesis_work", 0, "k", to=2**32), "k: 4294967296 is not between"),
+        (edit("genesis_work", 0, "job", to=-1), "job: -1 is not between"),
+        (edit("genesis_work", 0, "fuel", to=2**64), "fuel: 18446744073709551616 is not between"),
         (
             lambda c: c["genesis_work"][1].update(root=c["genesis_work"][0]["root"]),
             "root: 0x.* appears twice",

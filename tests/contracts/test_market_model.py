@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from noria.execution.system_contracts import JOB_MARKET, MINER_REGISTRY, REWARD_POOL, SETTLEMENT, WORK_LEDGER
 from noria.market import contracts as calls
 from noria.market.contracts import JobState, split_price
-from noria.market.typed_data import sign_allow, sign_approval
+from noria.market.typed_data import sign_approval, sign_voucher
 from tests.contracts.market import (
     ASSIGN_WITHIN,
     CHALLENGE,
@@ -316,7 +316,7 @@ class Trade(RuleBasedStateMachine):
         allow = max((assignment.committed if assignment else 0) + fuel * job.price + more, 0)
         batch = self.make(fuel, weighs, count, copied)
         signer = {"requester": key_of(job.requester), "miner": key_of(miner)}.get(key, SESSION)
-        signature = sign_allow(signer, self.market.domain, number, k + (key == "other place"), allow)
+        signature = sign_voucher(signer, self.market.domain, number, k + (key == "other place"), allow)
         allowed = (
             assignment is not None
             and assignment.miner == miner

@@ -441,7 +441,7 @@ def draws(network: Network, seeds: Sequence[int]) -> list[tuple[str, int, bool]]
     return [network.ask(MINER_REGISTRY, "draw(bytes32)", DRAWN, seed.to_bytes(32, "big")) for seed in seeds]
 
 
-def test_nobody_who_knows_a_seed_can_change_whom_it_names(network: Network) -> None:
+def test_knowing_a_seed_does_not_allow_steering_its_draw(network: Network) -> None:
     """Within an epoch, capacity, joining and leaving cannot steer a draw; it skips a raised price."""
     network.grow_to_epoch(1)
     seeds = [*range(0, 400, 7), 2**256 - 1]

@@ -20,7 +20,7 @@ from noria.execution.system_contracts import (
 )
 from noria.market import contracts as calls
 from noria.market.contracts import FUEL_MAX, LIST_MAX, split_price
-from noria.market.typed_data import Domain, sign_allow, sign_approval
+from noria.market.typed_data import Domain, sign_approval, sign_voucher
 from noria.primitives.types import Hash32
 from noria.work.batches import BatchCommitment
 from tests.contracts.chain import revert_reason
@@ -127,7 +127,7 @@ def test_only_the_assigned_miner_commits(market: Market) -> None:
         with pytest.raises(Reverted, match="not the miner of this place"):
             market.commit(job, 0, sender, made(1), PLENTY)
     for k in (3, 4096, 2**12, 2**255):
-        with pytest.raises((Reverted, ValueError), match=r"not the miner of this place|k is 0 to"):
+        with pytest.raises((Reverted, ValueError), match=r"not the miner of this place|k must be 0 to"):
             market.commit(job, k, drawn[0], made(1), PLENTY)
     with pytest.raises(Reverted, match="no such job"):
         market.commit(job + 1, 0, drawn[0], made(1), PLENTY)
@@ -143,7 +143,7 @@ def test_a_job_that_waits_takes_no_batches(market: Market) -> None:
         market.commit(job, 0, 0, made(1), PLENTY)
 
 
-def test_a_place_charges_no_more_than_its_cap_and_its_allow(market: Market) -> None:
+def test_an_assignment_charges_at_most_its_cap_and_its_voucher(market: Market) -> None:
     job, drawn = market.running(share=100_000)
     miner = drawn[0]
     with pytest.raises(Reverted, match="more than the requester has allowed"):
@@ -170,7 +170,7 @@ def test_a_place_charges_no_more_than_its_cap_and_its_allow(market: Market) -> N
 # ---------------------------------------------------------------- signatures
 
 
-def test_requester_and_session_key_sign_and_nobody_else(market: Market) -> None:
+def test_only_requester_and_session_key_can_sign(market: Market) -> None:
     job, drawn = market.running()
     market.commit(job, 0, drawn[0], made(1), PLENTY, key=SESSION)
     market.commit(job, 0, drawn[0], made(2), PLENTY, key=key_of(REQUESTER))
@@ -187,13 +187,13 @@ def test_a_signature_is_good_for_one_thing_alone(market: Market) -> None:
     job, drawn = market.running()
     other, _ = market.running()
     domain, miner = market.domain, drawn[0]
-    good = sign_allow(SESSION, domain, job, 0, 50_000)
+    good = sign_voucher(SESSION, domain, job, 0, 50_000)
     bad = [
-        sign_allow(SESSION, Domain(domain.chain_id + 1, domain.genesis_root), job, 0, 50_000),
-        sign_allow(SESSION, Domain(domain.chain_id, Hash32(b"\1" * 32)), job, 0, 50_000),
-        sign_allow(SESSION, domain, other, 0, 50_000),
-        sign_allow(SESSION, domain, job, 1, 50_000),
-        sign_allow(SESSION, domain, job, 0, 50_001),
+        sign_voucher(SESSION, Domain(domain.chain_id + 1, domain.genesis_root), job, 0, 50_000),
+        sign_voucher(SESSION, Domain(domain.chain_id, Hash32(b"\1" * 32)), job, 0, 50_000),
+        sign_voucher(SESSION, domain, other, 0, 50_000),
+        sign_voucher(SESSION, domain, job, 1, 50_000),
+        sign_voucher(SESSION, domain, job, 0, 50_001),
         sign_approval(SESSION, domain, job, 0, made(1)),
     ]
     for signature in bad:
@@ -227,7 +227,7 @@ def test_an_approval_is_of_one_batch(market: Market, change: dict[str, Any]) -> 
 def test_malleable_and_empty_signatures_are_refused(market: Market) -> None:
     # Without a session key, a signature that recovers to the zero address must still fail.
     job, drawn = market.running(session_key=bytes(20))
-    good = sign_allow(key_of(REQUESTER), market.domain, job, 0, PLENTY)
+    good = sign_voucher(key_of(REQUESTER), market.domain, job, 0, PLENTY)
     r, s, parity = good[:32], int.from_bytes(good[32:64], "big"), good[64]
     twin = r + (ORDER - s).to_bytes(32, "big") + bytes([1 - parity])
     for signature, reason in (
@@ -257,7 +257,7 @@ def test_approvals_in_a_list_are_compact(market: Market) -> None:
         good[:64],
         b"",
     ):
-        with pytest.raises(ValueError, match=r"is no signature|is malleable"):
+        with pytest.raises(ValueError, match=r"is not a valid signature|is malleable"):
             calls.approve_call(job, 0, [made(0).root], [signature])
     high = (ORDER // 2 + 1).to_bytes(32, "big")
     for signature, reason in (

@@ -212,7 +212,7 @@ def test_votes_are_forgotten_after_their_row_is_used_again(network: Network) -> 
 def silent(network: Network, number: int) -> int:
     state = network.state()
     miner = state.miners[address(number)]
-    return state.voting_epochs_since(miner, state.sign_of_life_epoch(miner))
+    return state.voting_epochs_since(miner, state.last_active_epoch(miner))
 
 
 def vote_in_each_epoch(network: Network, last: int, voters: int, members: int = ALL) -> None:
@@ -272,8 +272,8 @@ def test_a_vote_is_a_sign_of_life_of_its_epoch(network: Network) -> None:
     network.grow_to_epoch(2)
     network.extend(votes=[Ballot(1, 0b0010, False)])
     state = network.state()
-    assert state.sign_of_life_epoch(state.miners[address(1)]) == 1
-    assert state.sign_of_life_epoch(state.miners[address(2)]) == 0
+    assert state.last_active_epoch(state.miners[address(1)]) == 1
+    assert state.last_active_epoch(state.miners[address(2)]) == 0
     assert silent(network, 1) == 1
 
 

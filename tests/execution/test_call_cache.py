@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from noria.execution.call_cache import BLOCKS_MAX, KEPT_BYTES_MAX, KEPT_MAX, KeptAnswers
+from noria.execution.call_cache import BLOCKS_MAX, RESULTS_BYTES_MAX, RESULTS_MAX, CallCache
 from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY, SETTLEMENT, WORK_LEDGER
 from noria.primitives.types import Address
 
@@ -43,7 +43,7 @@ def request(to: Address, data: str = "00") -> bytes:
 
 def test_the_same_state_is_asked_once() -> None:
     chain = Chain()
-    kept = KeptAnswers(chain)
+    kept = CallCache(chain)
     for to in (MINER_REGISTRY, WORK_LEDGER):
         first = kept.call(b"one", request(to), gas_cap=1)
         assert kept.call(b"two", request(to), gas_cap=1) is first
@@ -59,7 +59,7 @@ def test_another_state_is_asked_anew() -> None:
         (SETTLEMENT, WORK_LEDGER),
     ):
         chain = Chain()
-        kept = KeptAnswers(chain)
+        kept = CallCache(chain)
         first = kept.call(b"one", request(asked), gas_cap=1)
         chain.roots[b"two", changed] = b"\x01" * 32
         second = kept.call(b"two", request(asked), gas_cap=1)
@@ -70,7 +70,7 @@ def test_another_state_is_asked_anew() -> None:
 
 def test_what_changes_with_every_block_is_never_kept() -> None:
     chain = Chain()
-    kept = KeptAnswers(chain)
+    kept = CallCache(chain)
     for _ in range(3):
         kept.call(b"one", request(CONSENSUS), gas_cap=1)
     assert chain.calls == 3
@@ -78,15 +78,15 @@ def test_what_changes_with_every_block_is_never_kept() -> None:
 
 def test_memory_is_bounded_in_answers_bytes_and_blocks() -> None:
     chain = Chain()
-    kept = KeptAnswers(chain)
-    for number in range(KEPT_MAX + 10):
+    kept = CallCache(chain)
+    for number in range(RESULTS_MAX + 10):
         kept.call(b"one", request(MINER_REGISTRY, f"{number:08x}"), gas_cap=1)
-    assert len(kept._answers) == KEPT_MAX
-    chain.size = KEPT_BYTES_MAX // 4
+    assert len(kept._results) == RESULTS_MAX
+    chain.size = RESULTS_BYTES_MAX // 4
     for number in range(10):
         kept.call(b"one", request(WORK_LEDGER, f"{number:08x}"), gas_cap=1)
-    assert kept._bytes <= KEPT_BYTES_MAX
-    assert kept._bytes == sum(len(answer.output) for answer in kept._answers.values())
+    assert kept._bytes <= RESULTS_BYTES_MAX
+    assert kept._bytes == sum(len(answer.output) for answer in kept._results.values())
     for number in range(BLOCKS_MAX + 10):
         kept.call(number.to_bytes(4, "big"), request(MINER_REGISTRY), gas_cap=1)
     assert len(kept._roots) == BLOCKS_MAX

@@ -11,7 +11,8 @@ import pytest
 
 from noria._core import Engine, InvalidBlock, UnknownBlock, decode_transactions
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain, dev_limits
+from noria.execution.chain import default_limits
+from noria.execution.dev_chain import DevChain
 from noria.execution.dev_mining import dev_attributes
 from noria.execution.errors import ChainStopped, TransactionNotMined
 from noria.execution.events import PendingEvent
@@ -39,9 +40,7 @@ async def pending_hashes(pending: Subscription[PendingEvent], count: int) -> lis
 # ---------------------------------------------------------------- submitting
 
 
-async def test_each_transaction_has_its_own_outcome(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
-) -> None:
+async def test_each_transaction_has_its_own_outcome(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     good = transfer(dev_keys[0], 0)
     bad = transfer(dev_keys[1], 0)
     raws = [
@@ -79,7 +78,7 @@ async def test_each_transaction_has_its_own_outcome(
     assert len(chain.mempool) == 1
 
 
-async def test_a_mined_nonce_is_too_low(chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_a_mined_nonce_is_too_low(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     await chain.submit([transfer(dev_keys[0], 0)])
     await chain.mine()
     (refused,) = await chain.submit([transfer(dev_keys[0], 0, value=2)])
@@ -88,7 +87,7 @@ async def test_a_mined_nonce_is_too_low(chain: ExecutionChain, dev_keys: list[De
     assert kind(again) == "nonce-too-low"
 
 
-async def test_many_at_once_keep_their_order(chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_many_at_once_keep_their_order(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     raws = [transfer(account, nonce) for account in dev_keys[:5] for nonce in range(500)]
     raws.insert(1_300, b"\x02\xc0")
     outcomes = await chain.submit(raws)
@@ -98,9 +97,7 @@ async def test_many_at_once_keep_their_order(chain: ExecutionChain, dev_keys: li
     assert await chain.submit([]) == []
 
 
-async def test_decoded_transactions_can_be_submitted(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
-) -> None:
+async def test_decoded_transactions_can_be_submitted(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     decoded = decode_transactions([transfer(dev_keys[0], 0), b"\x01"])
     accepted, refused = await chain.submit_decoded(decoded)
     assert isinstance(accepted, bytes)
@@ -108,9 +105,7 @@ async def test_decoded_transactions_can_be_submitted(
     assert kind(refused) == "encoding"
 
 
-async def test_a_flood_is_refused_before_it_is_checked(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
-) -> None:
+async def test_a_flood_is_refused_before_it_is_checked(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     outcomes = await chain.submit([b"\x02"] * 65_537)
     assert {kind(outcome) for outcome in outcomes} == {"pool-full"}
     outcomes = await chain.submit([bytes(2**20)] * 65)
@@ -122,7 +117,7 @@ async def test_a_flood_is_refused_before_it_is_checked(
 
 
 async def test_pending_events_carry_what_became_executable(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
+    chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     raws = [transfer(dev_keys[0], nonce) for nonce in range(4)]
     async with chain.events.subscribe_pending() as pending:
@@ -133,7 +128,7 @@ async def test_pending_events_carry_what_became_executable(
         assert await pending_hashes(pending, 1) == [tx_hash(raws[3])]
 
 
-async def test_a_replacement_is_mined_instead(chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_a_replacement_is_mined_instead(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     old, new = (
         transfer(dev_keys[0], 0, value=1),
         transfer(dev_keys[0], 0, value=2, fee=110 * GWEI, tip=2 * GWEI),
@@ -151,9 +146,7 @@ async def test_a_replacement_is_mined_instead(chain: ExecutionChain, dev_keys: l
     assert chain.engine.account(chain.head.hash, SINK).balance == 2
 
 
-async def test_a_gap_filled_later_is_mined_in_order(
-    automining: ExecutionChain, dev_keys: list[DevAccount]
-) -> None:
+async def test_a_gap_filled_later_is_mined_in_order(automining: DevChain, dev_keys: list[DevAccount]) -> None:
     raws = [transfer(dev_keys[0], nonce) for nonce in range(3)]
     await automining.submit(raws[1:])
     assert automining.mempool.pending_nonce(dev_keys[0].address, 0) == 0
@@ -162,7 +155,7 @@ async def test_a_gap_filled_later_is_mined_in_order(
     assert [(place.block_number, place.index) for place in places] == [(1, 0), (1, 1), (1, 2)]
 
 
-async def test_waiting_ends_in_time(chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_waiting_ends_in_time(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     raw = transfer(dev_keys[0], 0)
     await chain.submit([raw])
     with pytest.raises(TransactionNotMined, match=f"{tx_hash(raw).hex()} was not mined within 0.01 s"):
@@ -172,7 +165,7 @@ async def test_waiting_ends_in_time(chain: ExecutionChain, dev_keys: list[DevAcc
 async def test_old_gapped_transactions_expire(
     make_chain: MakeChain, spec: ChainSpec, engine: Engine, dev_keys: list[DevAccount], wall: Wall
 ) -> None:
-    limits = msgspec.structs.replace(dev_limits(spec, engine.head), gapped_lifetime_seconds=100.0)
+    limits = msgspec.structs.replace(default_limits(spec, engine.head), gapped_lifetime_seconds=100.0)
     chain = await make_chain(limits=limits, expiry_period_seconds=0.01)
     raw = transfer(dev_keys[0], 3)
     await chain.submit([raw])
@@ -187,7 +180,7 @@ async def test_old_gapped_transactions_expire(
 
 
 async def test_what_a_build_refuses_is_dropped_with_its_reason(
-    automining: ExecutionChain, dev_keys: list[DevAccount]
+    automining: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     """A delegated account's nonce moves without a transaction of its own."""
     authority = dev_keys[1]
@@ -211,7 +204,7 @@ async def test_a_sender_with_code_is_refused_and_the_chain_goes_on(
     contract = GenesisAccount(balance=Wei(10**22), code=b"\x00")
     coded = dataclasses.replace(spec, alloc={**spec.alloc, dev_keys[0].address: contract})
     engine = Engine(str(tmp_path / "coded"), coded.engine_json(), sync=False)
-    async with ExecutionChain(engine, coded) as chain:
+    async with DevChain(engine, coded) as chain:
         refused = [transfer(dev_keys[0], nonce) for nonce in (0, 1)]
         other = transfer(dev_keys[1], 0)
         await chain.submit([*refused, other])
@@ -224,7 +217,7 @@ async def test_a_sender_with_code_is_refused_and_the_chain_goes_on(
 
 
 async def test_successors_of_a_rejected_transaction_wait_for_a_replacement(
-    automining: ExecutionChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
+    automining: DevChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("noria.execution.mempool_rules.check_intrinsic_gas", lambda *_, **__: None)
     broken, behind = transfer(dev_keys[0], 0, gas=20_000), transfer(dev_keys[0], 1)
@@ -239,7 +232,7 @@ async def test_successors_of_a_rejected_transaction_wait_for_a_replacement(
 
 
 async def test_only_refused_candidates_make_no_block(
-    automining: ExecutionChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
+    automining: DevChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("noria.execution.mempool_rules.check_intrinsic_gas", lambda *_, **__: None)
     broken = transfer(dev_keys[0], 0, gas=20_000)
@@ -283,7 +276,7 @@ def sibling(tmp_path: Path, spec: ChainSpec) -> Sibling:
 
 
 async def test_a_longer_branch_wins_and_transactions_come_back(
-    chain: ExecutionChain, sibling: Sibling, dev_keys: list[DevAccount]
+    chain: DevChain, sibling: Sibling, dev_keys: list[DevAccount]
 ) -> None:
     first, second, third = dev_keys[:3]
     lost = [transfer(first, nonce) for nonce in range(2)]
@@ -319,7 +312,7 @@ async def test_a_longer_branch_wins_and_transactions_come_back(
     assert chain.engine.account(header.hash, first.address).nonce == 4
 
 
-async def test_a_block_known_already_changes_nothing(chain: ExecutionChain, sibling: Sibling) -> None:
+async def test_a_block_known_already_changes_nothing(chain: DevChain, sibling: Sibling) -> None:
     block = sibling.extend([])
     header = await chain.import_block(*block)
     assert (await chain.import_block(*block)).hash == header.hash == chain.head.hash
@@ -330,7 +323,7 @@ async def test_a_block_known_already_changes_nothing(chain: ExecutionChain, sibl
 
 
 async def test_a_chosen_branch_becomes_the_head_whatever_its_length(
-    chain: ExecutionChain, sibling: Sibling
+    chain: DevChain, sibling: Sibling
 ) -> None:
     await chain.mine()
     await chain.mine()
@@ -341,7 +334,7 @@ async def test_a_chosen_branch_becomes_the_head_whatever_its_length(
 
 
 async def test_bad_blocks_change_nothing(
-    chain: ExecutionChain, sibling: Sibling, dev_keys: list[DevAccount]
+    chain: DevChain, sibling: Sibling, dev_keys: list[DevAccount]
 ) -> None:
     await chain.submit([transfer(dev_keys[0], 0)])
     rlp, calls = sibling.extend([])
@@ -359,7 +352,7 @@ async def test_bad_blocks_change_nothing(
     assert chain.head.number == 1
 
 
-async def test_reverting_forgets_what_was_mined(chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_reverting_forgets_what_was_mined(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     first, second = dev_keys[:2]
     start = await chain.mine()
     raws = [transfer(first, nonce) for nonce in range(3)]
@@ -385,7 +378,7 @@ async def test_reverting_forgets_what_was_mined(chain: ExecutionChain, dev_keys:
         await chain.revert_to(bytes(32))
 
 
-async def test_heads_are_published_in_order(automining: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_heads_are_published_in_order(automining: DevChain, dev_keys: list[DevAccount]) -> None:
     async with automining.events.subscribe_heads() as heads:
         for nonce in range(20):
             raw = transfer(dev_keys[0], nonce)
@@ -399,7 +392,7 @@ async def test_heads_are_published_in_order(automining: ExecutionChain, dev_keys
             parents = event.head.hash
 
 
-async def test_a_subscriber_that_sleeps_never_holds_the_chain(chain: ExecutionChain) -> None:
+async def test_a_subscriber_that_sleeps_never_holds_the_chain(chain: DevChain) -> None:
     sleeper = chain.events.subscribe_heads(capacity=3)
     for _ in range(5):
         await chain.mine()
@@ -410,7 +403,7 @@ async def test_a_subscriber_that_sleeps_never_holds_the_chain(chain: ExecutionCh
 # ---------------------------------------------------------------- life cycle
 
 
-async def test_a_block_is_finished_though_its_caller_goes_away(chain: ExecutionChain) -> None:
+async def test_a_block_is_finished_though_its_caller_goes_away(chain: DevChain) -> None:
     async with chain.events.subscribe_heads() as heads:
         mining = asyncio.ensure_future(chain.mine())
         await asyncio.sleep(0)
@@ -422,7 +415,7 @@ async def test_a_block_is_finished_though_its_caller_goes_away(chain: ExecutionC
 
 
 async def test_a_stopped_chain_says_so(engine: Engine, spec: ChainSpec, dev_keys: list[DevAccount]) -> None:
-    chain = ExecutionChain(engine, spec, automine=False)
+    chain = DevChain(engine, spec, automine=False)
     await chain.start()
     heads = chain.events.subscribe_heads()
     raw = transfer(dev_keys[0], 0)
@@ -443,7 +436,7 @@ async def test_a_stopped_chain_says_so(engine: Engine, spec: ChainSpec, dev_keys
 async def test_a_submission_during_shutdown_raises(
     engine: Engine, spec: ChainSpec, dev_keys: list[DevAccount]
 ) -> None:
-    chain = ExecutionChain(engine, spec)
+    chain = DevChain(engine, spec)
     await chain.start()
     raws = [transfer(account, nonce) for nonce in range(300) for account in dev_keys]
     submitting = [asyncio.ensure_future(chain.submit(raws[at : at + 100])) for at in range(0, 3_000, 100)]
@@ -455,7 +448,7 @@ async def test_a_submission_during_shutdown_raises(
 
 
 async def test_a_cancelled_submission_does_not_affect_others(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
+    chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     given_up = asyncio.ensure_future(chain.submit([transfer(dev_keys[0], nonce) for nonce in range(50)]))
     await asyncio.sleep(0)
@@ -467,13 +460,13 @@ async def test_a_restarted_chain_goes_on_from_its_head(
     engine_path: Path, spec: ChainSpec, dev_keys: list[DevAccount]
 ) -> None:
     engine = Engine(str(engine_path), spec.engine_json())
-    async with ExecutionChain(engine, spec) as chain:
+    async with DevChain(engine, spec) as chain:
         raw = transfer(dev_keys[0], 0)
         await chain.submit([raw])
         place = await chain.wait_for_transaction(tx_hash(raw), 60)
     engine.close()
     engine = Engine(str(engine_path), spec.engine_json())
-    async with ExecutionChain(engine, spec) as chain:
+    async with DevChain(engine, spec) as chain:
         assert chain.head.hash == place.block_hash
         assert await chain.wait_for_transaction(tx_hash(raw), 1) == place
         follower = transfer(dev_keys[0], 1)

@@ -8,7 +8,7 @@ import pytest
 
 from noria._core import Engine, StoreFull, blake3
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.dev_mining import DEV_FEE_RECIPIENT, Automine, IntervalMining
 from noria.execution.errors import InvalidTimestamp
 from tests.chain.conftest import MakeChain, Wall
@@ -16,7 +16,7 @@ from tests.chain.transfers import GWEI, SINK, transfer, tx_hash
 
 
 async def test_a_transaction_is_mined_as_soon_as_it_comes(
-    automining: ExecutionChain, dev_keys: list[DevAccount], wall: Wall
+    automining: DevChain, dev_keys: list[DevAccount], wall: Wall
 ) -> None:
     raw = transfer(dev_keys[0], 0, value=7)
     assert await automining.submit([raw]) == [tx_hash(raw)]
@@ -29,7 +29,7 @@ async def test_a_transaction_is_mined_as_soon_as_it_comes(
     assert len(automining.mempool) == 0
 
 
-async def test_an_idle_chain_makes_no_blocks(automining: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_an_idle_chain_makes_no_blocks(automining: DevChain, dev_keys: list[DevAccount]) -> None:
     waiting = transfer(dev_keys[0], 5)
     below = transfer(dev_keys[1], 0, fee=1, tip=0)
     assert await automining.submit([waiting, below]) == [tx_hash(waiting), tx_hash(below)]
@@ -41,7 +41,7 @@ async def test_an_idle_chain_makes_no_blocks(automining: ExecutionChain, dev_key
 
 
 async def test_what_arrives_meanwhile_goes_into_the_next_block(
-    automining: ExecutionChain, dev_keys: list[DevAccount]
+    automining: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     raws = [transfer(account, nonce) for nonce in range(100) for account in dev_keys]
     outcomes = await asyncio.gather(*(automining.submit([raw]) for raw in raws))
@@ -52,7 +52,7 @@ async def test_what_arrives_meanwhile_goes_into_the_next_block(
 
 
 async def test_the_dearest_come_first_when_a_block_is_full(
-    chain: ExecutionChain, dev_keys: list[DevAccount]
+    chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     # 2^24 gas each: two fit into a block of 36 million.
     raws = [
@@ -67,14 +67,14 @@ async def test_the_dearest_come_first_when_a_block_is_full(
     assert len(hashes) + len(chain.mempool) == 3
 
 
-async def test_mining_on_demand_makes_empty_blocks(chain: ExecutionChain) -> None:
+async def test_mining_on_demand_makes_empty_blocks(chain: DevChain) -> None:
     first, second = await chain.mine(), await chain.mine()
     assert (first.number, second.number, second.parent_hash) == (1, 2, first.hash)
     assert chain.head.hash == second.hash == chain.engine.head.hash
     assert chain.engine.transaction_hashes(second.hash) == []
 
 
-async def test_attributes_follow_from_the_parent(chain: ExecutionChain, engine: Engine) -> None:
+async def test_attributes_follow_from_the_parent(chain: DevChain, engine: Engine) -> None:
     parent = engine.head
     header = await chain.mine()
     assert header.prev_randao == blake3(b"noria/randao/1" + parent.prev_randao + (1).to_bytes(8, "big"))
@@ -83,7 +83,7 @@ async def test_attributes_follow_from_the_parent(chain: ExecutionChain, engine: 
     assert header.gas_limit == parent.gas_limit
 
 
-async def test_time_on_demand(chain: ExecutionChain, wall: Wall) -> None:
+async def test_time_on_demand(chain: DevChain, wall: Wall) -> None:
     now = int(wall.seconds)
     assert (await chain.mine()).timestamp == now
     assert (await chain.mine()).timestamp == now + 1
@@ -154,7 +154,7 @@ async def test_a_failing_build_pauses_and_is_tried_again(monkeypatch: pytest.Mon
 
 
 async def test_waiters_receive_the_production_error(
-    automining: ExecutionChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
+    automining: DevChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def full(*_: object) -> None:
         raise StoreFull("the disk is full")

@@ -25,11 +25,11 @@ def test_every_parameter_has_bounds(name: str) -> None:
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"epoch_slots": 7}, "epoch_slots: 7 is not within 8 and"),
+        ({"epoch_slots": 7}, "epoch_slots: 7 is not between 8 and"),
         ({"win_numerator": 4}, "win_numerator: 4 is above win_denominator 3"),
         ({"leak_epochs": 65}, "leak_epochs: 65 is above window_epochs 64"),
-        ({"floor_min_wei": 7}, r"floor_min_wei: 7 \(7 wei\) is not within 8 and"),
-        ({"miners_max": 65_537}, "miners_max: 65537 is not within 1 and 65536"),
+        ({"floor_min_wei": 7}, r"floor_min_wei: 7 \(7 wei\) is not between 8 and"),
+        ({"miners_max": 65_537}, "miners_max: 65537 is not between 1 and 65536"),
     ],
 )
 def test_parameters_that_no_chain_can_have_are_refused(changes: dict[str, int], message: str) -> None:

@@ -19,8 +19,8 @@ from noria.node import market
 from noria.work.ids import blob_id
 from noria.work.receipts import Status
 from noria.work.results import decode_result
+from noria.work.unit_future import UnitFuture
 from noria.work.values import encode
-from noria.work.worker_units import UnitFuture
 from noria.work.workers import Outcome, WorkerPool
 
 VALUE_BYTES = 9

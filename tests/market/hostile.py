@@ -38,7 +38,7 @@ from noria.market.messages import (
 )
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.sending import TransactionSender
-from noria.market.typed_data import Domain, details_hash, sign_allow, sign_approval, sign_session
+from noria.market.typed_data import Domain, details_hash, sign_approval, sign_session, sign_voucher
 from noria.network.config import TransportConfig
 from noria.network.errors import RequestRefused
 from noria.network.peers import PeerId
@@ -167,7 +167,7 @@ class HostileAssignment:
 
     def voucher(self, total: int) -> Allow:
         """Sign a payment voucher, even if the budget does not cover it."""
-        return Allow(str(total), sign_allow(self.session, self.who.domain, self.job, self.k, total))
+        return Allow(str(total), sign_voucher(self.session, self.who.domain, self.job, self.k, total))
 
     async def order(self, count: int, allow: int, *, first: int = 0, rounds: int = LIGHT) -> Ordered:
         _, captured = prepare(spin)

@@ -9,7 +9,7 @@ from typing import Any
 
 from noria.client.rpc_access import RpcAccess
 from noria.execution.spec import ChainSpec
-from noria.execution.system_contracts import BURNED, JOB_MARKET, OWN_CONTRACTS, SETTLEMENT
+from noria.execution.system_contracts import BURNED, JOB_MARKET, NORIA_CONTRACTS, SETTLEMENT
 from noria.market.contracts import (
     Committed,
     Ended,
@@ -168,7 +168,7 @@ async def _check(access: At, number: int, spec: ChainSpec, others: set[Address])
     assert await access.held(JOB_MARKET) == escrow
     assert await access.held(SETTLEMENT) == 0
     total = 0
-    for account in {*accounts, *OWN_CONTRACTS.values(), BURNED}:
+    for account in {*accounts, *NORIA_CONTRACTS.values(), BURNED}:
         total += await access.held(account)
     assert total + await _base_fees(access, number) == spec.supply, "wei were made or lost"
     return money

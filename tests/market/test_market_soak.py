@@ -14,7 +14,7 @@ from noria.primitives.types import NOR
 from tests.client.runtime import python_runtime
 from tests.market.processes import LONG_SECONDS, Market, Program, User, all_end, market_of
 from tests.node.networks import (
-    assert_nobody_offended,
+    assert_no_offences,
     assert_same_final_history,
     final_number,
     network_of,
@@ -116,7 +116,7 @@ def test_jobs_survive_a_partition(market: Market) -> None:
     all_end(market, jobs)
     wait_for_final(market.network, 1, LONG_SECONDS)
     assert_same_final_history(market.network.nodes)
-    assert_nobody_offended(market.network)
+    assert_no_offences(market.network)
 
 
 @pytest.mark.parametrize("state", ["assigning", "running", "closing"])

@@ -12,16 +12,16 @@ from hypothesis import strategies as st
 from noria.execution.system_contracts import SETTLEMENT
 from noria.market.typed_data import (
     Domain,
-    allow_digest,
     approval_digest,
     details_hash,
-    seal,
+    result_commitment,
     session_digest,
-    sign_allow,
     sign_approval,
     sign_session,
+    sign_voucher,
     signer_of,
     terms_hash,
+    voucher_digest,
 )
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.keys import PrivateKey
@@ -87,7 +87,7 @@ def wallet_digest(domain: Domain, name: str, types: list[tuple[str, str]], value
 def test_voucher_digest_matches_wallets(domain: Domain, job: int, k: int, total: int) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("uint256", "total")]
     expected = wallet_digest(domain, "Allow", types, {"job": job, "k": k, "total": total})
-    assert allow_digest(domain, job, k, total) == expected
+    assert voucher_digest(domain, job, k, total) == expected
 
 
 @given(domains, jobs, assignments, batches)
@@ -123,15 +123,15 @@ def test_session_digest_matches_wallets(domain: Domain, job: int, k: int, peer: 
 def test_the_signer_is_recovered() -> None:
     domain, batch = Domain(7, Hash32(b"\x05" * 32)), Fields(count=3)
     for digest, signature in (
-        (allow_digest(domain, 1, 2, 3), sign_allow(KEY, domain, 1, 2, 3)),
+        (voucher_digest(domain, 1, 2, 3), sign_voucher(KEY, domain, 1, 2, 3)),
         (approval_digest(domain, 1, 2, batch), sign_approval(KEY, domain, 1, 2, batch)),
         (session_digest(domain, 1, 2, "peer"), sign_session(KEY, domain, 1, 2, "peer")),
     ):
         assert signer_of(digest, signature) == KEY.address
         assert signer_of(Hash32(bytes(32)), signature) != KEY.address
     # A wallet's signature recovers to the same account.
-    signed = Account.from_key(KEY.secret).unsafe_sign_hash(allow_digest(domain, 1, 2, 3))
-    assert bytes(signed.signature)[:64] == sign_allow(KEY, domain, 1, 2, 3)[:64]
+    signed = Account.from_key(KEY.secret).unsafe_sign_hash(voucher_digest(domain, 1, 2, 3))
+    assert bytes(signed.signature)[:64] == sign_voucher(KEY, domain, 1, 2, 3)[:64]
 
 
 @given(st.binary(max_size=70))
@@ -143,10 +143,10 @@ def test_signer_recovery_handles_arbitrary_bytes(signature: bytes) -> None:
 @pytest.mark.parametrize(
     "make",
     [
-        lambda domain: allow_digest(domain, -1, 0, 0),
-        lambda domain: allow_digest(domain, 2**256, 0, 0),
-        lambda domain: allow_digest(domain, 0, 2**32, 0),
-        lambda domain: allow_digest(domain, 0, 0, 2**256),
+        lambda domain: voucher_digest(domain, -1, 0, 0),
+        lambda domain: voucher_digest(domain, 2**256, 0, 0),
+        lambda domain: voucher_digest(domain, 0, 2**32, 0),
+        lambda domain: voucher_digest(domain, 0, 0, 2**256),
         lambda domain: session_digest(domain, 0, -1, ""),
         lambda domain: approval_digest(domain, 0, 0, Fields(root=bytes(31))),
         lambda domain: approval_digest(domain, 0, 0, Fields(count=2**16)),
@@ -155,12 +155,12 @@ def test_signer_recovery_handles_arbitrary_bytes(signature: bytes) -> None:
         lambda domain: Domain(-1, Hash32(bytes(32))),
         lambda domain: terms_hash(bytes(31), Hash32(bytes(32))),
         lambda domain: terms_hash(bytes(32), Hash32(bytes(33))),
-        lambda domain: seal(bytes(32), 0, bytes(32), bytes(32), 256, bytes(32), 0, bytes(20)),
-        lambda domain: seal(bytes(32), 0, bytes(32), bytes(31), 0, bytes(32), 0, bytes(20)),
+        lambda domain: result_commitment(bytes(32), 0, bytes(32), bytes(32), 256, bytes(32), 0, bytes(20)),
+        lambda domain: result_commitment(bytes(32), 0, bytes(32), bytes(31), 0, bytes(32), 0, bytes(20)),
     ],
 )
 def test_out_of_range_fields_are_rejected(make: Any) -> None:
-    with pytest.raises(ValueError, match=r" is 0 to | must have \d+ bytes"):
+    with pytest.raises(ValueError, match=r" must be 0 to | must have \d+ bytes"):
         make(Domain(1, Hash32(bytes(32))))
 
 
@@ -180,19 +180,19 @@ def test_terms_and_result_commitments_match_the_protocol() -> None:
         + (77).to_bytes(8, "big")
         + miner
     )
-    assert seal(root, 9, unit, nonce, 2, output, 77, miner) == expected
+    assert result_commitment(root, 9, unit, nonce, 2, output, 77, miner) == expected
 
 
 @given(st.integers(0, 7), st.integers(1, 255))
-def test_a_seal_covers_every_field(field: int, change: int) -> None:
+def test_a_result_commitment_covers_every_field(field: int, change: int) -> None:
     values: list[Any] = [bytes(32), 0, bytes(32), bytes(32), 0, bytes(32), 0, bytes(20)]
     other = list(values)
     old = values[field]
     other[field] = change if isinstance(old, int) else bytes([change]) + old[1:]
-    assert seal(*values) != seal(*other)
+    assert result_commitment(*values) != result_commitment(*other)
 
 
 def test_domains_are_apart() -> None:
     domain = Domain(1, Hash32(bytes(32)))
     others = (replace(domain, chain_id=2), replace(domain, genesis_root=Hash32(b"\1" * 32)))
-    assert len({allow_digest(one, 1, 1, 1) for one in (domain, *others)}) == 3
+    assert len({voucher_digest(one, 1, 1, 1) for one in (domain, *others)}) == 3

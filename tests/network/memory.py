@@ -60,7 +60,7 @@ class MemoryNetwork:
         self.transports[transport.peer_id] = transport
         for other in self.transports.values():
             if other is not transport:
-                other.tell(PeerEventKind.IDENTIFIED, transport.peer_id)
+                other.emit(PeerEventKind.IDENTIFIED, transport.peer_id)
         return transport
 
     def reach(self, one: PeerId, other: PeerId) -> MemoryTransport | None:
@@ -93,7 +93,7 @@ class MemoryTransport:
     def peer_id(self) -> PeerId:
         return self._peer
 
-    def tell(self, kind: PeerEventKind, peer: PeerId) -> None:
+    def emit(self, kind: PeerEventKind, peer: PeerId) -> None:
         self._feed.publish(PeerEvent(kind, peer, "", ""))
 
     # ------------------------------------------------------------ gossip
@@ -194,7 +194,7 @@ class MemoryTransport:
         return PeerId(address)
 
     def disconnect(self, peer: PeerId) -> None:
-        self.tell(PeerEventKind.DISCONNECTED, peer)
+        self.emit(PeerEventKind.DISCONNECTED, peer)
 
     def score(self, peer: PeerId, delta: float, reason: str) -> None:
         self.scores.setdefault(peer, []).append((delta, reason))
@@ -212,7 +212,7 @@ class MemoryTransport:
         self.closed = True
         self._network.transports.pop(self._peer, None)
         for other in self._network.transports.values():
-            other.tell(PeerEventKind.DISCONNECTED, self._peer)
+            other.emit(PeerEventKind.DISCONNECTED, self._peer)
         await self._tasks.stop()
         self._feed.close("transport-closed")
 

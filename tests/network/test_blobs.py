@@ -180,7 +180,7 @@ def no_values(part: int, index: int, answer: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("corrupt", [wrong_piece, wrong_values, inner_nodes, cut_piece, no_values])
-async def test_a_liar_is_banned_and_the_blob_arrives(
+async def test_a_dishonest_peer_is_banned_and_the_blob_arrives(
     tmp_path: Path, corrupt: Callable[[int, int, bytes], bytes]
 ) -> None:
     data = blob(8 * PIECE_BYTES - 100)

@@ -85,7 +85,7 @@ async def test_a_stopped_peer_is_disconnected_despite_queued_messages() -> None:
                     tasks.create_task(node.publish("blocks", b"%d" % number + bytes(1 << 18)))
                 gone = await until(events, PeerEventKind.DISCONNECTED)
             assert gone.peer == stopped.peer_id
-            assert gone.reason == "it answers no pings"
+            assert gone.reason == "ping timed out"
             assert node.bans() == []
         finally:
             await stopped.kill()

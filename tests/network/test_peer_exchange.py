@@ -316,7 +316,7 @@ def test_unreachable_peers_are_dialled_once_and_penalise_the_source() -> None:
     assert run_exchange(stub, 600).asked == 2  # once per run
 
 
-def test_no_more_is_dialled_than_the_minute_allows_whatever_is_told() -> None:
+def test_dials_per_minute_are_limited() -> None:
     class Inventive(Stub):
         async def request(self, *arguments: Any, **options: Any) -> bytes:
             self.asked += 1

@@ -68,14 +68,14 @@ async def test_a_dial_returns_the_peer_id_or_a_named_error() -> None:
     async with transport(1) as one, transport(2) as two:
         bare = one.addresses[0].partition("/p2p/")[0]
         wrong = f"{bare}/p2p/{peer_id(seed(3))}"
-        with pytest.raises(DialFailed, match="another peer answers there"):
+        with pytest.raises(DialFailed, match="belongs to another peer"):
             await two.dial(wrong)
         with pytest.raises(DialFailed, match="this node itself"):
             await one.dial(bare)
         assert await two.dial(bare) == one.peer_id
         assert await two.dial(one.addresses[0]) == one.peer_id, "it is connected already"
         for text in ("", "localhost:1", "/ip4/127.0.0.1/udp/1", "/dns4/a.example/tcp/1"):
-            with pytest.raises(InvalidAddress, match="an address is like"):
+            with pytest.raises(InvalidAddress, match="expected the form"):
                 await two.dial(text)
         await one.close()
         with pytest.raises(DialFailed, match="refused"):
@@ -147,7 +147,7 @@ async def test_peers_on_the_local_network_find_each_other() -> None:
         await eventually(lambda: [peer.peer for peer in one.peers()] == [two.peer_id])
 
 
-async def test_one_address_has_so_many_connections_and_no_more() -> None:
+async def test_connections_per_ip_address_are_limited() -> None:
     async with transport(1, config(connections_per_ip=2)) as node:
         dialling = [await Transport.start(seed(number), config()) for number in (2, 3, 4)]
         try:
@@ -249,13 +249,13 @@ async def test_a_taken_port_is_named() -> None:
     [
         ({"network": ""}, "network name"),
         ({"listen": ("localhost:1",)}, "cannot be read"),
-        ({"listen": ("/ip4/127.0.0.1/udp/1",)}, "unlike /ip4/127.0.0.1/udp/1"),
+        ({"listen": ("/ip4/127.0.0.1/udp/1",)}, "invalid address /ip4/127.0.0.1/udp/1"),
         ({"topics": (TopicSpec("a", 1), TopicSpec("a", 1))}, "two topics"),
-        ({"protocols": (ProtocolSpec("echo", 1, 1),)}, "begins with '/'"),
+        ({"protocols": (ProtocolSpec("echo", 1, 1),)}, "must begin with '/'"),
         ({"topics": (TopicSpec("a", 1 << 40),)}, "sizes of"),
         ({"threads": 0}, "threads"),
-        ({"ban_score": 5.0}, "score that bans"),
-        ({"validation_seconds": float("nan")}, "verdict|cannot be read"),
+        ({"ban_score": 5.0}, "ban score"),
+        ({"validation_seconds": float("nan")}, "validation timeout|cannot be read"),
         ({"peer_messages": Budget(-1, 5)}, "messages per second"),
         ({"protocols": (ProtocolSpec(ECHO, 1, 1),) * 2}, "two protocols"),
     ],

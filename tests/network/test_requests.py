@@ -144,7 +144,7 @@ async def test_an_invalid_request_raises_a_named_error() -> None:
             server.serve("/nothing", echo)
         with pytest.raises(MessageTooLong, match="at most 16 bytes, not 17"):
             await client.request(server.peer_id, SMALL, bytes(17))
-        with pytest.raises(InvalidAddress, match="a peer's name is like"):
+        with pytest.raises(InvalidAddress, match="invalid peer ID"):
             await client.request(PeerId("invalid"), ECHO, b"")
 
 

@@ -29,7 +29,7 @@ from noria.market.messages import (
 from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.journal import open_journal
 from noria.market.miner.service import MinerService
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.network.blobs import PROTOCOL as BLOBS
@@ -61,7 +61,7 @@ from noria.primitives.background import BackgroundTasks
 from noria.work.ids import program_id
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
-from tests.chain.drawn import PARAMETERS, Node, address
+from tests.chain.harness import PARAMETERS, Node, address
 from tests.market.miner.world import DOMAIN, MINER, RULES, WEIGHT, FakeChain
 from tests.market.miner.world import ROOT as MARKET_ROOT
 from tests.network.memory import MemoryNetwork, MemoryTransport
@@ -147,7 +147,7 @@ def attach(memory: MemoryNetwork, transport: MemoryTransport) -> None:
     memory.transports[transport.peer_id] = transport
     for other in memory.transports.values():
         if other is not transport:
-            other.tell(PeerEventKind.IDENTIFIED, transport.peer_id)
+            other.emit(PeerEventKind.IDENTIFIED, transport.peer_id)
 
 
 class RecordingTransport(MemoryTransport):
@@ -170,10 +170,10 @@ class Wire(MemoryTransport):
         self.left: deque[float] = deque(maxlen=999)
         """The times of recent disconnects."""
 
-    def tell(self, kind: PeerEventKind, peer: PeerId) -> None:
+    def emit(self, kind: PeerEventKind, peer: PeerId) -> None:
         if kind in (PeerEventKind.DISCONNECTED, PeerEventKind.LAGGED):
             self.left.append(asyncio.get_running_loop().time())
-        super().tell(kind, peer)
+        super().emit(kind, peer)
 
     async def dial(self, address: str) -> PeerId:
         await asyncio.sleep(DIAL_SECONDS)
@@ -194,8 +194,8 @@ class Wire(MemoryTransport):
 
     def ban(self, peer: PeerId, seconds: float, reason: str) -> None:
         super().ban(peer, seconds, reason)
-        self.tell(PeerEventKind.BANNED, peer)
-        self.tell(PeerEventKind.DISCONNECTED, peer)
+        self.emit(PeerEventKind.BANNED, peer)
+        self.emit(PeerEventKind.DISCONNECTED, peer)
 
 
 # ---------------------------------------------------------------- nodes
@@ -314,10 +314,10 @@ class NodeUnderTest(NetworkedNode):
         folder = self.folder / "jobs"
         echo, module = program_id(ECHO), self._module(ECHO)
         self.market_journal = await open_journal(folder / "journal.sqlite", MARKET_ROOT, MINER.address)
-        self.deliveries = UploadStore(
+        self.uploads = UploadStore(
             folder, quota_bytes=4 << 20, pinned={echo: module}, program_bytes_max=1 << 20, durable=False
         )
-        signing = Signing(MARKET_ROOT, MINER, b"secret", WEIGHT)
+        signing = ReceiptSigner(MARKET_ROOT, MINER, b"secret", WEIGHT)
         work = WorkArchive(folder / "work", durable=False)
         access: Any = self.market
         pool: Any = FakePool()
@@ -327,11 +327,11 @@ class NodeUnderTest(NetworkedNode):
             self.wire,
             WORK.name,
             journal=self.market_journal,
-            deliveries=self.deliveries,
-            keeper=BatchArchive(self.market_journal, self.deliveries, work, signing),
+            uploads=self.uploads,
+            archive=BatchArchive(self.market_journal, self.uploads, work, signing),
             pool=pool,
             workers=1,
-            signing=signing,
+            signer=signing,
             domain=DOMAIN,
             rules=RULES,
             pinned=frozenset((echo,)),
@@ -345,7 +345,7 @@ class NodeUnderTest(NetworkedNode):
         if self.running:
             await self.service.stop()
             await self.market_journal.close()
-            self.deliveries.close()
+            self.uploads.close()
             self.blobs.close()
             await self.exchange.stop()
             await self.bans.stop()
@@ -379,17 +379,17 @@ PROTOCOLS: Final = (TOPICS.status, TOPICS.range, TOPICS.roots, TOPICS.peers, BLO
 class Stranger:
     """A peer that obeys only the transport's rules. Its `mood` selects how it responds."""
 
-    def __init__(self, name: str, honest: Honest, house: NodeUnderTest, forge: Forge, seed: int) -> None:
-        assert isinstance(house.network, Networked)
-        memory = self._memory = house.network.memory
-        self._honest, self._house, self._forge, self._watch = honest, house, forge, house.watch
+    def __init__(self, name: str, honest: Honest, target: NodeUnderTest, forge: Forge, seed: int) -> None:
+        assert isinstance(target.network, Networked)
+        memory = self._memory = target.network.memory
+        self._honest, self._house, self._forge, self._watch = honest, target, forge, target.watch
         self.name = PeerId(name)
         self.chance = random.Random(seed)
         self.moods = dict.fromkeys(PROTOCOLS, "true")
         self._tasks, self._going = BackgroundTasks("stranger"), BackgroundTasks("leaving stranger")
         self.transport = MemoryTransport(memory, self.name)
         # A stranger connects only to the node under test.
-        memory.cut |= {frozenset((self.name, other)) for other in memory.transports if other != house.peer}
+        memory.cut |= {frozenset((self.name, other)) for other in memory.transports if other != target.peer}
         for protocol in PROTOCOLS:
             self.transport.serve(protocol, self._answer)
         attach(memory, self.transport)
@@ -400,7 +400,7 @@ class Stranger:
         if unnoticed:
             self.transport.closed = True
             self._memory.transports.pop(self.name, None)
-            self._house.wire.tell(PeerEventKind.LAGGED, self._house.peer)
+            self._house.wire.emit(PeerEventKind.LAGGED, self._house.peer)
         else:
             await self.transport.close()
 

@@ -31,7 +31,7 @@ from noria.network.config import TransportLimits
 from noria.node import block_lookup, gossip, peer_heads, range_sync, sync
 from noria.primitives import line_budget
 from noria.primitives.background import BackgroundTasks
-from tests.chain.drawn import PARAMETERS
+from tests.chain.harness import PARAMETERS
 from tests.node.any_peer import (
     GOSSIP,
     JOBS,
@@ -53,11 +53,11 @@ LIMITS: Final = TransportLimits()
 
 def of(module: Any, name: str, *, times: int = 1, more: int = 0) -> Bound:
     """A bound that reads a module constant at check time, so that it follows monkeypatching."""
-    return lambda owner, house: times * int(getattr(module, name)) + more
+    return lambda owner, target: times * int(getattr(module, name)) + more
 
 
 def at_most(number: int) -> Bound:
-    return lambda owner, house: number
+    return lambda owner, target: number
 
 
 def connections_and(more: int, times: int = 1) -> Bound:
@@ -68,17 +68,17 @@ def connections_and(more: int, times: int = 1) -> Bound:
 WAITING: Final[Bound] = of(import_queue, "BLOCKS_MAX")
 BOUNDS: Final[Mapping[str, Bound]] = {
     # Incoming and known blocks.
-    "BlockIntake._pending": lambda owner, house: (
+    "BlockIntake._pending": lambda owner, target: (
         import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + block_lookup.MISSING_MAX
     ),
-    "ConsensusChain._tasks": lambda owner, house: (
+    "ConsensusChain._tasks": lambda owner, target: (
         2 * import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + block_lookup.MISSING_MAX + 8
     ),
     "BlockIntake._invalid": of(block_intake, "INVALID_MAX"),
     "BlockIntake._seen": of(block_intake, "INVALID_MAX"),
     "BlockIntake._seen[]": of(block_intake, "PROPOSALS_IMPORTED_MAX"),
-    "ConsensusChain.refuted": lambda owner, house: len(house.chain.tree),
-    "ConsensusChain.suspect": lambda owner, house: len(house.chain.tree),
+    "ConsensusChain.refuted": lambda owner, target: len(target.chain.tree),
+    "ConsensusChain.suspect": lambda owner, target: len(target.chain.tree),
     "ConsensusChain.listeners": at_most(8),
     "ConsensusChain.restored": at_most(0),
     "InFlightBlocks._sources": of(import_queue, "IN_FLIGHT_BLOCKS_MAX"),
@@ -88,8 +88,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "ImportQueue._children": WAITING,
     "ImportQueue._children[]": WAITING,
     "ImportQueue._sources": WAITING,
-    "BlockTree._blocks": lambda owner, house: blocks_since_final(house),
-    "BlockTree.nodes": lambda owner, house: blocks_since_final(house),
+    "BlockTree._blocks": lambda owner, target: blocks_since_final(target),
+    "BlockTree.nodes": lambda owner, target: blocks_since_final(target),
     "BlockTree._views": of(block_tree, "VIEWS_MAX"),
     "BlockTree._snapshots": of(block_tree, "SNAPSHOTS_MAX"),
     "BlockTree._grants": at_most(MINERS),
@@ -104,8 +104,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "ConsensusState._lines[]": at_most(1 << 20),
     "ConsensusState.miners": at_most(PARAMETERS.miners_max),
     "ContractView._records": at_most(PARAMETERS.miners_max),
-    "KeptAnswers._roots": of(call_cache, "BLOCKS_MAX"),
-    "KeptAnswers._answers": of(call_cache, "KEPT_MAX"),
+    "CallCache._roots": of(call_cache, "BLOCKS_MAX"),
+    "CallCache._results": of(call_cache, "RESULTS_MAX"),
     # Votes, evidence, alarms.
     "VotePool._votes": of(vote_pool, "VOTES_MAX"),
     "VotePool._votes[]": at_most(MINERS),
@@ -116,8 +116,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "Slasher._votes": of(slasher, "VOTERS_MAX"),
     "Slasher._votes[]": of(slasher, "VOTES_PER_VOTER"),
     "OperationPool._alarms": of(operation_pool, "ALARMS_MAX"),
-    "AlarmRecord.outstanding": of(alarms, "ALARMISTS_MAX"),
-    "AlarmRecord.ignored": of(alarms, "ALARMISTS_MAX"),
+    "AlarmRecord.outstanding": of(alarms, "ALARM_SIGNERS_MAX"),
+    "AlarmRecord.ignored": of(alarms, "ALARM_SIGNERS_MAX"),
     # Transactions.
     "ExecutionChain._tasks": at_most(3),
     "ExecutionChain._writes": at_most(4),
@@ -126,20 +126,20 @@ BOUNDS: Final[Mapping[str, Bound]] = {
         transaction_admission, "_CACHE_MAX", more=transaction_admission.BATCH
     ),
     "InclusionWaiters._futures": at_most(0),
-    "Mempool._by_hash": lambda owner, house: owner.limits.count,
-    "Mempool._senders": lambda owner, house: owner.limits.count,
-    "Mempool._departed": lambda owner, house: owner.limits.departures,
-    "SenderQueue.entries": lambda owner, house: house.execution.mempool.limits.account_slots,
-    "EvictionOrder._heap": lambda owner, house: 4 * house.execution.mempool.limits.count + 1_024 + 1,
+    "Mempool._by_hash": lambda owner, target: owner.limits.count,
+    "Mempool._senders": lambda owner, target: owner.limits.count,
+    "Mempool._departed": lambda owner, target: owner.limits.departures,
+    "SenderQueue.entries": lambda owner, target: target.execution.mempool.limits.account_slots,
+    "EvictionOrder._heap": lambda owner, target: 4 * target.execution.mempool.limits.count + 1_024 + 1,
     # Gossip and sync.
     "Gossip._received": of(gossip, "RECEIVED_MAX"),
     "Gossip._tasks": of(gossip, "SENDING_MAX", more=1),
     "Gossip.counts": at_most(len(GOSSIP) * 40),
     "PeerHeads._gone": of(peer_heads, "GONE_MAX"),
-    "PeerHeads._peers": lambda owner, house: connected_lately(house),
+    "PeerHeads._peers": lambda owner, target: connected_lately(target),
     "PeerClocks._clocks": connections_and(1),
     "BlockLookup._missing": of(block_lookup, "MISSING_MAX"),
-    "Sync._tasks": lambda owner, house: (
+    "Sync._tasks": lambda owner, target: (
         3
         + range_sync.CHUNKS_AHEAD
         + 1
@@ -158,39 +158,39 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "BlobServer._open": of(blobs, "FILES_OPEN"),
     "BlobServer._opening": connections_and(0, times=LIMITS.peer_requests_open),
     "Topic._subscribers": at_most(8),
-    "Subscription._queue": lambda owner, house: owner._capacity,
+    "Subscription._queue": lambda owner, target: owner._capacity,
     # The miner's side of the market.
     "MinerService._tasks": at_most(2),
     "MinerService._assigned": of(miner_service, "ASSIGNED_MAX"),
-    "AssignmentTable._live": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "AssignmentTable._at": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "AssignmentTable._active": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "AssignmentTable._by_job": of(assignment_table, "ASSIGNMENTS_MAX"),
     "AssignmentTable._releasing": of(assignment_table, "ASSIGNMENTS_MAX"),
     "AssignmentTable._tasks": of(assignment_table, "ASSIGNMENTS_MAX", times=2),
-    "UnitScheduler._sessions": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UnitScheduler._tasks": lambda owner, house: owner.workers * 2,
+    "UnitScheduler._assignments": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UnitScheduler._tasks": lambda owner, target: owner.workers * 2,
     "Assignment.units": of(assignment, "WINDOW"),
     "Assignment._queue": of(assignment, "WINDOW"),
     "Assignment._held": of(assignment, "UNRELEASED_MAX"),
-    "Assignment.results": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "Assignment.failures": lambda owner, house: assignment.FAILURES_MAX + assignment.WINDOW,
+    "Assignment.results": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
+    "Assignment.failures": lambda owner, target: assignment.FAILURES_MAX + assignment.WINDOW,
     "Assignment.offers": of(settlement, "OFFERS_MAX"),
-    "Assignment.unwanted": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "Abandoned._seconds": of(assignment, "UNRELEASED_MAX"),
+    "Assignment.stale_outputs": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
+    "AbandonedUnits._seconds": of(assignment, "UNRELEASED_MAX"),
     "IntervalSet._firsts": of(interval_set, "RANGES_MAX"),
     "IntervalSet._lasts": of(interval_set, "RANGES_MAX"),
     "AssignmentTable._pinned": at_most(1),
     "Settler._batches": at_most(interval_set.RANGES_MAX),
     "Settler._approvals": at_most(interval_set.RANGES_MAX),
-    "Settler._unkept": at_most(interval_set.RANGES_MAX),
+    "Settler._unarchived": at_most(interval_set.RANGES_MAX),
     "Settler._done": at_most(interval_set.RANGES_MAX),
     "Settler._not_before": at_most(interval_set.RANGES_MAX),
     "MinerJournal._waiting": of(journal, "WAITING_MAX", more=1_000),
     "MinerJournal._waiters": of(journal, "WAITING_MAX", more=1_000),
-    "Outputs._assignments": at_most(JOBS),
-    "_Held.outputs": lambda owner, house: assignment.UNTAKEN_MAX + assignment.WINDOW,
-    "UploadStore._here": of(assignment_table, "ASSIGNMENTS_MAX"),
-    "UploadStore._here[]": of(upload_store, "BLOBS_MAX"),
-    "UploadStore._here_bytes": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "OutputStore._assignments": at_most(JOBS),
+    "_Generation.outputs": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
+    "UploadStore._blob_sizes": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "UploadStore._blob_sizes[]": of(upload_store, "BLOBS_MAX"),
+    "UploadStore._input_bytes": of(assignment_table, "ASSIGNMENTS_MAX"),
     "UploadStore._cache": of(upload_store, "CACHE_BLOBS_MAX"),
     "UploadStore._locks": of(assignment_table, "ASSIGNMENTS_MAX"),
     "UploadStore._sources": of(upload_store, "PROGRAMS_MAX", more=1),
@@ -201,21 +201,21 @@ BOUNDS: Final[Mapping[str, Bound]] = {
 }
 
 
-def connected_lately(house: NodeUnderTest) -> int:
+def connected_lately(target: NodeUnderTest) -> int:
     """Number of connected peers, plus recent disconnects that sync may not have noticed yet."""
-    noticed = house.network.wall() - house.network.genesis_seconds - sync.STATUS_SECONDS - 0.1
-    return len(house.wire.peers()) + sum(left > noticed for left in house.wire.left)
+    noticed = target.network.wall() - target.network.genesis_seconds - sync.STATUS_SECONDS - 0.1
+    return len(target.wire.peers()) + sum(left > noticed for left in target.wire.left)
 
 
-def blocks_since_final(house: NodeUnderTest) -> int:
+def blocks_since_final(target: NodeUnderTest) -> int:
     """Maximum number of non-final blocks, given the limit per slot and miner."""
-    slots = house.chain.slot - house.chain.tree.final_slot + 2
+    slots = target.chain.slot - target.chain.tree.final_slot + 2
     return slots * MINERS * block_intake.PROPOSALS_IMPORTED_MAX
 
 
-def sizes(house: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
+def sizes(target: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
     """Yield (description, size, limit) for each limit in bytes."""
-    chain, execution = house.chain, house.execution
+    chain, execution = target.chain, target.execution
     yield "queued blocks", chain._intake.queue.size_bytes, import_queue.BYTES_MAX
     yield "blocks in flight", chain._intake._in_flight.size_bytes, import_queue.IN_FLIGHT_BYTES_MAX
     yield (
@@ -224,10 +224,10 @@ def sizes(house: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
         transaction_admission.WAITING_BYTES_MAX,
     )
     yield "transactions", execution.mempool.size_bytes, execution.mempool.limits.size_bytes
-    yield "inputs of certificates", house.chain.checker._skipped_bytes, certificates.INPUT_BYTES_MAX
-    yield "blobs in memory", house.deliveries._cached_bytes, upload_store.CACHE_BYTES_MAX
-    for live in house.service._assignments:
-        yield "inputs", live.session._inline_bytes, assignment.INLINE_QUEUED_MAX
+    yield "inputs of certificates", target.chain.checker._skipped_bytes, certificates.INPUT_BYTES_MAX
+    yield "blobs in memory", target.uploads._cached_bytes, upload_store.CACHE_BYTES_MAX
+    for live in target.service._assignments:
+        yield "inputs", live.assignment._inline_bytes, assignment.INLINE_QUEUED_MAX
 
 
 def containers(*roots: object) -> Iterator[tuple[str, object, int]]:
@@ -273,20 +273,20 @@ def fields(owner: object) -> Iterator[tuple[str, object]]:
             yield name, getattr(owner, name)
 
 
-def beyond_bounds(house: NodeUnderTest) -> list[str]:
+def beyond_bounds(target: NodeUnderTest) -> list[str]:
     """Describe each container that exceeds its bound or has no declared bound."""
     services = (
-        house.chain, house.execution, house.operations, house.gossip, house.sync, house.exchange, house.bans,
-        house.blobs, house.service,
+        target.chain, target.execution, target.operations, target.gossip, target.sync, target.exchange, target.bans,
+        target.blobs, target.service,
     )  # fmt: skip
     found = []
     for name, owner, length in containers(*services):
         bound = BOUNDS.get(name)
         if bound is None:
             found.append(f"{name} has no declared bound")
-        elif length > bound(owner, house):
-            found.append(f"{name} has {length}, at most {bound(owner, house)} are declared")
-    found += [f"{size} bytes of {what}, at most {most}" for what, size, most in sizes(house) if size > most]
+        elif length > bound(owner, target):
+            found.append(f"{name} has {length}, at most {bound(owner, target)} are declared")
+    found += [f"{size} bytes of {what}, at most {most}" for what, size, most in sizes(target) if size > most]
     return sorted(set(found))
 
 
@@ -307,7 +307,7 @@ SMALL: Final[Mapping[tuple[Any, str], int]] = {
     (slasher, "VOTES_PER_VOTER"): 2,
     (slasher, "POOL_MAX"): 2,
     (operation_pool, "ALARMS_MAX"): 2,
-    (alarms, "ALARMISTS_MAX"): 1,
+    (alarms, "ALARM_SIGNERS_MAX"): 1,
     (transaction_admission, "WAITING_MAX"): 16,
     (transaction_admission, "_CACHE_MAX"): 2,
     (gossip, "RECEIVED_MAX"): 3,
@@ -318,11 +318,11 @@ SMALL: Final[Mapping[tuple[Any, str], int]] = {
     (blobs, "FILES_OPEN"): 1,
     (line_budget, "KINDS_MAX"): 4,
     (call_cache, "BLOCKS_MAX"): 16,
-    (call_cache, "KEPT_MAX"): 64,
+    (call_cache, "RESULTS_MAX"): 64,
     (assignment_table, "ASSIGNMENTS_MAX"): 2,
     (assignment, "WINDOW"): 6,
     (assignment, "UNRELEASED_MAX"): 4,
-    (assignment, "UNTAKEN_MAX"): 4,
+    (assignment, "UNACKNOWLEDGED_MAX"): 4,
     (assignment, "FAILURES_MAX"): 4,
 }
 """Bounds that are reached in a few steps."""

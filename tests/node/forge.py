@@ -40,7 +40,7 @@ from noria.market.messages import (
     Unit,
     encode_message,
 )
-from noria.market.typed_data import sign_allow, sign_session
+from noria.market.typed_data import sign_session, sign_voucher
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import REQUEST
 from noria.network.messages import (
@@ -55,7 +55,7 @@ from noria.network.peer_lists import encode_peers_request
 from noria.primitives import rlp
 from noria.primitives.types import Address, BlsSignature, Hash32
 from noria.work.ids import blob_id, program_id
-from tests.chain.drawn import PARAMETERS, PROGRAM, FakeKey, address, with_payload_header
+from tests.chain.harness import PARAMETERS, PROGRAM, FakeKey, address, with_payload_header
 from tests.market.miner.world import DOMAIN, SESSION
 from tests.node.networked import TOPICS
 from tests.work.modules import ECHO, large
@@ -429,7 +429,7 @@ class Forge:
         data = chance.choice((b"", b"some bytes", bytes(1 << 10), chance.randbytes(3)))
         blob, size = blob_id(data), chance.choice((len(data), len(data) + 1))
         total = chance.choice((0, 10**6, 10**12, 10**28))
-        allow = Allow(str(total), sign_allow(SESSION, DOMAIN, job, k, total))
+        allow = Allow(str(total), sign_voucher(SESSION, DOMAIN, job, k, total))
         if chance.random() < 0.1:
             allow = Allow(str(total), chance.randbytes(65))
         kind = chance.randrange(8)

@@ -10,7 +10,7 @@ from noria.network.topics import Topics, chain_topics, protocol_specs, topic_spe
 from noria.node.gossip import Gossip
 from noria.node.sync import Sync
 from noria.primitives.types import Hash32
-from tests.chain.drawn import PARAMETERS, FakeKey, Network, Node
+from tests.chain.harness import PARAMETERS, FakeKey, Network, Node
 from tests.consensus.world import FAKE
 from tests.network.memory import MemoryNetwork, MemoryTransport
 
@@ -57,7 +57,7 @@ class Networked(Network):
             for transport in self.memory.transports.values():
                 for peer in self.memory.transports:
                     if peer != transport.peer_id:
-                        transport.tell(PeerEventKind.IDENTIFIED, peer)
+                        transport.emit(PeerEventKind.IDENTIFIED, peer)
 
 
 class NetworkedNode(Node):

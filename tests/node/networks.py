@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from noria.cli.endpoint import Endpoint
 from noria.cli.network import node_status
 from noria.execution.parameters import DEVNET, ChainParameters
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
-from noria.node.devnet.making import Plan, make_network
-from noria.node.devnet.processes import Nursery, running, stop_nodes
+from noria.node.devnet.processes import NodeLauncher, running, stop_nodes
 
 PARAMETERS = dataclasses.replace(DEVNET, epoch_slots=8)
 T = TypeVar("T")
@@ -25,10 +25,10 @@ def network_of(
     folder: Path, nodes: int = 4, *, parameters: ChainParameters = PARAMETERS, units: int = 16
 ) -> Iterator[Network]:
     """Create and start a network, and always stop its processes afterwards."""
-    with Nursery() as nursery:
-        network = make_network(folder, Plan(nodes=nodes, units=units, parameters=parameters))
+    with NodeLauncher() as launcher:
+        network = make_network(folder, NetworkPlan(nodes=nodes, units=units, parameters=parameters))
         try:
-            nursery.start(network, network.nodes)
+            launcher.start(network, network.nodes)
             yield network
         finally:
             stop_nodes(network, network.nodes, limit_seconds=10)
@@ -91,7 +91,7 @@ def assert_same_final_history(nodes: Sequence[NodeEntry]) -> int:
     return last
 
 
-def assert_nobody_offended(network: Network, nodes: Sequence[NodeEntry] | None = None) -> None:
+def assert_no_offences(network: Network, nodes: Sequence[NodeEntry] | None = None) -> None:
     """Assert that no node has detected an offence or slashed a miner."""
     for node in nodes or network.nodes:
         assert "offence_noticed" not in network.log(node).read_text()

@@ -14,7 +14,7 @@ from noria.primitives.hexes import format_data
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
 from noria.rpc.server import RpcServer
-from tests.chain.drawn import address, key
+from tests.chain.harness import address, key
 from tests.work.modules import SPIN
 
 PASSWORD = "a password"
@@ -29,7 +29,7 @@ async def served(config: NodeConfig) -> AsyncIterator[tuple[FullNode, str]]:
             yield node, server.http_url
 
 
-def drawn_miner(folder: Path, data_dir: Path, *, spec: Path | None = None) -> NodeConfig:
+def solo_miner(folder: Path, data_dir: Path, *, spec: Path | None = None) -> NodeConfig:
     """Write the files for the test chain's first miner, and return a configuration that runs it alone."""
     modules, password, keystore = folder / "modules", folder / "password", folder / "miner.key.json"
     modules.mkdir()

@@ -40,7 +40,7 @@ from noria.network.peers import PeerEventKind
 from noria.network.transport import Verdict
 from noria.node import sync
 from noria.primitives.background import cancel_all
-from tests.chain.drawn import agree
+from tests.chain.harness import agree
 from tests.node.any_peer import (
     GOSSIP,
     JOBS,
@@ -136,18 +136,18 @@ class AnyPeer(RuleBasedStateMachine):
                 self.patch.setattr(module, name, number)
         self.network = Surroundings(self.folder, self.loop)
         self.honest = Honest(self.network, 0, True)
-        self.house = NodeUnderTest(self.network, self.watch)
-        self.network.nodes += [self.honest, self.house]
+        self.target = NodeUnderTest(self.network, self.watch)
+        self.network.nodes += [self.honest, self.target]
 
         async def start() -> None:
             await self.honest.start()
-            await self.house.start()
+            await self.target.start()
             if small:
-                pool = self.house.execution.mempool
+                pool = self.target.execution.mempool
                 pool.limits = msgspec.structs.replace(pool.limits, **FEW_TRANSACTIONS)
             if careless:
                 # Disable sampling, so that alarms have unchecked certificates to refer to.
-                checker = self.house.chain.checker
+                checker = self.target.chain.checker
                 checker._draw = lambda: 1.0
                 checker._budget(0)._demand = 1e12
             await self.network.run_to(slots)
@@ -155,7 +155,7 @@ class AnyPeer(RuleBasedStateMachine):
 
         self.do(start())
         self.forge = Forge(
-            self.honest.chain, self.house.chain.tree, lambda topic: self.honest.ear.said.get(topic, ())
+            self.honest.chain, self.target.chain.tree, lambda topic: self.honest.ear.said.get(topic, ())
         )
         self.is_begun = True
         gc.collect()
@@ -164,13 +164,13 @@ class AnyPeer(RuleBasedStateMachine):
     def stranger(self, number: int) -> Stranger:
         """Return a stranger, reconnecting it if necessary, with a new id if the old one is banned."""
         found = self.strangers.get(number)
-        is_banned = found is not None and found.name in self.house.wire.banned
+        is_banned = found is not None and found.name in self.target.wire.banned
         if found is None or found.transport.closed or is_banned:
             self.come += 1
             name = found.name if found is not None and not is_banned else f"stranger{self.come}"
             if found is not None and not found.transport.closed:
                 self.beside(found.leave(unnoticed=False))
-            found = Stranger(name, self.honest, self.house, self.forge, self.come)
+            found = Stranger(name, self.honest, self.target, self.forge, self.come)
             self.strangers[number] = found
         return found
 
@@ -269,7 +269,7 @@ class AnyPeer(RuleBasedStateMachine):
     @inside
     def something_long_is_written(self, seconds: float) -> None:
         async def write() -> None:
-            async with self.house.chain.lock:
+            async with self.target.chain.lock:
                 await asyncio.sleep(seconds)
 
         self.beside(write())
@@ -278,7 +278,7 @@ class AnyPeer(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([2.0, 30.0]))
     @inside
     def a_module_is_fetched(self, seconds: float) -> None:
-        self.beside(self.house.fetch_lacking(seconds))
+        self.beside(self.target.fetch_lacking(seconds))
 
     @rule(slots=st.sampled_from([2, 6, 20]))
     def the_honest_are_out_of_reach_for_a_time(self, slots: int) -> None:
@@ -311,32 +311,32 @@ class AnyPeer(RuleBasedStateMachine):
     def _cut(self, kind: PeerEventKind) -> None:
         """Cut or restore the link between the two nodes, depending on ``kind``."""
         self.cut = kind is PeerEventKind.DISCONNECTED
-        link = frozenset((self.honest.peer, self.house.peer))
+        link = frozenset((self.honest.peer, self.target.peer))
         self.network.memory.cut = self.network.memory.cut - {link} | ({link} if self.cut else set())
-        for node, other in ((self.honest, self.house), (self.house, self.honest)):
-            node.transport.tell(kind, other.peer)
+        for node, other in ((self.honest, self.target), (self.target, self.honest)):
+            node.transport.emit(kind, other.peer)
 
     # ------------------------------------------------------------ invariants
 
     @invariant()
     def nothing_has_failed_and_all_is_named(self) -> None:
         if self.is_begun:
-            assert all(re.fullmatch(r"[a-z]+(-[a-z]+)*", found) for _, found in self.house.gossip.counts)
+            assert all(re.fullmatch(r"[a-z]+(-[a-z]+)*", found) for _, found in self.target.gossip.counts)
         assert not self.watch.failures, "\n".join(self.watch.failures)
 
     @invariant()
     def everything_is_within_its_bound(self) -> None:
         if self.is_begun:
-            assert not (found := beyond_bounds(self.house)), "\n".join(found)
+            assert not (found := beyond_bounds(self.target)), "\n".join(found)
 
     @invariant()
     def honest_peers_are_not_penalised(self) -> None:
         """The two honest nodes never penalise each other, except as a result of a partition."""
         if self.is_begun:
-            for node, other in ((self.house, self.honest), (self.honest, self.house)):
+            for node, other in ((self.target, self.honest), (self.honest, self.target)):
                 blames = blamed(node, other.peer)
                 assert [each for each in blames if not each[1].endswith(f": {other.peer}")] == []
-            passed_on = [each for each in self.honest.transport.verdicts if each[0] == self.house.peer]
+            passed_on = [each for each in self.honest.transport.verdicts if each[0] == self.target.peer]
             assert [each for each in passed_on if each[2] is Verdict.REJECT] == []
 
     def teardown(self) -> None:
@@ -352,20 +352,20 @@ class AnyPeer(RuleBasedStateMachine):
 
     async def _end(self) -> None:
         """Once reconnected, the node reaches the honest chain despite the strangers."""
-        house, honest = self.house, self.honest
+        target, honest = self.target, self.honest
         self._agree(self.last_mood)
         await self._without_the_honest(BEHIND_SLOTS)
         self._cut(PeerEventKind.IDENTIFIED)
         for _ in range(FOLLOWS_SLOTS):
-            await self.network.run_to(house.chain.slot + 1)
-            if house.chain.head.root == honest.chain.head.root:
+            await self.network.run_to(target.chain.slot + 1)
+            if target.chain.head.root == honest.chain.head.root:
                 break
         else:
-            raise AssertionError(f"at {house.chain.status}, the honest at {honest.chain.status}")
+            raise AssertionError(f"at {target.chain.status}, the honest at {honest.chain.status}")
         await asyncio.gather(*self.others)
         assert agree(self.network)
         self.nothing_has_failed_and_all_is_named()
-        assert not (found := beyond_bounds(house)), "\n".join(found)
+        assert not (found := beyond_bounds(target)), "\n".join(found)
         self.honest_peers_are_not_penalised()
         gc.collect()
         grown = memory_bytes(os.getpid()) - AnyPeer.resident

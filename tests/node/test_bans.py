@@ -8,7 +8,7 @@ from pathlib import Path
 
 from structlog.testing import capture_logs
 
-from noria.network.peers import FOREIGN, PeerEventKind, PeerId
+from noria.network.peers import FOREIGN_BAN_PREFIX, PeerEventKind, PeerId
 from noria.node.bans import BanLogger
 from noria.node.full import FullNode
 from noria.primitives.line_budget import AT_ONCE
@@ -38,7 +38,7 @@ async def test_a_specification_mismatch_is_logged_with_advice(
                 root = node.chain.rules.genesis_root.hex()
     line = next(line for line in logged if line["event"] == EVENT)
     assert (line["log_level"], line["peer"]) == ("warning", peer.peer_id)
-    assert line["reason"] == f'{FOREIGN}"other", not "{root}"'
+    assert line["reason"] == f'{FOREIGN_BAN_PREFIX}"other", not "{root}"'
     assert "chain.json" in line["advice"]
 
 
@@ -51,7 +51,7 @@ def test_old_and_new_bans_are_logged_with_a_rate_limit() -> None:
             watch.start()
             await asyncio.sleep(1)
             for number in range(3 * AT_ONCE):
-                node.tell(PeerEventKind.BANNED, PeerId(f"peer {number}"))
+                node.emit(PeerEventKind.BANNED, PeerId(f"peer {number}"))
             await asyncio.sleep(1)
             await watch.stop()
         assert [line["peer"] for line in logged[:2]] == ["early", "peer 0"]

@@ -161,7 +161,7 @@ def test_a_configuration_has_bounds(fields: dict[str, float], message: str) -> N
 
 
 async def test_a_bad_chain_id_is_named_and_leaves_no_folder(tmp_path: Path) -> None:
-    with pytest.raises(SpecError, match="chain_id: 0 is not within"):
+    with pytest.raises(SpecError, match="chain_id: 0 is not between"):
         await DevNode(DevConfig(data_dir=tmp_path / "chain", chain_id=0)).start()
     assert not (tmp_path / "chain").exists()
 

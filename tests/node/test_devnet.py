@@ -13,8 +13,8 @@ from noria.execution.parameters import DEVNET
 from noria.execution.spec import ChainSpec
 from noria.node.config import load_config
 from noria.node.devnet import tiles
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import NetworkError, has_network, load_network
-from noria.node.devnet.making import Plan, make_network
 from noria.node.devnet.processes import running
 from noria.node.market import account_key
 from noria.node.programs import PACKAGED, ProgramsMissing, pinned_programs
@@ -42,7 +42,9 @@ def test_inputs_of_a_miner_differ_from_each_other_and_from_others() -> None:
 
 def test_a_network_is_made_of_work_that_was_run(tmp_path: Path) -> None:
     said: list[str] = []
-    network = make_network(tmp_path / "net", Plan(nodes=2, units=3), lambda what, share: said.append(what))
+    network = make_network(
+        tmp_path / "net", NetworkPlan(nodes=2, units=3), lambda what, share: said.append(what)
+    )
     assert [node.name for node in load_network(tmp_path / "net").nodes] == ["node-1", "node-2"]
     assert "work of node-2" in said
     spec = ChainSpec.load(network.spec)
@@ -78,10 +80,10 @@ def test_a_network_is_made_of_work_that_was_run(tmp_path: Path) -> None:
 def test_what_is_refused(tmp_path: Path) -> None:
     for nodes, units in ((0, 1), (65, 1), (1, 0), (1, tiles.TILES + 1)):
         with pytest.raises(NetworkError, match="must be 1 to"):
-            Plan(nodes=nodes, units=units)
+            NetworkPlan(nodes=nodes, units=units)
     (tmp_path / "something").write_text("precious")
     with pytest.raises(NetworkError, match="is not empty"):
-        make_network(tmp_path, Plan(nodes=1, units=1))
+        make_network(tmp_path, NetworkPlan(nodes=1, units=1))
     assert (tmp_path / "something").read_text() == "precious"
     assert not has_network(tmp_path)
     with pytest.raises(NetworkError, match="holds no network"):
@@ -92,7 +94,7 @@ def test_what_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_pinned_program_that_is_nowhere(tmp_path: Path) -> None:
-    network = make_network(tmp_path / "net", Plan(nodes=1, units=1))
+    network = make_network(tmp_path / "net", NetworkPlan(nodes=1, units=1))
     spec = ChainSpec.load(network.spec)
     found = [PACKAGED / "pathtracer.wasm", python_runtime().path]
     assert sorted(pinned_programs(spec, []).values()) == sorted(found)

@@ -27,7 +27,7 @@ from noria.network.messages import (
 from noria.network.peers import PeerId
 from noria.network.transport import Request, Verdict
 from noria.primitives.types import Hash32
-from tests.chain.drawn import PARAMETERS, address, agree, chain_of, final_roots, heads, sent
+from tests.chain.harness import PARAMETERS, address, agree, chain_of, final_roots, heads, sent
 from tests.network.memory import MemoryTransport
 from tests.node.networked import TOPICS, Networked, NetworkedNode, blamed
 from tests.virtual_time import run_virtually

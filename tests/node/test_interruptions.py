@@ -12,7 +12,7 @@ from noria.node.devnet.layout import Network, NodeEntry
 from noria.node.devnet.processes import signal_node
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.node.networks import (
-    assert_nobody_offended,
+    assert_no_offences,
     assert_same_final_history,
     call,
     network_of,
@@ -53,7 +53,7 @@ def all_go_on(network: Network) -> None:
     """Check that all nodes finalise a new epoch and agree on its blocks."""
     wait_for_final(network, max(final_epochs(statuses(network))) + 1, SECONDS)
     assert_same_final_history(network.nodes)
-    assert_nobody_offended(network)
+    assert_no_offences(network)
 
 
 def test_a_node_that_stood_still_comes_back_to_the_others(network: Network) -> None:
@@ -98,8 +98,10 @@ def test_halves_that_do_not_talk_finalise_nothing_until_they_do(
         assert set(final_epochs(apart)) <= {begun, begun + 1}
     finally:
         healed = command("--heal")
-    assert (healed.returncode, healed.stderr) == (0, "all talk to all\n")
-    wait_for("all talk to all", lambda: all(row["peers"] == 3 for row in statuses(network)), SECONDS)
+    assert (healed.returncode, healed.stderr) == (0, "all nodes can connect again\n")
+    wait_for(
+        "all nodes can connect again", lambda: all(row["peers"] == 3 for row in statuses(network)), SECONDS
+    )
     all_go_on(network)
 
 

@@ -42,14 +42,14 @@ from noria.market.messages import (
 )
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.sending import TransactionSender
-from noria.market.typed_data import Domain, details_hash, sign_allow, sign_approval, sign_session
+from noria.market.typed_data import Domain, details_hash, sign_approval, sign_session, sign_voucher
 from noria.network.config import TransportConfig
 from noria.network.errors import RequestRefused
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
 from noria.node.config import load_config
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network
-from noria.node.devnet.making import Plan, make_network
 from noria.node.devnet.tiles import miner_inputs, module
 from noria.node.full import FullNode
 from noria.node.market_access import NodeAccess
@@ -119,7 +119,7 @@ async def blocks(access: NodeAccess, count: int) -> None:
 @pytest.mark.timeout(240)
 async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> None:
     python_runtime()
-    network = await asyncio.to_thread(make_network, tmp_path / "net", Plan(nodes=2, units=4))
+    network = await asyncio.to_thread(make_network, tmp_path / "net", NetworkPlan(nodes=2, units=4))
     key, session = PrivateKey(dev_accounts()[0].private_key), PrivateKey.generate()
     async with AsyncExitStack() as stack:
         nodes = [await stack.enter_async_context(node_of(network, number)) for number in range(2)]
@@ -166,7 +166,7 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         for client, assignment in zip(clients, assignments, strict=True):
             await client.hello(access, assignment.miner)
             total = NOR // 2
-            allow = Allow(str(total), sign_allow(session, domain, job, assignment.k, total))
+            allow = Allow(str(total), sign_voucher(session, domain, job, assignment.k, total))
             assert (await client.ask(Order(job, assignment.k, units, allow))).refused == []
             while len(client.results) < UNITS:
                 await client.collect()

@@ -22,7 +22,7 @@ from noria.node.full import FullNode
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR
-from tests.chain.drawn import (
+from tests.chain.harness import (
     FakeKey,
     Network,
     Node,

@@ -28,10 +28,10 @@ from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.view import BEHIND_MAX, FINALITY_LAG_MAX
 from noria.primitives.types import Hash32
-from tests.chain.drawn import PARAMETERS, Network
+from tests.chain.harness import PARAMETERS, Network
 from tests.network.settings import eventually, transport
 from tests.node.networked import Networked, NetworkedNode
-from tests.node.served import drawn_miner, served
+from tests.node.served import served, solo_miner
 from tests.virtual_time import run_virtually
 
 AHEAD_SECONDS = 0.7
@@ -105,7 +105,7 @@ def specified(folder: Path, genesis_seconds: int) -> NodeConfig:
     folder.mkdir()
     spec = folder / "chain.json"
     spec.write_bytes(Network(folder, 1, genesis_seconds=genesis_seconds).spec.to_json())
-    return drawn_miner(folder, folder / "node", spec=spec)
+    return solo_miner(folder, folder / "node", spec=spec)
 
 
 async def get(url: str) -> tuple[int, str]:

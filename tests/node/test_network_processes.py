@@ -23,7 +23,7 @@ from noria.node.devnet.layout import Network, NodeEntry
 from noria.node.devnet.processes import kill_node, running, start_nodes
 from tests.chain.transfers import transfer
 from tests.node.networks import (
-    assert_nobody_offended,
+    assert_no_offences,
     assert_same_final_history,
     call,
     final_number,
@@ -124,7 +124,7 @@ def test_a_network_lives(tmp_path: Path) -> None:
             assert assert_same_final_history([*network.nodes, joined]) >= goal
 
         assert_same_final_history(network.nodes)
-        assert_nobody_offended(network)
+        assert_no_offences(network)
         check_watching(first)
         check_verification(network)
 
@@ -172,10 +172,10 @@ def check_verification(network: Network) -> None:
     """`noria chain verify` while the node runs: all of it, and one block."""
     everything = noria("chain", "verify", "--dir", str(network.folder))
     assert everything.returncode == 0, everything.stderr
-    assert "certificates were run again" in everything.stdout
+    assert "certificates were re-executed" in everything.stdout
     one = noria("chain", "verify", "--dir", str(network.folder), "--block", "3")
     assert one.returncode == 0, one.stderr
-    assert "executed again" in one.stdout
+    assert "recomputed" in one.stdout
     none = noria("chain", "verify", "--dir", str(network.folder), "--block", "1000000")
     assert none.returncode == 1
     # On a slow machine, progress lines precede the error.

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from noria.node.bls_keystore import write_keystore
+from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network
-from noria.node.devnet.making import Plan, make_network
 from noria.primitives.keys import BlsSecretKey
 
 LIMIT_SECONDS = 60
@@ -22,7 +22,7 @@ LIMIT_SECONDS = 60
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Network:
     """A network that does not run."""
-    return make_network(tmp_path_factory.mktemp("made") / "net", Plan(nodes=2, units=1))
+    return make_network(tmp_path_factory.mktemp("made") / "net", NetworkPlan(nodes=2, units=1))
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     document = json.loads(network.spec.read_bytes())
     document["miners"][0]["bond"] = "1 NOR"
     damaged.write_text(json.dumps(document))
-    assert "is below the least bond" in refused(
+    assert "is below the minimum bond" in refused(
         network, "--spec", str(damaged), "--data-dir", str(tmp_path / "a")
     )
     document["miners"][0]["bond"] = "4000 NOR"

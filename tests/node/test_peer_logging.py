@@ -15,7 +15,7 @@ from noria.consensus.slashing import AttributedVote, VoteEvidence, encode_eviden
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
 from noria.primitives.line_budget import AT_ONCE, SECONDS_EACH
 from noria.primitives.types import BlsSignature, Hash32
-from tests.chain.drawn import FakeKey, address
+from tests.chain.harness import FakeKey, address
 from tests.network.memory import MemoryTransport
 from tests.node.networked import TOPICS, Networked, NetworkedNode
 from tests.virtual_time import run_virtually

@@ -19,7 +19,7 @@ from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, f
 from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes.errors import RuntimeMissing
 from noria.work.runtimes.local import installed
-from tests.chain.drawn import PROGRAM, Network
+from tests.chain.harness import PROGRAM, Network
 from tests.network.settings import config, connected, eventually
 from tests.work.modules import SPIN
 

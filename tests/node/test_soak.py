@@ -16,7 +16,7 @@ from noria.execution.parameters import DEVNET
 from noria.node.devnet.layout import Network
 from noria.node.devnet.processes import kill_node, partition, signal_node, start_nodes
 from tests.node.networks import (
-    assert_nobody_offended,
+    assert_no_offences,
     assert_same_final_history,
     network_of,
     statuses,
@@ -34,7 +34,7 @@ def test_ten_minutes(tmp_path: Path) -> None:
         wait_for_final(network, 1, SECONDS)
         seen = watch(network, SOAK_SECONDS)
         assert_same_final_history(network.nodes)
-        assert_nobody_offended(network)
+        assert_no_offences(network)
     assert not seen.failures(), seen
 
 
@@ -43,7 +43,7 @@ def lives_on(network: Network, epochs: int = 3) -> None:
     at = max(row["finalized_epoch"] or 0 for row in statuses(network))
     wait_for_final(network, at + epochs, SECONDS)
     assert_same_final_history(network.nodes)
-    assert_nobody_offended(network)
+    assert_no_offences(network)
 
 
 def test_a_node_that_stood_still_for_a_minute(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ from noria.node.range_sync import CHUNK, CHUNKS_AHEAD
 from noria.node.sync import STATUS_SECONDS, Sync
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from tests.chain.drawn import PARAMETERS
+from tests.chain.harness import PARAMETERS
 from tests.network.memory import MemoryNetwork
 from tests.node.networked import TOPICS
 from tests.virtual_time import run_virtually
@@ -83,7 +83,7 @@ class Chain:
     def __init__(self, blocks: Sequence[bytes], final: int = FINAL) -> None:
         self.rules = SimpleNamespace(genesis_root=GENESIS, parameters=PARAMETERS)
         self.clock = SimpleNamespace(milliseconds=lambda: 0)
-        self.execution = SimpleNamespace(relax=self.idle, settle=self.idle)
+        self.execution = SimpleNamespace(defer_sync=self.idle, sync=self.idle)
         self.importer = SimpleNamespace(check=self.check)
         self.store = SimpleNamespace(block=lambda root: self.stored.get(root))
         self.stored: dict[Hash32, SimpleNamespace] = {}
@@ -541,7 +541,7 @@ def test_a_peer_is_forgotten_even_without_a_disconnect_event(is_told_of_loss: bo
         assert set(world.sync.peers) == {peer.name}
         world.network.transports.pop(peer.name)
         if is_told_of_loss:
-            world.transport.tell(PeerEventKind.LAGGED, OWN)
+            world.transport.emit(PeerEventKind.LAGGED, OWN)
         await asyncio.sleep(0.1 if is_told_of_loss else STATUS_SECONDS + 0.1)
         assert world.sync.peers == {}
         assert world.sync.goal == 150
@@ -739,10 +739,10 @@ def test_reconnecting_does_not_reset_a_peers_failures() -> None:
         await world.run(2 * BACKOFF_SECONDS + 10)
         behind = 0
         for _ in range(100):
-            world.transport.tell(PeerEventKind.DISCONNECTED, bad.name)
+            world.transport.emit(PeerEventKind.DISCONNECTED, bad.name)
             await asyncio.sleep(0.1)
             assert world.sync.peers == {}
-            world.transport.tell(PeerEventKind.IDENTIFIED, bad.name)
+            world.transport.emit(PeerEventKind.IDENTIFIED, bad.name)
             await asyncio.sleep(1.9)
             behind += world.sync.is_behind
         # The peer's claim counts only during its retry, once a minute.

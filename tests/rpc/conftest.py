@@ -15,7 +15,7 @@ from websockets.asyncio.client import ClientConnection, connect
 
 from noria._core import Engine
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import ChainSpec
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
 from tests.rpc import evm
@@ -39,7 +39,7 @@ class Rpc:
 
     url: str
     http: httpx.AsyncClient
-    chain: ExecutionChain
+    chain: DevChain
     _ids: Any = field(default_factory=lambda: itertools.count(1))
 
     async def post(self, content: bytes | str, **headers: str) -> httpx.Response:
@@ -132,14 +132,14 @@ Serve = Callable[..., AbstractAsyncContextManager[RpcServer]]
 
 
 @pytest.fixture
-async def chain(engine: Engine, spec: ChainSpec) -> AsyncIterator[ExecutionChain]:
+async def chain(engine: Engine, spec: ChainSpec) -> AsyncIterator[DevChain]:
     """A development chain that mines at once."""
-    async with ExecutionChain(engine, spec) as running:
+    async with DevChain(engine, spec) as running:
         yield running
 
 
 @pytest.fixture
-def backend(chain: ExecutionChain, dev_keys: list[DevAccount]) -> Backend:
+def backend(chain: DevChain, dev_keys: list[DevAccount]) -> Backend:
     """A development node."""
     accounts = DevAccounts({account.address: account.private_key for account in dev_keys})
     return Backend(chain, "noria/test", accounts)
@@ -173,7 +173,7 @@ async def http() -> AsyncIterator[httpx.AsyncClient]:
 
 
 @pytest.fixture
-def rpc(server: RpcServer, http: httpx.AsyncClient, chain: ExecutionChain) -> Rpc:
+def rpc(server: RpcServer, http: httpx.AsyncClient, chain: DevChain) -> Rpc:
     """Calls to the usual server."""
     return Rpc(server.http_url, http, chain)
 

@@ -13,7 +13,7 @@ from eth_account.messages import encode_defunct, encode_typed_data
 
 from noria._core import decode_transaction
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import DEV_CHAIN_ID
 from noria.rpc import Backend
 from noria.rpc.methods.dev import MAX_BLOCKS_AT_ONCE
@@ -53,7 +53,7 @@ async def test_accounts(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     ],
 )
 async def test_other_nodes_do_not_have_these(
-    serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain, method: str
+    serve: Serve, http: httpx.AsyncClient, chain: DevChain, method: str
 ) -> None:
     async with serve(Backend(chain, "noria/test")) as server:
         rpc = Rpc(server.http_url, http, chain)
@@ -68,7 +68,7 @@ async def test_other_nodes_do_not_have_these(
 # ---------------------------------------------------------------- transactions
 
 
-async def test_completed_transaction(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
+async def test_completed_transaction(rpc: Rpc, chain: DevChain, alice: str, bob: str) -> None:
     base_fee = chain.head.next_base_fee()
     receipt = await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x5"}))
     transaction = await rpc("eth_getTransactionByHash", receipt["transactionHash"])
@@ -219,7 +219,7 @@ async def test_bad_typed_data(rpc: Rpc, alice: str, document: Any) -> None:
 # ---------------------------------------------------------------- mining and time
 
 
-async def test_mine(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_mine(rpc: Rpc, chain: DevChain) -> None:
     assert await rpc("evm_mine") == "0x0"
     assert chain.head.number == 1
     await rpc("evm_mine", None)
@@ -229,7 +229,7 @@ async def test_mine(rpc: Rpc, chain: ExecutionChain) -> None:
     assert chain.head.number == 7
 
 
-async def test_mine_at_a_time(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_mine_at_a_time(rpc: Rpc, chain: DevChain) -> None:
     later = chain.now + 1_000
     await rpc("evm_mine", later)
     assert chain.head.timestamp == later
@@ -240,7 +240,7 @@ async def test_mine_at_a_time(rpc: Rpc, chain: ExecutionChain) -> None:
     assert failure.message.startswith(f"timestamp {later} is not later than the parent block's")
 
 
-async def test_mine_too_many(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_mine_too_many(rpc: Rpc, chain: DevChain) -> None:
     failure = await rpc.failure("evm_mine", {"blocks": MAX_BLOCKS_AT_ONCE + 1})
     assert (
         failure.message
@@ -250,12 +250,12 @@ async def test_mine_too_many(rpc: Rpc, chain: ExecutionChain) -> None:
 
 
 @pytest.mark.parametrize("option", ["soon", -1, [], {"blocks": -1}, True, 2**64])
-async def test_bad_mining_options(rpc: Rpc, chain: ExecutionChain, option: Any) -> None:
+async def test_bad_mining_options(rpc: Rpc, chain: DevChain, option: Any) -> None:
     assert (await rpc.failure("evm_mine", option)).code == -32602
     assert chain.head.number == 0
 
 
-async def test_increase_time(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_increase_time(rpc: Rpc, chain: DevChain) -> None:
     before = chain.now
     assert await rpc("evm_increaseTime", 1_000) == 1_000
     assert await rpc("evm_increaseTime", "0x3e8") == 2_000
@@ -266,7 +266,7 @@ async def test_increase_time(rpc: Rpc, chain: ExecutionChain) -> None:
     assert (await rpc.failure("evm_increaseTime", -1)).code == -32602
 
 
-async def test_next_timestamp(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
+async def test_next_timestamp(rpc: Rpc, chain: DevChain, alice: str, bob: str) -> None:
     later = chain.now + 5_000
     assert await rpc("evm_setNextBlockTimestamp", later) is None
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob}))
@@ -278,7 +278,7 @@ async def test_next_timestamp(rpc: Rpc, chain: ExecutionChain, alice: str, bob: 
 # ---------------------------------------------------------------- snapshots
 
 
-async def test_snapshot_and_revert(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
+async def test_snapshot_and_revert(rpc: Rpc, chain: DevChain, alice: str, bob: str) -> None:
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x1"}))
     head, balance = chain.head.hash, await rpc("eth_getBalance", bob, "latest")
     snapshot = await rpc("evm_snapshot")
@@ -296,7 +296,7 @@ async def test_snapshot_and_revert(rpc: Rpc, chain: ExecutionChain, alice: str, 
     assert again["blockNumber"] == "0x2"
 
 
-async def test_snapshots_are_used_up(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_snapshots_are_used_up(rpc: Rpc, chain: DevChain) -> None:
     first = await rpc("evm_snapshot")
     await chain.mine()
     second = await rpc("evm_snapshot")

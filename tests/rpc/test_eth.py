@@ -9,7 +9,7 @@ from eth_account import Account
 
 from noria._core import Transaction, decode_transaction
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import DEV_BASE_FEE, DEV_CHAIN_ID
 from tests.rpc import evm
 from tests.rpc.conftest import Rpc, hexed
@@ -124,7 +124,7 @@ async def test_chain(rpc: Rpc) -> None:
     assert await rpc("web3_sha3", "0x68656c6c6f") == HELLO_HASH
 
 
-async def test_fees_of_a_new_chain(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_fees_of_a_new_chain(rpc: Rpc, chain: DevChain) -> None:
     assert await rpc("eth_maxPriorityFeePerGas") == hex(10**9)
     assert await rpc("eth_gasPrice") == hex(chain.head.next_base_fee() + 10**9)
     assert await rpc("eth_blobBaseFee") == "0x1"
@@ -136,7 +136,7 @@ async def test_tip_follows_recent_tips(rpc: Rpc, dev_keys: list[DevAccount]) -> 
     assert await rpc("eth_maxPriorityFeePerGas") == hex(5 * 10**8)
 
 
-async def test_fee_history(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_fee_history(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     await pay(rpc, dev_keys[0], dev_keys[1])
     await chain.mine()
     history = await rpc("eth_feeHistory", "0x2", "latest", [25, 75])
@@ -191,7 +191,7 @@ async def test_bad_fee_history(rpc: Rpc, params: list[Any], code: int, words: st
 # ---------------------------------------------------------------- blocks
 
 
-async def test_genesis_block(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_genesis_block(rpc: Rpc, chain: DevChain) -> None:
     block = await rpc("eth_getBlockByNumber", "0x0", True)
     assert set(block) == BLOCK_KEYS
     assert block["hash"] == hexed(chain.engine.genesis_hash)
@@ -217,17 +217,17 @@ async def test_block_with_a_transaction(rpc: Rpc, dev_keys: list[DevAccount]) ->
 
 
 @pytest.mark.parametrize("tag", ["latest", "pending", "safe", "finalized"])
-async def test_tags_of_the_head(rpc: Rpc, chain: ExecutionChain, tag: str) -> None:
+async def test_tags_of_the_head(rpc: Rpc, chain: DevChain, tag: str) -> None:
     head = await chain.mine()
     assert (await rpc("eth_getBlockByNumber", tag, False))["hash"] == hexed(head.hash)
 
 
-async def test_earliest_is_genesis(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_earliest_is_genesis(rpc: Rpc, chain: DevChain) -> None:
     await chain.mine()
     assert (await rpc("eth_getBlockByNumber", "earliest", False))["number"] == "0x0"
 
 
-async def test_finality_can_be_plugged_in(rpc: Rpc, chain: ExecutionChain, serve: Any, http: Any) -> None:
+async def test_finality_can_be_plugged_in(rpc: Rpc, chain: DevChain, serve: Any, http: Any) -> None:
     class Genesis:
         def safe(self) -> bytes:
             return middle.hash
@@ -271,7 +271,7 @@ async def test_unknown_objects_are_null(rpc: Rpc, method: str, params: list[Any]
     assert await rpc(method, *params) is None
 
 
-async def test_counts(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_counts(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     await pay(rpc, dev_keys[0], dev_keys[1])
     block_hash = hexed(chain.head.hash)
     assert await rpc("eth_getBlockTransactionCountByNumber", "latest") == "0x1"
@@ -284,7 +284,7 @@ async def test_counts(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount
 # ---------------------------------------------------------------- transactions and receipts
 
 
-async def test_transaction_and_receipt(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_transaction_and_receipt(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     receipt = await pay(rpc, dev_keys[0], dev_keys[1], 5)
     transaction = await rpc("eth_getTransactionByHash", receipt["transactionHash"])
     assert set(transaction) == MINED_TRANSACTION_KEYS
@@ -478,7 +478,7 @@ async def test_pending_transaction(rpc: Rpc, dev_keys: list[DevAccount]) -> None
     assert await rpc("eth_getTransactionReceipt", sent) is None
 
 
-async def test_pending_nonce(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_pending_nonce(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     sender = address(dev_keys[0])
     await rpc("eth_sendRawTransaction", hexed(evm.signed(dev_keys[0], 1)))
     # A gap: the next usable nonce is still the first.
@@ -498,7 +498,7 @@ async def test_pending_nonce(rpc: Rpc, chain: ExecutionChain, dev_keys: list[Dev
 # ---------------------------------------------------------------- raw blocks
 
 
-async def test_raw_block(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_raw_block(rpc: Rpc, chain: DevChain) -> None:
     assert await rpc("debug_getRawBlock", "latest") == hexed(chain.engine.block_rlp(chain.head.hash) or b"")
     assert (await rpc.failure("debug_getRawBlock", "0x99")).message == "header not found"
     assert await rpc("debug_getRawTransaction", UNKNOWN) == "0x"

@@ -10,7 +10,7 @@ from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed
 
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.events import HEADS_CAPACITY, HeadEvent
 from noria.rpc import RpcServer
 from noria.rpc.feed import RecentEntries
@@ -95,7 +95,7 @@ async def test_bad_queries(rpc: Rpc, wanted: Any, code: int, words: str) -> None
 
 
 async def test_limits_of_queries(
-    serve: Serve, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
+    serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
 ) -> None:
     for _ in range(3):
         await log(rpc, dev_keys[0], loggers[0], 1)
@@ -136,7 +136,7 @@ async def test_filter_with_a_last_block(
 
 
 async def test_filter_reports_removed_logs(
-    rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
+    rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
 ) -> None:
     name = await rpc("eth_newFilter", {})
     before = chain.head.hash
@@ -146,7 +146,7 @@ async def test_filter_reports_removed_logs(
 
 
 async def test_many_logs_come_in_pieces(
-    serve: Serve, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]
+    serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     counter = await rpc.deploy(dev_keys[0], evm.COUNTER)
     before = chain.head.hash
@@ -172,7 +172,7 @@ async def test_many_logs_come_in_pieces(
 
 
 async def test_filter_range_applies_to_removed_logs(
-    rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
+    rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount], loggers: tuple[str, str]
 ) -> None:
     name = await rpc("eth_newFilter", {"fromBlock": "0x4"})
     before = chain.head.hash
@@ -181,7 +181,7 @@ async def test_filter_range_applies_to_removed_logs(
     assert await rpc("eth_getFilterChanges", name) == [found, found | {"removed": True}]
 
 
-async def test_block_filter(rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_block_filter(rpc: Rpc, chain: DevChain) -> None:
     await chain.mine()
     name = await rpc("eth_newBlockFilter")
     mined = [hexed((await chain.mine()).hash) for _ in range(3)]
@@ -228,7 +228,7 @@ async def test_filters_expire(server: RpcServer, rpc: Rpc) -> None:
     assert len(server._filters) == 1
 
 
-async def test_too_many_filters(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_too_many_filters(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     async with serve(max_filters=2, max_total_filters=3) as server:
         rpc = Rpc(server.http_url, http, chain)
         first = await rpc("eth_newBlockFilter")
@@ -245,7 +245,7 @@ async def test_too_many_filters(serve: Serve, http: httpx.AsyncClient, chain: Ex
 
 
 async def test_events_that_the_node_lost_are_not_passed_over(
-    server: RpcServer, rpc: Rpc, chain: ExecutionChain, ws: Ws
+    server: RpcServer, rpc: Rpc, chain: DevChain, ws: Ws
 ) -> None:
     filters = [await rpc("eth_newBlockFilter"), await rpc("eth_newFilter", {})]
     heads = await ws("eth_subscribe", "newHeads")
@@ -265,7 +265,7 @@ async def test_events_that_the_node_lost_are_not_passed_over(
     assert await rpc("eth_getFilterChanges", again) == [hexed(mined.hash)]
 
 
-async def test_filter_that_is_far_behind(server: RpcServer, rpc: Rpc, chain: ExecutionChain) -> None:
+async def test_filter_that_is_far_behind(server: RpcServer, rpc: Rpc, chain: DevChain) -> None:
     server._feed.heads = RecentEntries(2)
     name = await rpc("eth_newBlockFilter")
     mined = [hexed((await chain.mine()).hash) for _ in range(2)]

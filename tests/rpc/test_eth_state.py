@@ -8,7 +8,7 @@ import pytest
 
 from noria._core import keccak256, rlp_decode
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import DEV_BALANCE
 from tests.rpc import evm
 from tests.rpc.conftest import Rpc, Serve, hexed
@@ -25,7 +25,7 @@ async def store(rpc: Rpc, sender: str, keeper: str, value: int) -> None:
 # ---------------------------------------------------------------- accounts at a block
 
 
-async def test_balance_at_blocks(rpc: Rpc, chain: ExecutionChain, alice: str, bob: str) -> None:
+async def test_balance_at_blocks(rpc: Rpc, chain: DevChain, alice: str, bob: str) -> None:
     genesis = hexed(chain.head.hash)
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob, "value": "0x7"}))
     before, after = hex(DEV_BALANCE), hex(DEV_BALANCE + 7)
@@ -61,7 +61,7 @@ async def test_unknown_block(rpc: Rpc, alice: str, method: str, more: list[Any])
     assert (failure.code, failure.message) == (-32000, "header for hash not found")
 
 
-async def test_block_that_must_be_canonical(rpc: Rpc, chain: ExecutionChain, alice: str) -> None:
+async def test_block_that_must_be_canonical(rpc: Rpc, chain: DevChain, alice: str) -> None:
     genesis = chain.head.hash
     side = hexed((await chain.mine()).hash)
     await chain.revert_to(genesis)
@@ -82,7 +82,7 @@ async def test_storage(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None
     assert failure.message.startswith("invalid argument 1: storage key too long (want at most 32 bytes)")
 
 
-async def test_proof(rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount], alice: str) -> None:
+async def test_proof(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount], alice: str) -> None:
     keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
     await store(rpc, alice, keeper, 42)
     proof = await rpc("eth_getProof", keeper, ["0x0", hexed(evm.word(1))], "latest")
@@ -190,7 +190,7 @@ async def test_bad_call_object(rpc: Rpc, method: str, call: dict[str, Any], code
     assert failure.message.startswith(words)
 
 
-async def test_gas_cap(serve: Serve, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_gas_cap(serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     spinner = await rpc.deploy(dev_keys[0], evm.SPINNER)
     async with serve(call_gas_cap=1_000_000) as server:
         capped = Rpc(server.http_url, rpc.http, chain)
@@ -201,7 +201,7 @@ async def test_gas_cap(serve: Serve, rpc: Rpc, chain: ExecutionChain, dev_keys: 
 
 
 async def test_call_past_the_time_limit(
-    serve: Serve, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]
+    serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     spinner = await rpc.deploy(dev_keys[0], evm.SPINNER)
     async with serve(request_seconds=0.02, call_gas_cap=10**9) as server:

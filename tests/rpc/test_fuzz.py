@@ -13,7 +13,7 @@ import structlog
 from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed
 
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.rpc import RpcServer
 from noria.rpc.methods import registry_for
 from tests.rpc.conftest import WAIT_SECONDS, Rpc, Serve
@@ -93,7 +93,7 @@ def mutated(random_source: random.Random, data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_random_bytes_to_the_port(serve: Serve, chain: ExecutionChain, http: Any, seed: int) -> None:
+async def test_random_bytes_to_the_port(serve: Serve, chain: DevChain, http: Any, seed: int) -> None:
     source = random.Random(seed)
     body = b'{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x%b","latest"]}' % (b"11" * 20)
     good = (

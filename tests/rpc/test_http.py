@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.rpc import Backend, CannotListen, InvalidRpcConfig, RpcConfig, RpcServer
 from tests.rpc.conftest import WAIT_SECONDS, Rpc, Serve
 
@@ -101,7 +101,7 @@ async def test_other_hosts_are_refused(rpc: Rpc, host: str) -> None:
         assert (await rpc.post(CHAIN_ID, host=host)).status_code == 400
 
 
-async def test_configured_hosts(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_configured_hosts(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     async with serve(allowed_hosts=("node.example", "*.nodes.example")) as server:
         rpc = Rpc(server.http_url, http, chain)
         statuses = {
@@ -116,7 +116,7 @@ async def test_configured_hosts(serve: Serve, http: httpx.AsyncClient, chain: Ex
     }
 
 
-async def test_all_hosts_if_configured(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_all_hosts_if_configured(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     async with serve(allowed_hosts=("*",)) as server:
         assert (await Rpc(server.http_url, http, chain).post(CHAIN_ID, host="any.example")).status_code == 200
 
@@ -126,7 +126,7 @@ async def test_no_origin_may_read_by_default(rpc: Rpc) -> None:
     assert "access-control-allow-origin" not in response.headers
 
 
-async def test_configured_origins(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_configured_origins(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     async with serve(cors_origins=("https://page.example",)) as server:
         rpc = Rpc(server.http_url, http, chain)
         allowed = await rpc.post(CHAIN_ID, origin="https://page.example")
@@ -182,7 +182,7 @@ async def test_declared_body_too_large(serve: Serve) -> None:
     }
 
 
-async def test_body_of_just_the_limit(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_body_of_just_the_limit(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     async with serve(max_body_bytes=1_000) as server:
         rpc = Rpc(server.http_url, http, chain)
         assert (await rpc.post(CHAIN_ID.ljust(1_000))).json()["result"] == "0x4e4f52"
@@ -272,7 +272,7 @@ async def test_all_bodies_together(serve: Serve) -> None:
     reader.feed_eof()
 
 
-async def test_long_answer(rpc: Rpc, serve: Serve, chain: ExecutionChain) -> None:
+async def test_long_answer(rpc: Rpc, serve: Serve, chain: DevChain) -> None:
     # PUSH3 0x100000, PUSH0, RETURN: a MiB of zeros.
     call = ("eth_call", {"to": EMPTY_ACCOUNT}, "latest", {EMPTY_ACCOUNT: {"code": "0x621000005ff3"}})
     answers = await rpc.batch(*[call] * 5)
@@ -284,7 +284,7 @@ async def test_long_answer(rpc: Rpc, serve: Serve, chain: ExecutionChain) -> Non
 
 
 async def test_client_that_does_not_read_a_long_answer(
-    serve: Serve, chain: ExecutionChain, http: httpx.AsyncClient
+    serve: Serve, chain: DevChain, http: httpx.AsyncClient
 ) -> None:
     params = [{"to": EMPTY_ACCOUNT}, "latest", {EMPTY_ACCOUNT: {"code": "0x624000005ff3"}}]
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_call", "params": params}).encode()
@@ -396,9 +396,7 @@ async def test_stop_has_a_time_limit(serve: Serve) -> None:
         writer.close()
 
 
-async def test_server_leaves_nothing_behind(
-    serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain
-) -> None:
+async def test_server_leaves_nothing_behind(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     before = {task.get_name() for task in asyncio.all_tasks()}
     async with serve() as server:
         assert await Rpc(server.http_url, http, chain)("eth_chainId") == "0x4e4f52"
@@ -409,7 +407,7 @@ async def test_server_leaves_nothing_behind(
         await asyncio.open_connection("127.0.0.1", server._config.port or 1)
 
 
-async def test_ipv6(serve: Serve, http: httpx.AsyncClient, chain: ExecutionChain) -> None:
+async def test_ipv6(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:

@@ -11,7 +11,7 @@ from web3.exceptions import BlockNotFound, ContractLogicError, TransactionNotFou
 from web3.types import TxParams
 
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import DEV_CHAIN_ID
 from noria.rpc import RpcServer
 from tests.rpc import evm
@@ -42,7 +42,7 @@ async def deploy(web3: AsyncWeb3[Any], sender: str, runtime: bytes) -> str:
     return str(receipt["contractAddress"])
 
 
-async def test_chain(web3: AsyncWeb3[Any], chain: ExecutionChain) -> None:
+async def test_chain(web3: AsyncWeb3[Any], chain: DevChain) -> None:
     assert await web3.is_connected()
     assert await web3.eth.chain_id == DEV_CHAIN_ID
     assert await web3.eth.block_number == 0
@@ -89,7 +89,7 @@ async def test_revert(web3: AsyncWeb3[Any]) -> None:
     assert reverted.value.data == "0x" + error_string(b"no funds").hex()
 
 
-async def test_filter(web3: AsyncWeb3[Any], chain: ExecutionChain) -> None:
+async def test_filter(web3: AsyncWeb3[Any], chain: DevChain) -> None:
     blocks = await web3.eth.filter("latest")
     mined = await chain.mine()
     entries: list[Any] = await blocks.get_new_entries()
@@ -98,7 +98,7 @@ async def test_filter(web3: AsyncWeb3[Any], chain: ExecutionChain) -> None:
     assert await web3.eth.uninstall_filter(blocks.filter_id)
 
 
-async def test_subscription(server: RpcServer, chain: ExecutionChain) -> None:
+async def test_subscription(server: RpcServer, chain: DevChain) -> None:
     async with AsyncWeb3(WebSocketProvider(server.websocket_url)) as web3:
         assert await web3.eth.chain_id == DEV_CHAIN_ID
         subscription = await web3.eth.subscribe("newHeads")

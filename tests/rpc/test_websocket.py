@@ -14,7 +14,7 @@ from websockets.typing import Origin
 
 from noria._core import Engine
 from noria.execution.accounts import DevAccount
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import block_start_calls
 from noria.rpc import RpcServer, subscriptions
@@ -129,7 +129,7 @@ async def test_other_hosts_are_refused(server: RpcServer) -> None:
     assert refused.value.response.status_code == 400
 
 
-async def test_client_that_does_not_read(serve: Serve, chain: ExecutionChain) -> None:
+async def test_client_that_does_not_read(serve: Serve, chain: DevChain) -> None:
     async with serve(max_outbox_bytes=200_000) as server:
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port, limit=2**10)
         writer.write(
@@ -168,7 +168,7 @@ async def test_shutdown_closes_connections(serve: Serve) -> None:
 # ---------------------------------------------------------------- subscriptions
 
 
-async def test_new_heads(ws: Ws, chain: ExecutionChain) -> None:
+async def test_new_heads(ws: Ws, chain: DevChain) -> None:
     heads = await ws("eth_subscribe", "newHeads")
     for _ in range(3):
         header = await chain.mine()
@@ -179,7 +179,7 @@ async def test_new_heads(ws: Ws, chain: ExecutionChain) -> None:
         assert "transactions" not in notified
 
 
-async def test_unsubscribe(ws: Ws, chain: ExecutionChain) -> None:
+async def test_unsubscribe(ws: Ws, chain: DevChain) -> None:
     first = await ws("eth_subscribe", "newHeads")
     second = await ws("eth_subscribe", "newHeads")
     assert await ws("eth_unsubscribe", first) is True
@@ -197,14 +197,14 @@ async def test_only_own_subscriptions_can_be_ended(server: RpcServer, ws: Ws) ->
             await Ws(socket)("eth_unsubscribe", heads)
 
 
-async def test_pending_hashes(ws: Ws, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_pending_hashes(ws: Ws, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     pending = await ws("eth_subscribe", "newPendingTransactions")
     (sent,) = await chain.submit([evm.signed(dev_keys[0], 0)])
     assert isinstance(sent, bytes)
     assert await ws.next(pending) == hexed(sent)
 
 
-async def test_pending_objects(ws: Ws, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_pending_objects(ws: Ws, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     pending = await ws("eth_subscribe", "newPendingTransactions", True)
     (sent,) = await chain.submit([evm.signed(dev_keys[0], 0, value=5)])
     assert isinstance(sent, bytes)
@@ -240,7 +240,7 @@ async def test_many_logs_of_one_block(serve: Serve, rpc: Rpc, dev_keys: list[Dev
 
 
 async def test_logs_that_cannot_be_read_end_the_connection_with_the_reason(
-    ws: Ws, chain: ExecutionChain, monkeypatch: pytest.MonkeyPatch
+    ws: Ws, chain: DevChain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(*_: Any, **__: Any) -> Any:
         raise OSError("the disk is gone")
@@ -253,7 +253,7 @@ async def test_logs_that_cannot_be_read_end_the_connection_with_the_reason(
     assert ws.socket.close_code == 1013
 
 
-async def test_removed_logs(ws: Ws, rpc: Rpc, chain: ExecutionChain, dev_keys: list[DevAccount]) -> None:
+async def test_removed_logs(ws: Ws, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]) -> None:
     logger = await rpc.deploy(dev_keys[0], evm.LOGGER)
     before = chain.head.hash
     logs = await ws("eth_subscribe", "logs", {"address": logger})
@@ -272,7 +272,7 @@ async def test_removed_logs(ws: Ws, rpc: Rpc, chain: ExecutionChain, dev_keys: l
 async def test_reorganisation(
     ws: Ws,
     rpc: Rpc,
-    chain: ExecutionChain,
+    chain: DevChain,
     dev_keys: list[DevAccount],
     spec: ChainSpec,
     tmp_path_factory: pytest.TempPathFactory,
@@ -297,7 +297,7 @@ async def test_reorganisation(
 
     elsewhere = Engine(str(tmp_path_factory.mktemp("elsewhere")), spec.engine_json(), sync=False)
     try:
-        async with ExecutionChain(elsewhere, spec, automine=False) as other:
+        async with DevChain(elsewhere, spec, automine=False) as other:
             await other.import_block(block, block_start_calls(deployed.prev_randao))
             (theirs,) = await other.submit([log(2)])
             await other.mine(chain.head.timestamp + 10)
@@ -363,7 +363,7 @@ async def test_syncing(ws: Ws) -> None:
     assert await ws.next(await ws("eth_subscribe", "syncing")) is False
 
 
-async def test_many_subscribers(server: RpcServer, chain: ExecutionChain) -> None:
+async def test_many_subscribers(server: RpcServer, chain: DevChain) -> None:
     async with AsyncExitStack() as stack:
         clients = []
         for _ in range(20):
@@ -412,7 +412,7 @@ async def test_no_subscriptions_over_http(rpc: Rpc, method: str) -> None:
     assert failure.message.startswith("notifications not supported")
 
 
-async def test_connection_takes_its_subscriptions_with_it(server: RpcServer, chain: ExecutionChain) -> None:
+async def test_connection_takes_its_subscriptions_with_it(server: RpcServer, chain: DevChain) -> None:
     before = len(asyncio.all_tasks())
     async with connect(server.websocket_url, proxy=None) as socket:
         client = Ws(socket)

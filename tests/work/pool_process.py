@@ -75,7 +75,7 @@ def forgotten(pool: WorkerPool, folder: Path) -> None:
     other = WorkerPool(1, cache=folder / "cache")
     nothing = place(folder, NOTHING)
     units = [other.submit(nothing, b"", 10**6) for _ in range(20)]
-    threads = other._crew.threads
+    threads = other._state.threads
     del other
     gc.collect()
     for thread in threads:

@@ -408,7 +408,7 @@ def test_encodings_that_are_not_a_proof_are_refused() -> None:
     for wrong in (b"", data[:191], data + bytes(PROOF_BYTES_MAX)):
         with pytest.raises(InvalidProof, match=f"a proof has 192 to 768 bytes, not {len(wrong)}"):
             decode_proof(wrong)
-    with pytest.raises(InvalidNode, match="no whole number of nodes of 48 bytes"):
+    with pytest.raises(InvalidNode, match="not a whole number of nodes of 48 bytes"):
         decode_proof(data[:-1])
 
 

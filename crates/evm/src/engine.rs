@@ -16,7 +16,7 @@ use crate::block::{self, Attributes, Executed, MAX_BLOCK_BYTES, Parent, SystemCa
 use crate::block_codec::{decode_block, decode_system_calls, encode_system_calls};
 use crate::call::CallContext;
 use crate::errors::{BlockError, RequestError};
-use crate::json::Place;
+use crate::json::BlockRef;
 use crate::overlay::{Overlay, StoredAccount, read_account, read_slot};
 use crate::snapshot::{CodeCache, Snapshot};
 use crate::spec::{ChainSpec, RulesRecord};
@@ -38,8 +38,8 @@ impl Sealed {
         Parent { header: &self.header, hash: self.hash, state: self.state }
     }
 
-    pub(crate) fn place(&self) -> Place<'_> {
-        Place { header: &self.header, hash: self.hash }
+    pub(crate) fn block_ref(&self) -> BlockRef<'_> {
+        BlockRef { header: &self.header, hash: self.hash }
     }
 }
 

@@ -68,19 +68,20 @@ impl Engine {
         let body = if full {
             let all = transactions(&reader, hash, usize::MAX)?;
             BlockTransactions::Full(
-                all.iter().zip(0..).map(|(tx, index)| json::transaction(tx, sealed.place(), index)).collect(),
+                all.iter().zip(0..).map(|(tx, index)| json::transaction(tx, sealed.block_ref(), index)).collect(),
             )
         } else {
             BlockTransactions::Hashes(reader.transaction_hashes(hash)?.unwrap_or_default())
         };
-        Ok(to_json(&json::block(sealed.place(), size, body)))
+        Ok(to_json(&json::block(sealed.block_ref(), size, body)))
     }
 
     /// The RPC transaction object; `None` if `index` is out of range.
     pub fn transaction_json(&self, hash: B256, index: usize) -> Result<Option<Vec<u8>>, RequestError> {
         let reader = self.store.reader()?;
         let sealed = sealed(&reader, hash)?;
-        Ok(transaction(&reader, hash, index)?.map(|tx| to_json(&json::transaction(&tx, sealed.place(), index as u64))))
+        Ok(transaction(&reader, hash, index)?
+            .map(|tx| to_json(&json::transaction(&tx, sealed.block_ref(), index as u64))))
     }
 
     /// The network encoding of a transaction; `None` if `index` is out of range.
@@ -106,7 +107,7 @@ impl Engine {
                 let tx = transaction(&reader, hash, index)?
                     .ok_or_else(|| StoreError::Damaged(format!("block {hash} lacks transaction {index}")))?;
                 let position = Position { hash: tx.hash, index: index as u64, first_log };
-                receipts.push(json::receipt(&tx, outcome, sealed.place(), position, gas_before));
+                receipts.push(json::receipt(&tx, outcome, sealed.block_ref(), position, gas_before));
             }
             first_log += outcome.logs.len() as u64;
             gas_before = outcome.cumulative_gas_used;
@@ -192,7 +193,7 @@ fn block_logs(
     for (index, (outcome, hash)) in outcomes(reader, hash, usize::MAX)?.iter().zip(hashes).enumerate() {
         let position = Position { hash, index: index as u64, first_log };
         first_log += outcome.logs.len() as u64;
-        found.extend(json::logs(outcome, block.place(), position).filter(|log| filter.matches(&log.inner)));
+        found.extend(json::logs(outcome, block.block_ref(), position).filter(|log| filter.matches(&log.inner)));
         if found.len() > limit {
             return Err(RequestError::invalid(format!("query returned more than {limit} results")));
         }

@@ -10,7 +10,7 @@ use crate::transaction::{Envelope, SignedTransaction};
 
 /// The block that contains an RPC object.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct BlockRef<'a> {
     /// The block's header.
     pub header: &'a Header,
     /// Its hash.
@@ -18,17 +18,17 @@ pub struct Place<'a> {
 }
 
 /// The RPC object for an included transaction.
-pub fn transaction(tx: &SignedTransaction, place: Place<'_>, index: u64) -> Transaction<Envelope> {
+pub fn transaction(tx: &SignedTransaction, block_ref: BlockRef<'_>, index: u64) -> Transaction<Envelope> {
     let recovered = Recovered::new_unchecked(tx.envelope.clone(), tx.sender);
     Transaction::from_transaction(
         recovered,
         TransactionInfo {
             hash: Some(tx.hash),
             index: Some(index),
-            block_hash: Some(place.hash),
-            block_number: Some(place.header.number),
-            base_fee: place.header.base_fee_per_gas,
-            block_timestamp: Some(place.header.timestamp),
+            block_hash: Some(block_ref.hash),
+            block_number: Some(block_ref.header.number),
+            base_fee: block_ref.header.base_fee_per_gas,
+            block_timestamp: Some(block_ref.header.timestamp),
         },
     )
 }
@@ -40,17 +40,27 @@ pub fn pending_transaction(tx: &SignedTransaction) -> Transaction<Envelope> {
 }
 
 /// A header in the format of `newHeads`.
-pub fn header(place: Place<'_>, size: Option<usize>) -> RpcHeader {
-    RpcHeader { hash: place.hash, inner: place.header.clone(), total_difficulty: None, size: size.map(U256::from) }
+pub fn header(block_ref: BlockRef<'_>, size: Option<usize>) -> RpcHeader {
+    RpcHeader {
+        hash: block_ref.hash,
+        inner: block_ref.header.clone(),
+        total_difficulty: None,
+        size: size.map(U256::from),
+    }
 }
 
 /// A block with hashes or whole transactions.
 pub fn block(
-    place: Place<'_>,
+    block_ref: BlockRef<'_>,
     size: usize,
     transactions: BlockTransactions<Transaction<Envelope>>,
 ) -> Block<Transaction<Envelope>> {
-    Block { header: header(place, Some(size)), uncles: Vec::new(), transactions, withdrawals: Some(Vec::new().into()) }
+    Block {
+        header: header(block_ref, Some(size)),
+        uncles: Vec::new(),
+        transactions,
+        withdrawals: Some(Vec::new().into()),
+    }
 }
 
 /// A transaction's position in its block, for logs.
@@ -65,12 +75,12 @@ pub struct Position {
 }
 
 /// The logs of one transaction.
-pub fn logs<'a>(outcome: &'a Outcome, place: Place<'a>, position: Position) -> impl Iterator<Item = Log> + 'a {
+pub fn logs<'a>(outcome: &'a Outcome, block_ref: BlockRef<'a>, position: Position) -> impl Iterator<Item = Log> + 'a {
     outcome.logs.iter().zip(position.first_log..).map(move |(inner, log_index)| Log {
         inner: inner.clone(),
-        block_hash: Some(place.hash),
-        block_number: Some(place.header.number),
-        block_timestamp: Some(place.header.timestamp),
+        block_hash: Some(block_ref.hash),
+        block_number: Some(block_ref.header.number),
+        block_timestamp: Some(block_ref.header.timestamp),
         transaction_hash: Some(position.hash),
         transaction_index: Some(position.index),
         log_index: Some(log_index),
@@ -82,11 +92,11 @@ pub fn logs<'a>(outcome: &'a Outcome, place: Place<'a>, position: Position) -> i
 pub fn receipt(
     tx: &SignedTransaction,
     outcome: &Outcome,
-    place: Place<'_>,
+    block_ref: BlockRef<'_>,
     position: Position,
     gas_before: u64,
 ) -> TransactionReceipt<ReceiptEnvelope<Log>> {
-    let rpc_logs = logs(outcome, place, position).collect();
+    let rpc_logs = logs(outcome, block_ref, position).collect();
     let consensus = outcome.receipt();
     let inner = ReceiptEnvelope::from_typed(
         consensus.tx_type(),
@@ -104,10 +114,10 @@ pub fn receipt(
         inner,
         transaction_hash: tx.hash,
         transaction_index: Some(position.index),
-        block_hash: Some(place.hash),
-        block_number: Some(place.header.number),
+        block_hash: Some(block_ref.hash),
+        block_number: Some(block_ref.header.number),
         gas_used: outcome.cumulative_gas_used - gas_before,
-        effective_gas_price: tx.envelope.effective_gas_price(place.header.base_fee_per_gas),
+        effective_gas_price: tx.envelope.effective_gas_price(block_ref.header.base_fee_per_gas),
         blob_gas_used: None,
         blob_gas_price: None,
         from: tx.sender,

@@ -6,7 +6,7 @@ use noria_evm::block::{Attributes, Executed, SystemCall, next_base_fee};
 use noria_evm::block_codec::encode_block;
 use noria_evm::call::CallResult as Outcome;
 use noria_evm::engine::{Sealed, to_json};
-use noria_evm::json::{self, Place};
+use noria_evm::json::{self, BlockRef};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyInt, PyList};
@@ -116,8 +116,8 @@ impl Header {
     }
 
     fn to_json<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
-        let place = Place { header: &self.header, hash: self.hash };
-        convert::bytes(py, to_json(&json::header(place, None)))
+        let block_ref = BlockRef { header: &self.header, hash: self.hash };
+        convert::bytes(py, to_json(&json::header(block_ref, None)))
     }
 
     fn __repr__(&self) -> String {

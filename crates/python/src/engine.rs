@@ -376,14 +376,14 @@ impl Engine {
         py.detach(|| chain.commit(executed, make_head)).map(|_| ()).map_err(errors::store)
     }
 
-    fn relax(&self, py: Python<'_>) -> PyResult<()> {
+    fn defer_sync(&self, py: Python<'_>) -> PyResult<()> {
         let chain = self.chain()?;
-        py.detach(|| chain.store().relax()).map_err(errors::store)
+        py.detach(|| chain.store().defer_sync()).map_err(errors::store)
     }
 
-    fn settle(&self, py: Python<'_>) -> PyResult<()> {
+    fn sync(&self, py: Python<'_>) -> PyResult<()> {
         let chain = self.chain()?;
-        py.detach(|| chain.store().settle()).map_err(errors::store)
+        py.detach(|| chain.store().sync()).map_err(errors::store)
     }
 
     fn set_head<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<(Vec<Bytes<'py>>, Vec<Bytes<'py>>)> {

@@ -63,7 +63,7 @@ pub enum StoreError {
         expected: u32,
     },
     /// The data file is missing, truncated or not an LMDB file.
-    #[error("the data file {} {reason}; restore it from a copy, or delete the directory to sync anew", .path.display())]
+    #[error("the data file {} {reason}; restore it from a copy, or delete the directory to sync again", .path.display())]
     Truncated {
         /// The data file.
         path: PathBuf,
@@ -72,7 +72,7 @@ pub enum StoreError {
     },
     /// The machine lost power or rebooted while syncing was deferred.
     #[error(
-        "the store {} was catching up when the machine stopped, and may be damaged; delete the directory to sync anew",
+        "the store {} was catching up when the machine stopped, and may be damaged; delete the directory to sync again",
         .0.display()
     )]
     Unsettled(PathBuf),

@@ -99,7 +99,7 @@ impl Store {
         let store = Self { shared: Arc::new(shared) };
         if deferred_sync_marker.is_some() {
             // The process died without a reboot, so its writes are still in the page cache.
-            store.settle()?;
+            store.sync()?;
         }
         Ok(store)
     }
@@ -129,12 +129,12 @@ impl Store {
         Ok(self.shared.env.force_sync()?)
     }
 
-    /// Lets commits return before they reach the disk, until [`Store::settle`]. Use this only for blocks that peers can
+    /// Lets commits return before they reach the disk, until [`Store::sync`]. Use this only for blocks that peers can
     /// supply again: a process crash loses nothing, but after a power loss the store does not open
     /// ([`StoreError::Unsettled`]).
     ///
     /// Has no effect if the store was opened without `sync`, or if the system provides no boot id.
-    pub fn relax(&self) -> Result<(), StoreError> {
+    pub fn defer_sync(&self) -> Result<(), StoreError> {
         let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync && self.shared.directory.mark_deferred_sync()? {
             self.shared.set_no_sync(FlagSetMode::Enable)?;
@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Flushes all commits to disk and makes later commits synchronous again.
-    pub fn settle(&self) -> Result<(), StoreError> {
+    pub fn sync(&self) -> Result<(), StoreError> {
         let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync {
             self.shared.set_no_sync(FlagSetMode::Disable)?;
@@ -211,7 +211,7 @@ impl Shared {
 
     /// Enables or disables LMDB's no-sync flags. The caller must hold `writer`.
     fn set_no_sync(&self, mode: FlagSetMode) -> Result<(), StoreError> {
-        // SAFETY: the writer lock excludes other threads. `Store::relax` describes the risk of data loss.
+        // SAFETY: the writer lock excludes other threads. `Store::defer_sync` describes the risk of data loss.
         Ok(unsafe { self.env.set_flags(EnvFlags::NO_SYNC | EnvFlags::NO_META_SYNC, mode) }?)
     }
 

@@ -282,16 +282,16 @@ fn commits_that_did_not_wait_are_there_after_a_kill_and_refused_after_a_power_lo
     let options = Options { sync: true, ..QUICK };
     let mark = path.join("noria.unsettled");
     let store = open(&path, options).unwrap();
-    store.relax().unwrap();
+    store.defer_sync().unwrap();
     assert!(mark.exists());
     let block = child(&store.reader().unwrap(), store.head().unwrap().unwrap(), 1, 2);
     store.commit(&block, true).unwrap();
-    store.settle().unwrap();
+    store.sync().unwrap();
     assert!(!mark.exists());
-    store.settle().unwrap();
+    store.sync().unwrap();
 
-    // Dropped without `settle`, as a killed process would leave it.
-    store.relax().unwrap();
+    // Dropped without `sync`, as a killed process would leave it.
+    store.defer_sync().unwrap();
     let second = child(&store.reader().unwrap(), block.hash, 2, 2);
     store.commit(&second, true).unwrap();
     drop(store);
@@ -304,6 +304,6 @@ fn commits_that_did_not_wait_are_there_after_a_kill_and_refused_after_a_power_lo
     std::fs::write(&mark, b"another run\n").unwrap();
     let error = Store::open(&path, options).unwrap_err();
     assert!(matches!(error, StoreError::Unsettled(_)), "{error}");
-    assert!(error.to_string().contains("delete the directory to sync anew"));
+    assert!(error.to_string().contains("delete the directory to sync again"));
     assert!(mark.exists());
 }

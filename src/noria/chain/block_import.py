@@ -28,7 +28,7 @@ from noria.consensus.validity import (
     Postponed,
     Rejected,
     check_before_forwarding,
-    check_votes_and_evidence,
+    check_contents,
     outcome_of,
 )
 from noria.consensus.wire import InvalidMessage
@@ -183,7 +183,7 @@ class BlockImporter:
             raise WrongInputSent(str(error)) from error
 
     def _contents(self, block: Block, view: BlockView) -> tuple[BlockState, SlotStart]:
-        state, guilty = check_votes_and_evidence(self._rules, block, view)
+        state, guilty = check_contents(self._rules, block, view)
         start = slot_start(
             self._rules,
             view,

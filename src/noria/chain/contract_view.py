@@ -48,7 +48,7 @@ class ContractView:
     def miner(self, miner: Address) -> MinerRecord | None:
         """Return one registered miner (protocol 5.1).
 
-        Its `sign_of_life_epoch` covers only its registration and its last `wake` call. Reading all votes
+        Its `last_active_epoch` covers only its registration and its last `wake` call. Reading all votes
         would dominate the cost of a block, and only snapshots need them. Snapshots use `miners`, which does
         count votes.
         """
@@ -112,17 +112,17 @@ class ContractView:
     @cached_property
     def _records(self) -> dict[Address, MinerRecord]:
         return {
-            address: _record(found, self.contracts.sign_of_life_epoch(found))
+            address: _record(found, self.contracts.last_active_epoch(found))
             for address, found in self.contracts.miners.items()
         }
 
 
-def _record(found: MinerState, sign_of_life_epoch: int) -> MinerRecord:
+def _record(found: MinerState, last_active_epoch: int) -> MinerRecord:
     return MinerRecord(
         miner=found.address,
         bls_key=found.bls_key,
         bond_wei=found.bond_wei,
-        sign_of_life_epoch=sign_of_life_epoch,
+        last_active_epoch=last_active_epoch,
         jailed_until_epoch=found.jailed_until_epoch,
         slashed_epoch=found.slashed_epoch,
     )

@@ -25,10 +25,10 @@ from noria.consensus.alarms import (
     check_alarm,
     decode_alarm,
     encode_alarm,
+    reason_to_ignore,
     record_alarm,
     record_check,
-    record_false,
-    why_unheard,
+    record_false_alarms,
 )
 from noria.consensus.blocks import Block
 from noria.consensus.finality import Tally, enter_epoch, tally_for
@@ -250,7 +250,7 @@ class OperationPool:
         chain = self._chain
         if (alarm.miner, alarm.block_root) in self._alarms:
             return AlreadyKnown()
-        unheard = why_unheard(self._alarm_record, alarm, self._epoch, self._is_pending)
+        unheard = reason_to_ignore(self._alarm_record, alarm, self._epoch, self._is_pending)
         if unheard is not None:
             return Ignored(unheard)
         known, view = chain.tree.get(alarm.block_root), chain.tree.view(chain.head.root)
@@ -269,7 +269,7 @@ class OperationPool:
         except NotYet as error:
             return Postponed(type(error).__name__, str(error))
         # Another alarm from this signer may have been accepted during the signature check.
-        unheard = why_unheard(self._alarm_record, alarm, self._epoch, self._is_pending)
+        unheard = reason_to_ignore(self._alarm_record, alarm, self._epoch, self._is_pending)
         if unheard is not None:
             return Ignored(unheard)
         self._alarms[alarm.miner, alarm.block_root] = None
@@ -277,7 +277,7 @@ class OperationPool:
             self._alarms.popitem(last=False)
         state = chain.checker.state(alarm.block_root)
         if state is CheckState.RIGHT:
-            self._alarm_record = record_false(
+            self._alarm_record = record_false_alarms(
                 chain.rules.parameters, self._alarm_record, [alarm.miner], self._epoch
             )
             _log.warning("false_alarm", miner="0x" + alarm.miner.hex())

@@ -28,7 +28,7 @@ from noria.consensus.payloads import read_payload_header
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import InvalidBlock, NotYet
 from noria.consensus.votes import Checkpoint
-from noria.execution.call_cache import KeptAnswers
+from noria.execution.call_cache import CallCache
 from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState, TallyState
 from noria.execution.spec import ChainSpec
@@ -101,7 +101,7 @@ async def open_chain(
 def contract_views(engine: Engine, spec: ChainSpec, genesis_root: Hash32) -> Callable[[Hash32], ContractView]:
     """Return a function that maps a payload hash to a view of its post-state. The views share caches."""
     closed: dict[tuple[int, Hash32], TallyState] = {}
-    reader = KeptAnswers(engine)
+    reader = CallCache(engine)
 
     def view(payload_hash: Hash32) -> ContractView:
         if len(closed) > CLOSED_MAX:

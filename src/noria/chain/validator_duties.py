@@ -22,7 +22,7 @@ from noria.chain.slashing_protection import SlashingProtection, SlashingProtecti
 from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
 from noria.consensus.blocks import Block, encode_block, make_block, signed
-from noria.consensus.certificate import Certificate, CertificateError, named_receipt
+from noria.consensus.certificate import Certificate, CertificateError, selected_receipt
 from noria.consensus.finality import Tally, enter_epoch
 from noria.consensus.lottery import after_block, draw, eta_for, vrf_message, wins
 from noria.consensus.payloads import read_payload_header
@@ -39,8 +39,8 @@ from noria.consensus.voting import (
     WouldBeSlashable,
     decide_vote,
     due_tally,
+    fallback_record,
     latest_source,
-    without_record,
 )
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
@@ -240,7 +240,7 @@ class ValidatorDuties:
         protection, tree = self._protection, self._chain.tree
         if not protection.is_new:
             return protection.record
-        return without_record(tree.nodes, tree.final, protection.first_vote_epoch)
+        return fallback_record(tree.nodes, tree.final, protection.first_vote_epoch)
 
     async def _send_vote(self, vote: SignedVote) -> None:
         await self._operations.import_vote(vote)
@@ -376,7 +376,7 @@ class ValidatorDuties:
     def _certificate(
         self, view: BlockView, row: SnapshotRow, proof: BlsSignature
     ) -> tuple[Certificate | None, bytes | None]:
-        named = named_receipt(view.state, row, draw(proof, row.weight))
+        named = selected_receipt(view.state, row, draw(proof, row.weight))
         if named is None:
             return None, None
         if self._work is None:

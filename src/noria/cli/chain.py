@@ -92,7 +92,7 @@ async def _verify(data_dir: Path, block: int | None, programs: list[Path]) -> No
     print(
         f"{blocks} blocks from genesis to height {last.stored.height} are valid:"
         " roots, signatures, proofs, votes\n"
-        f"{certificates} of them carry a certificate; {runs} certificates were run again"
+        f"{certificates} of them carry a certificate; {runs} certificates were re-executed"
         f" ({fuel:,} fuel) and match their receipts\n"
         f"finished in {time.monotonic() - begun:.1f} s"
     )
@@ -106,7 +106,7 @@ def _describe(found: Verified) -> str:
         "slot": str(stored.slot),
         "root": "0x" + stored.root.hex(),
         "payload": "0x" + stored.payload.hex(),
-        "state root": f"0x{found.state_root.hex()}, executed again",
+        "state root": f"0x{found.state_root.hex()}, recomputed",
         "proposer": "0x" + header.proposer.hex(),
         "final": "yes" if stored.final else "not yet",
     }

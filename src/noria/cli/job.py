@@ -135,7 +135,7 @@ def cancel(number: JobArgument = None, node: NodeOption = None, json_output: Jso
     with opened_journal() as journal:
         stored = find_job(journal, number)
         if stored.state in FINAL_STATES:
-            text = f"job {stored.number} is {stored.state} already"
+            text = f"job {stored.number} is already {stored.state}"
         elif stored.is_alive:
             journal.ask_close(stored.id)
             text = _await_end(journal, stored)
@@ -320,7 +320,7 @@ def _await_end(journal: JobJournal, stored: StoredJob) -> str:
     while time.monotonic() < end:
         now = next(each for each in journal.jobs(limit=1_000_000) if each.id == stored.id)
         if now.state in FINAL_STATES or (now.state == "closing" and not now.is_alive):
-            return f"job {now.number} is {now.state}" if now.number is not None else "the job is over"
+            return f"job {now.number} is {now.state}" if now.number is not None else "the job has ended"
         if not now.is_alive:
             raise CommandError("the job's process exited before closing the job: run this command again")
         time.sleep(POLL_SECONDS)
@@ -353,7 +353,7 @@ async def _close_orphaned(node: str | None, journal: JobJournal, stored: StoredJ
             done = await close_orphaned_jobs(access, wallet, journal, first=stored.id)
             recovered = next((each for each in done if each.id == stored.id), None)
             if recovered is None:
-                return f"job {stored.number} is over"
+                return f"job {stored.number} has ended"
             name = "the job" if recovered.number is None else f"job {recovered.number}"
             found = await read_on_chain(access, replace(stored, number=recovered.number))
             last = 0 if found is None else found.job.closing_block + found.close_blocks

@@ -190,25 +190,25 @@ def explain_job(stored: StoredJob, found: JobOnChain | None) -> Explanation:
     view = view_of(stored)
     if view is None:
         name = "The job" if stored.number is None else f"Job {stored.number}"
-        explanation = Explanation(f"{name} is {stored.state}: nothing more was noted of it.", ())
+        explanation = Explanation(f"{name} is {stored.state}: no details were recorded.", ())
     else:
         explanation = explain(view)
     if display_state(stored) not in ("left", "closing") or stored.is_alive:
         return explanation
     end = "noria job cancel" if stored.number is None else f"noria job cancel {stored.number}"
     if found is not None and found.job.state is JobState.ENDED:
-        text = "It is over on the chain, and what was left has been paid back."
+        text = "It has ended on chain, and the unspent budget was refunded."
     elif found is not None and found.job.state is JobState.CLOSING:
         last = found.job.closing_block + found.close_blocks
         text = (
-            f"Miners can be paid until block {last}, it is {found.block}; the next job, or `{end}`, then"
-            " brings back the rest."
+            f"Miners can be paid until block {last} (now {found.block}); the next job, or `{end}`, then"
+            " recovers the rest."
         )
     elif found is not None:
-        text = f"Its program is gone: the next job, or `{end}`, ends it and brings back what is left."
+        text = f"Its process has exited: the next job, or `{end}`, closes it and recovers the rest."
     elif stored.number is None and stored.opening_nonce is not None:
-        text = f"Its program is gone; {OPENING_MAY_COME}."
+        text = f"Its process has exited; {OPENING_MAY_COME}."
     else:
-        text = "Its program is gone, and the chain that was asked does not have it."
+        text = "Its process has exited, and the job was not found on chain."
     # The process has exited, so the reasons in its last snapshot are stale.
     return Explanation(explanation.summary, (Reason("left", text),))

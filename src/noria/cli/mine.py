@@ -205,7 +205,7 @@ async def _serve(
     import asyncio
 
     from noria.cli.dev import client_version
-    from noria.cli.mine_folder import Settings
+    from noria.cli.mine_folder import SavedNetwork
     from noria.cli.mine_steps import MiningRun
     from noria.node.full import FullNode
     from noria.node.market_access import NodeAccess
@@ -219,7 +219,7 @@ async def _serve(
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     async with FullNode(config, client_version()) as full:
-        home.remember(Settings(target.chain.name, list(config.bootstrap)))
+        home.remember(SavedNetwork(target.chain.name, list(config.bootstrap)))
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
         async with RpcServer(backend, RpcConfig(host=config.rpc_host, port=config.rpc_port)) as server:
             full.folder.write_address(

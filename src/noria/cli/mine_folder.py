@@ -33,7 +33,7 @@ SCRYPT_N, ROUNDS = 4096, 16_384
 """Low key derivation costs, which are safe because the password has 256 random bits."""
 
 
-class Settings(msgspec.Struct, frozen=True):
+class SavedNetwork(msgspec.Struct, frozen=True):
     """The last network that the miner joined.
 
     Attributes
@@ -151,19 +151,19 @@ class MineFolder:
         except OSError as error:
             raise CommandError(f"{self.path / LOG} cannot be written: {error.strerror}") from None
 
-    def settings(self) -> Settings:
+    def settings(self) -> SavedNetwork:
         """Return the saved network settings, or empty settings if there are none."""
         try:
             with (self.path / SETTINGS).open("rb") as file:
-                return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=Settings)
+                return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=SavedNetwork)
         except FileNotFoundError:
-            return Settings()
+            return SavedNetwork()
         except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise CommandError(
                 f"{self.path / SETTINGS} cannot be read: {error}; delete it and pass --network or --bootstrap"
             ) from None
 
-    def remember(self, settings: Settings) -> None:
+    def remember(self, settings: SavedNetwork) -> None:
         """Save the network settings for the next run."""
         _write(self.path / SETTINGS, msgspec.json.format(msgspec.json.encode(settings)))
 

@@ -164,12 +164,12 @@ class MiningRun:
         peers = len(self._full.sync.peers)
         self._reporter.report(
             "summary",
-            f"{count_of(len(status.sessions), 'job')} now, {count_of(status.running, 'unit')} running and "
+            f"{count_of(len(status.assignments), 'job')} now, {count_of(status.running, 'unit')} running and "
             f"{status.queued:,} queued; {short_amount(totals.earned)} earned, {short_amount(totals.paid)} "
             f"paid, {short_amount(totals.gas)} gas; {count_of(now.blocks, 'block')}, "
             f"{count_of(now.votes, 'vote')}; "
             f"balance {short_amount(balance)}; height {at.head_height}, {count_of(peers, 'peer')}",
-            jobs=len(status.sessions),
+            jobs=len(status.assignments),
             running=status.running,
             queued=status.queued,
             fuel=totals.fuel,
@@ -183,7 +183,7 @@ class MiningRun:
             finalised_epoch=at.finalised.epoch,
             peers=peers,
         )
-        if not status.sessions and status.ask_price is not None:
+        if not status.assignments and status.ask_price is not None:
             await self._compare_price(status.ask_price)
 
     async def _snapshot(self) -> MinerSnapshot:
@@ -332,7 +332,7 @@ class MiningRun:
         record = None if view is None else view.state.miner(self._account.address)
         if record is None:
             return False
-        silent = self._full.chain.status.epoch - record.sign_of_life_epoch
+        silent = self._full.chain.status.epoch - record.last_active_epoch
         return silent * 2 > self._parameters.leak_epochs
 
     def _capacity(self, bond: int) -> int:

@@ -305,11 +305,11 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
         answer = {"address": shown, "unbonding_wei": str(bond.unbonding), "free_epoch": bond.free_epoch}
         if epoch >= bond.free_epoch:
             await send_transaction(access, account, MINER_REGISTRY, withdraw_call(account.address))
-            return answer | {"paid_out": True, "text": f"{amount} are paid out to {shown}"}
+            return answer | {"paid_out": True, "text": f"{amount} paid out to {shown}"}
         facts = access.facts
         seconds = (bond.free_epoch - epoch) * facts.number("epoch_slots") * facts.number("slot_seconds")
         when = time.strftime("%Y-%m-%d %H:%M", time.localtime(time.time() + seconds))
-    text = f"{amount} can be withdrawn from epoch {bond.free_epoch} on, about {when}; it is epoch {epoch}"
+    text = f"{amount} can be withdrawn from epoch {bond.free_epoch}, at about {when} (now epoch {epoch})"
     return answer | {"paid_out": False, "seconds": seconds, "text": f"{text}: run this again then"}
 
 

@@ -56,18 +56,20 @@ def up(
     For a new network, the command generates keys and runs each miner's genesis work. The nodes keep running
     in the background until `noria network down`.
     """
+    from noria.node.devnet.creation import NetworkPlan, make_network
     from noria.node.devnet.layout import has_network, load_network
-    from noria.node.devnet.making import Plan, make_network
-    from noria.node.devnet.processes import Nursery
+    from noria.node.devnet.processes import NodeLauncher
+    from noria.work.runtimes import install_or_warn
 
-    with Nursery() as nursery:
+    with NodeLauncher() as launcher:
         if has_network(folder):
             network = load_network(folder.absolute())
+            install_or_warn("nodes that lack it must fetch it from peers")
             _report(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
-            plan = Plan(nodes=nodes, units=units)
+            plan = NetworkPlan(nodes=nodes, units=units)
             network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
-        nursery.start(network, network.nodes)
+        launcher.start(network, network.nodes)
     for node in network.nodes:
         _report(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
     _save_pointer(network.folder)
@@ -198,7 +200,11 @@ def partition(
             "each node must be in exactly one group: " + ", ".join(n.name for n in network.nodes)
         )
     cut(network, chosen)
-    _report("all talk to all" if heal else " | ".join(", ".join(n.name for n in group) for group in chosen))
+    _report(
+        "all nodes can connect again"
+        if heal
+        else " | ".join(", ".join(n.name for n in group) for group in chosen)
+    )
 
 
 # ---------------------------------------------------------------- node status
@@ -227,11 +233,11 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "problem": None,
     }
     if pid is None:
-        return row | {"problem": "it does not run"}
+        return row | {"problem": "not running"}
     try:
         found = Endpoint(node.rpc_url).call("noria_status")
     except CommandError as error:
-        return row | {"problem": f"its RPC does not answer yet: {error}"}
+        return row | {"problem": f"RPC not ready: {error}"}
     return row | {
         "head_slot": found["headSlot"],
         "head_root": found["headRoot"],

@@ -25,15 +25,15 @@ PAGE_BYTES: Final = 65_536
 LOG_BLOCKS: Final = 5_000
 """Number of blocks per log query."""
 ADVICE: Final = {
-    "not-webassembly": "deliver a core module in the binary format, as compilers for wasm32-wasi write it",
+    "not-webassembly": "compile for wasm32-wasi to get a core module in the binary format",
     "invalid": "build it again, or copy it again: it may have been cut short",
     "feature": "build it without this feature: no -pthread, -mtail-call and the like",
     "limit": "make it smaller: split large functions, shrink tables and memories",
-    "import": "build it for wasm32-wasi: programs import WASI preview 1 and nothing of another host",
+    "import": "build it for wasm32-wasi: programs may import only WASI preview 1",
     "reserved-export": "rename the export",
     "not-a-command": "build a command, with a main function, not a library or reactor: it must export _start",
     "unsupported": "this engine cannot run it; others may",
-    "compiler": "it is valid, but the compiler of this machine fails on it: report it, with the program",
+    "compiler": "the module is valid but fails to compile here: report a bug and attach the module",
 }
 
 

@@ -98,7 +98,7 @@ async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Of
         async with asyncio.timeout(QUOTE_SECONDS):
             contact = await access.contact(terms.miner)
             if contact is None or not contact.addresses:
-                return Offer(terms, None, "no address of it is known")
+                return Offer(terms, None, "address unknown")
             connection = Connection(transport, work_protocol(access.genesis_root).name)
             await connection.connect(contact)
             quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)

@@ -92,11 +92,11 @@ def read_function(path: Path, function: str) -> ScriptFunction:
 
 
 def python_runtime() -> ProgramSource:
-    """Find the installed Python runtime."""
-    from noria.work.runtimes import installed
+    """Return the Python runtime, installing it if necessary."""
+    from noria.work.runtimes import ensure_installed
     from noria.work.workers import ProgramSource
 
-    runtime = installed("python")
+    runtime = ensure_installed("python")
     return ProgramSource(runtime.program_id, runtime.path)
 
 

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from noria.cli.errors import EXIT_FAILURE
 from noria.cli.help import examples
-
-if TYPE_CHECKING:
-    from noria.work.runtimes import Progress
 
 app = typer.Typer(help="Manage language runtimes, such as Python.", no_args_is_help=True)
 
@@ -80,10 +75,10 @@ def install_runtime(
     Fetches the package, builds the snapshot, checks its program id and compiles it. Completed steps are
     skipped.
     """
-    from noria.work.runtimes import install
+    from noria.work.runtimes import install, stderr_progress
 
     began = time.monotonic()
-    with _progress_display() as progress:
+    with stderr_progress() as progress:
         found = install(name, progress=progress, wheel=wheel)
     print(f"{found.name} is ready: program 0x{found.program_id.hex()} ({time.monotonic() - began:.1f} s)")
 
@@ -100,13 +95,13 @@ def verify_runtime(
 
     The exit code is 1 if they differ.
     """
-    from noria.work.runtimes import installed, pinned, rebuild
+    from noria.work.runtimes import installed, pinned, rebuild, stderr_progress
 
     found = installed(name)
     print(f"{found.path} matches the pinned program 0x{found.program_id.hex()}")
     if not (rebuild_it or wheel):
         return
-    with _progress_display() as progress:
+    with stderr_progress() as progress:
         made = rebuild(name, progress=progress, wheel=wheel)
     pin = pinned(name)
     if made != pin.program_id:
@@ -117,31 +112,3 @@ def verify_runtime(
         )
         raise typer.Exit(EXIT_FAILURE)
     print(f"rebuilding from {pin.package} {pin.version} gives the same program")
-
-
-@contextmanager
-def _progress_display() -> Iterator[Progress]:
-    """Show progress on standard error: a bar on a terminal, otherwise one line per stage."""
-    if not sys.stderr.isatty():
-        last = ""
-
-        def print_stage(stage: str, part: float) -> None:
-            nonlocal last
-            if stage != last:
-                last = stage
-                print(stage, file=sys.stderr, flush=True)
-
-        yield print_stage
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, SpinnerColumn, TextColumn, TimeElapsedColumn
-    from rich.progress import Progress as Bar
-
-    columns = (SpinnerColumn(), TextColumn("{task.description}"), BarColumn(), TimeElapsedColumn())
-    with Bar(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("checking", total=None)
-
-        def show(stage: str, part: float) -> None:
-            bar.update(task, description=stage, total=None if part < 0 else 1.0, completed=max(part, 0.0))
-
-        yield show

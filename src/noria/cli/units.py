@@ -37,10 +37,10 @@ STATUS_NAMES: Final = {
     Status.OUTPUT_LIMIT: "output limit",
 }
 ADVICE: Final = {
-    Status.FAILED: "it exited with an error, or did what WebAssembly forbids; its log may tell more",
-    Status.OUT_OF_FUEL: "raise --fuel if it should go on",
+    Status.FAILED: "the program exited with an error or trapped; check its log",
+    Status.OUT_OF_FUEL: "raise --fuel to let it run longer",
     Status.MEMORY_LIMIT: "a program begins with at most 1 GiB of memory and 1,000,000 table entries",
-    Status.STACK_LIMIT: "its calls are nested too deeply: look for a recursion without end",
+    Status.STACK_LIMIT: "its calls are nested too deeply: look for infinite recursion",
     Status.OUTPUT_LIMIT: "a program writes at most 64 MiB: split the work",
 }
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from noria.client.local_network import find_nodes, nobody
+from noria.client.local_network import find_nodes, no_node_error
 from noria.client.programs import GivenProgram, ProgramTooLarge
 from noria.client.rpc_access import ChainFacts, NodeUnreachable, RpcAccess
 from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
@@ -31,7 +31,7 @@ from noria.primitives.types import NOR, Wei
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
 from noria.work.receipts import WeightRules
-from noria.work.runtimes import Runtime, RuntimeMissing, installed, pinned
+from noria.work.runtimes import Runtime, RuntimeMissing, install_or_warn, installed, pinned
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ async def connect(node: str | None) -> Connected:
             await access.close()
             raise
         return Connected(access)
-    raise nobody(urls, reason)
+    raise no_node_error(urls, reason)
 
 
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
@@ -159,18 +159,15 @@ async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
 
 
 def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramId, Runtime | None]:
-    """Return the Python runtime's program id and, if it is installed, the runtime.
+    """Return the Python runtime's id and its local installation, or None if installing it fails.
+
+    An installation blocks, so do not call this on an event loop.
 
     Raises
     ------
     ProgramUnknown
         If the chain does not pin this runtime.
     """
-    if runtime is None:
-        try:
-            runtime = installed(RUNTIME)
-        except RuntimeMissing:
-            runtime = None
     program = runtime.program_id if runtime is not None else pinned(RUNTIME).program_id
     if program not in facts.programs.values():
         names = ", ".join(sorted(facts.programs)) or "nothing"
@@ -178,7 +175,9 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramI
             f"this chain does not know the Python runtime of this version (0x{program.hex()[:16]}…); it "
             f"knows {names}: use the version of noria that the network runs"
         )
-    return program, runtime
+    return program, runtime or install_or_warn(
+        "this machine cannot re-execute units to check miners", RUNTIME
+    )
 
 
 def job_program(facts: ChainFacts, given: GivenProgram | None, runtime: Runtime | None) -> JobProgram:

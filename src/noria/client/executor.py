@@ -33,7 +33,7 @@ from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
 from noria.work.functions import CapturedFunction
-from noria.work.runtimes import Runtime, installed
+from noria.work.runtimes import Runtime, ensure_installed
 from noria.work.workers import PoolStats, ProgramSource, WorkerPool
 
 P = ParamSpec("P")
@@ -69,8 +69,8 @@ class LocalExecutor(Executor):
     ------
     ValueError
         If an argument is out of range.
-    RuntimeMissing, RuntimeDamaged
-        If the runtime is unavailable; the message explains how to install it.
+    RuntimeProblem
+        If the Python runtime is missing and its automatic installation fails.
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class LocalExecutor(Executor):
             raise ValueError("max_workers must be greater than 0")
         if not 0 < fuel_limit <= FUEL_MAX:
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
-        runtime = runtime or installed()
+        runtime = runtime or ensure_installed()
         self._program = ProgramSource(runtime.program_id, runtime.path)
         self._fuel_limit = fuel_limit
         self._pool = WorkerPool(

@@ -66,7 +66,7 @@ def find_nodes(node: str | None = None) -> list[str]:
     return list(dict.fromkeys([*found, DEFAULT_URL]))
 
 
-def nobody(urls: list[str], reason: object) -> NoNode:
+def no_node_error(urls: list[str], reason: object) -> NoNode:
     """Return the error to raise if none of the URLs answers."""
     return NoNode(
         f"no node answers at {', '.join(urls[:4])} ({reason}): start a network with `noria network up`, "

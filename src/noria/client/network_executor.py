@@ -327,8 +327,8 @@ class Executor(futures.Executor):
         ------
         ValueError
             If the sample is empty.
-        RuntimeMissing
-            If the Python runtime is unavailable on this machine.
+        RuntimeProblem
+            If the Python runtime is missing and its automatic installation fails.
         UnitFailed
             If the sandbox terminated a call.
         Exception

@@ -144,7 +144,7 @@ class CheckedFile:
                 f"{checksum_address(replica.miner)} signed receipt {replica.index} of assignment {replica.k}"
             ]
             if replica.is_sealed:
-                words.append("sealed before the others were known")
+                words.append("committed before any result was revealed")
             if replica.batch_root is not None:
                 words.append(f"in the approved batch 0x{replica.batch_root.hex()}")
             found.append(", ".join(words))
@@ -271,7 +271,7 @@ def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
         SumTreeError,
         InvalidKey,
     ) as error:
-        raise InvalidReceiptFile(f"{name} does not hold: {error}") from None
+        raise InvalidReceiptFile(f"{name} is invalid: {error}") from None
 
 
 def _check(file: _File) -> CheckedFile:
@@ -297,7 +297,7 @@ def _check(file: _File) -> CheckedFile:
         check_unit(receipt, program, input_id, file.fuel_limit)
         claimed = (receipt.status, receipt.output_id, receipt.fuel, receipt.genesis_root, receipt.job)
         if claimed != (status, output_id, file.fuel, genesis_root, job):
-            raise ValueError(f"the receipt of {checksum_address(replica.miner)} says something else")
+            raise ValueError(f"the receipt of {checksum_address(replica.miner)} does not match the file")
     if len({(replica.miner, replica.k) for replica in replicas}) != len(replicas):
         raise ValueError("one miner signed twice")
     return CheckedFile(
@@ -327,7 +327,7 @@ def _check_replica(raw: _Replica) -> CheckedReplica:
         raise ValueError(f"the receipt of {shown} is signed by {checksum_address(signer)}")
     nonce = _hash(raw.nonce, "nonce")
     if raw.seal is not None and _hash(raw.seal, "seal") != result_commitment(receipt, nonce):
-        raise ValueError(f"the seal of {shown} belongs to another result")
+        raise ValueError(f"the commitment of {shown} belongs to another result")
     root: Hash32 | None = None
     if raw.batch is not None and raw.proof is not None:
         root = _hash(raw.batch.root, "root")

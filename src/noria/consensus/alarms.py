@@ -28,7 +28,7 @@ from noria.primitives.types import (
 
 ALARM_TAG: Final = b"noria/alarm/1"
 ALARM_BYTES_MAX: Final = HASH_BYTES + ADDRESS_BYTES + BLS_SIGNATURE_BYTES + 8
-ALARMISTS_MAX: Final = 4096
+ALARM_SIGNERS_MAX: Final = 4096
 """Maximum number of signers in each of the two tables of an `AlarmRecord`."""
 
 T = TypeVar("T")
@@ -79,7 +79,7 @@ def check_alarm(scheme: SignatureScheme, genesis_root: Hash32, snapshot: Snapsho
         raise WrongVoteSignature(f"the alarm's signature does not belong to miner 0x{alarm.miner.hex()}")
 
 
-def why_unheard(
+def reason_to_ignore(
     record: AlarmRecord, alarm: Alarm, epoch: int, is_pending: Callable[[Hash32], bool]
 ) -> str | None:
     """Return the reason to ignore an alarm, or `None` if the node should act on it (protocol 4.5).
@@ -106,7 +106,7 @@ def record_alarm(record: AlarmRecord, alarm: Alarm) -> AlarmRecord:
     return replace(record, outstanding=_with(record.outstanding, [(alarm.miner, alarm.block_root)]))
 
 
-def record_false(
+def record_false_alarms(
     parameters: ChainParameters, record: AlarmRecord, miners: Iterable[Address], epoch: int
 ) -> AlarmRecord:
     """Return a record that ignores `miners` for ``LEAK`` epochs from `epoch` on (protocol 4.5)."""
@@ -133,7 +133,7 @@ def record_check(
         return record, ()
     rest = {miner: root for miner, root in record.outstanding.items() if root != block_root}
     record = replace(record, outstanding=rest)
-    return (record_false(parameters, record, signers, epoch), signers) if is_right else (record, ())
+    return (record_false_alarms(parameters, record, signers, epoch), signers) if is_right else (record, ())
 
 
 def encode_alarm(alarm: Alarm) -> bytes:
@@ -162,6 +162,6 @@ def decode_alarm(data: bytes) -> Alarm:
 def _with(entries: Mapping[Address, T], new: Iterable[tuple[Address, T]]) -> Mapping[Address, T]:
     """Return a copy with the new entries, dropping the oldest ones beyond the limit."""
     found = {**entries, **dict(new)}
-    for miner in list(found)[: max(0, len(found) - ALARMISTS_MAX)]:
+    for miner in list(found)[: max(0, len(found) - ALARM_SIGNERS_MAX)]:
         del found[miner]
     return found

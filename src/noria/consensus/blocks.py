@@ -12,7 +12,7 @@ from noria.consensus.certificate import (
     decode_certificate,
     encode_certificate,
 )
-from noria.consensus.headers import SIGNED_HEADER_BYTES_MAX, Header, SignedHeader, block_root
+from noria.consensus.headers import SIGNED_HEADER_BYTES_MAX, BlockHeader, SignedHeader, block_root
 from noria.consensus.payloads import PAYLOAD_BYTES_MAX, read_payload_header
 from noria.consensus.slashing import (
     EVIDENCE_BYTES_MAX,
@@ -72,7 +72,7 @@ class Block:
         The proposer's signature over the block root.
     """
 
-    header: Header
+    header: BlockHeader
     certificate: Certificate | None
     votes: tuple[AggregatedVote, ...]
     evidence: tuple[Evidence, ...]
@@ -110,7 +110,7 @@ def make_block(
     InvalidMessage
         If the payload is malformed.
     """
-    header = Header(
+    header = BlockHeader(
         slot=slot,
         parent_root=parent_root,
         proposer=proposer,

@@ -146,7 +146,7 @@ def selected_batch(credits: Sequence[CreditEntry], position: int) -> tuple[Credi
     return entry, position - before, entry.cumulative - before
 
 
-def named_receipt(
+def selected_receipt(
     state: StateView, row: SnapshotRow, x: int
 ) -> tuple[BatchCommitment, SelectedReceipt] | None:
     """Return the batch and the receipt location that a draw selects (protocol 4.5).
@@ -210,7 +210,7 @@ def check_certificate(
     CertificateError
         If a check fails. The subclass names the check.
     """
-    selected = named_receipt(state, row, x)
+    selected = selected_receipt(state, row, x)
     if selected is None:
         if certificate is not None:
             raise CertificateNotEmpty(

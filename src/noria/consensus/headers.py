@@ -25,7 +25,7 @@ SIGNED_HEADER_BYTES_MAX: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Header:
+class BlockHeader:
     """The fields that a block root covers (protocol 4.1).
 
     Parameters
@@ -58,11 +58,11 @@ class Header:
 class SignedHeader:
     """A header and its proposer's signature over the block's root."""
 
-    header: Header
+    header: BlockHeader
     signature: BlsSignature
 
 
-def block_root(genesis_root: Hash32, header: Header) -> Hash32:
+def block_root(genesis_root: Hash32, header: BlockHeader) -> Hash32:
     """Return the block root, which the proposer signs (protocol 4.1)."""
     return blake3(BLOCK_TAG + genesis_root + rlp.encode(_fields(header)))
 
@@ -80,7 +80,7 @@ def read_signed_header(reader: Reader) -> SignedHeader:
     InvalidMessage
         If a field is missing or malformed.
     """
-    header = Header(
+    header = BlockHeader(
         slot=reader.integer("slot", 64, least=1),
         parent_root=Hash32(reader.fixed("parent_root", HASH_BYTES)),
         proposer=Address(reader.fixed("proposer", ADDRESS_BYTES)),
@@ -93,7 +93,7 @@ def read_signed_header(reader: Reader) -> SignedHeader:
     return SignedHeader(header, BlsSignature(reader.fixed("signature", BLS_SIGNATURE_BYTES)))
 
 
-def _fields(header: Header) -> list[rlp.RlpItem]:
+def _fields(header: BlockHeader) -> list[rlp.RlpItem]:
     return [
         integer_to_bytes(header.slot),
         header.parent_root,

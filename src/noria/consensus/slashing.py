@@ -166,18 +166,6 @@ def check_evidence(
     return _check_votes(parameters, scheme, genesis_root, state, evidence, epoch)
 
 
-def slashed(parameters: ChainParameters, record: MinerRecord, epoch: int) -> MinerRecord:
-    """Return a miner's record after a full slash: no bond, no earlier weight, in jail (protocol 4.8)."""
-    return MinerRecord(
-        miner=record.miner,
-        bls_key=record.bls_key,
-        bond_wei=0,
-        sign_of_life_epoch=record.sign_of_life_epoch,
-        jailed_until_epoch=max(record.jailed_until_epoch, epoch + parameters.jail_epochs),
-        slashed_epoch=epoch,
-    )
-
-
 def _check_proposals(
     parameters: ChainParameters,
     scheme: SignatureScheme,

@@ -36,7 +36,7 @@ class MinerRecord:
         Its BLS key, which never changes.
     bond_wei
         Its bond, excluding unbonding amounts. These carry no weight from the next snapshot on.
-    sign_of_life_epoch
+    last_active_epoch
         Epoch of its latest included vote, registration or `wake` call.
     jailed_until_epoch
         First epoch in which it may propose and vote again; 0 if it was never jailed.
@@ -52,14 +52,14 @@ class MinerRecord:
     miner: Address
     bls_key: BlsPublicKey
     bond_wei: int
-    sign_of_life_epoch: int = 0
+    last_active_epoch: int = 0
     jailed_until_epoch: int = 0
     slashed_epoch: int | None = None
 
     def __post_init__(self) -> None:
         if len(self.miner) != ADDRESS_BYTES or len(self.bls_key) != BLS_PUBLIC_KEY_BYTES:
             raise InvalidState(f"miner 0x{self.miner.hex()} with key 0x{self.bls_key.hex()}: wrong lengths")
-        if min(self.bond_wei, self.sign_of_life_epoch, self.jailed_until_epoch, self.slashed_epoch or 0) < 0:
+        if min(self.bond_wei, self.last_active_epoch, self.jailed_until_epoch, self.slashed_epoch or 0) < 0:
             raise InvalidState(f"miner 0x{self.miner.hex()}: a number is negative")
 
     def jailed(self, epoch: int) -> bool:

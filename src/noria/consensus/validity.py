@@ -291,12 +291,7 @@ def check_before_forwarding(
         raise WrongCertificate(f"{type(error).__name__}: {error}") from error
 
 
-def check_contents(rules: ChainRules, block: Block, parent: ParentView) -> BlockState:
-    """Run `check_votes_and_evidence` and return only the state (protocol 4.6)."""
-    return check_votes_and_evidence(rules, block, parent)[0]
-
-
-def check_votes_and_evidence(
+def check_contents(
     rules: ChainRules, block: Block, parent: ParentView
 ) -> tuple[BlockState, tuple[Address, ...]]:
     """Check the votes and evidence of a block that has passed `check_before_forwarding` (protocol 4.6).

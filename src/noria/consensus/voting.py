@@ -133,7 +133,7 @@ def due_tally(
     return entered.tallies[-1] if entered.tallies else None
 
 
-def without_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> SigningRecord:
+def fallback_record(blocks: Blocks, final: Checkpoint, before_epoch: int) -> SigningRecord:
     """Return a safe substitute for a lost signing record (protocol 4.7, 4.8).
 
     Two bounds limit the sources of earlier votes. Their targets precede `before_epoch`, so their sources are

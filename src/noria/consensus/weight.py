@@ -40,7 +40,7 @@ def grant_at(parameters: ChainParameters, grant: int, epoch: int) -> int:
     return grant - grant * (GRANT_REST - 1) * falling // (GRANT_REST * parameters.grant_epochs)
 
 
-def bond_cover(parameters: ChainParameters, bond_wei: int) -> int:
+def bond_weight_limit(parameters: ChainParameters, bond_wei: int) -> int:
     """Return the weight that a bond covers, in fuel (protocol 4.3)."""
     return bond_wei // parameters.bond_per_weight_wei
 
@@ -147,7 +147,7 @@ class Snapshot:
 
 def is_active(parameters: ChainParameters, state: StateView, record: MinerRecord) -> bool:
     """Return whether a miner was active within its last ``LEAK`` epochs in the voting set (protocol 4.3)."""
-    silent = state.voting_epochs_since(record.miner, record.sign_of_life_epoch)
+    silent = state.voting_epochs_since(record.miner, record.last_active_epoch)
     return silent < parameters.leak_epochs
 
 
@@ -184,7 +184,7 @@ def snapshot_row(
     if record.slashed_epoch is not None:
         lo = min(max(lo, credit_up_to(credits, record.slashed_epoch)), hi)
         grant_now = 0
-    weight = min(hi - lo, bond_cover(parameters, record.bond_wei)) + grant_now
+    weight = min(hi - lo, bond_weight_limit(parameters, record.bond_wei)) + grant_now
     if weight == 0:
         return None
     return SnapshotRow(record.miner, record.bls_key, lo, hi, weight, grant_now)

@@ -266,7 +266,7 @@ def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> lis
     InvalidMnemonic
         The words are not a BIP-39 mnemonic.
     ValueError
-        ``count`` is not within 0 and `MAX_DEV_ACCOUNTS`.
+        ``count`` is not between 0 and `MAX_DEV_ACCOUNTS`.
     """
     if not 0 <= count <= MAX_DEV_ACCOUNTS:
         raise ValueError(f"cannot derive {count} accounts: choose 0 to {MAX_DEV_ACCOUNTS}")
@@ -342,7 +342,7 @@ def _check_key_file(data: bytes, name: str) -> None:
     else:
         raise CorruptKeyFile(f"{name} uses the unsupported key derivation {_one_line(file.crypto.kdf)}")
     if not 32 <= _positive(parameters, "dklen", name) <= 1024:
-        raise CorruptKeyFile(f"{name} has a dklen that is not within 32 and 1024")
+        raise CorruptKeyFile(f"{name} has a dklen that is not between 32 and 1024")
 
 
 def _positive(parameters: dict[str, Any], key: str, name: str) -> int:

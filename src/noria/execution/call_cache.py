@@ -20,8 +20,8 @@ READS: Final[dict[Address, tuple[Address, ...]]] = {
     WORK_LEDGER: (WORK_LEDGER, SETTLEMENT),
 }
 """For each cached contract, the contracts whose storage its views read. Cached views read nothing else."""
-KEPT_MAX: Final = 4_096
-KEPT_BYTES_MAX: Final = 16 << 20
+RESULTS_MAX: Final = 4_096
+RESULTS_BYTES_MAX: Final = 16 << 20
 BLOCKS_MAX: Final = 512
 """Maximum (block, contract) pairs with cached storage roots."""
 
@@ -44,14 +44,14 @@ class _Request(msgspec.Struct):
     to: str
 
 
-class KeptAnswers:
+class CallCache:
     """A caching `StateReader` for `ConsensusState`. Any thread may use it."""
 
     def __init__(self, engine: CallEngine) -> None:
         self._engine = engine
         self._decoder = msgspec.json.Decoder(_Request)
         self._roots: OrderedDict[tuple[bytes, Address], bytes] = OrderedDict()
-        self._answers: OrderedDict[tuple[bytes, bytes], CallResult] = OrderedDict()
+        self._results: OrderedDict[tuple[bytes, bytes], CallResult] = OrderedDict()
         self._bytes = 0
 
     def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:
@@ -60,7 +60,7 @@ class KeptAnswers:
         if to not in READS:
             return self._engine.call(block_hash, request, gas_cap=gas_cap)
         key = (self._root(block_hash, to), request)
-        found = self._answers.get(key)
+        found = self._results.get(key)
         if found is None:
             found = self._engine.call(block_hash, request, gas_cap=gas_cap)
             self._store(key, found)
@@ -78,10 +78,10 @@ class KeptAnswers:
         return found
 
     def _store(self, key: tuple[bytes, bytes], result: CallResult) -> None:
-        self._answers[key] = result
+        self._results[key] = result
         self._bytes += len(result.output)
-        while len(self._answers) > KEPT_MAX or self._bytes > KEPT_BYTES_MAX:
-            evicted = self._evict_oldest(self._answers)
+        while len(self._results) > RESULTS_MAX or self._bytes > RESULTS_BYTES_MAX:
+            evicted = self._evict_oldest(self._results)
             if evicted is None:
                 return
             self._bytes -= len(evicted.output)

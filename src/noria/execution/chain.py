@@ -7,7 +7,7 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 import msgspec
 import structlog
@@ -21,8 +21,6 @@ from noria._core import (
     NoriaError,
     Transaction,
 )
-from noria.execution.dev_clock import DevClock
-from noria.execution.dev_mining import Automine, IntervalMining, dev_attributes
 from noria.execution.errors import ChainStopped
 from noria.execution.events import Events, HeadEvent, PendingEvent
 from noria.execution.inclusion_waiters import InclusionWaiters, TransactionLocation
@@ -48,6 +46,7 @@ class ExecutionChain:
     """The engine and mempool of one chain. All changes pass through this class, one at a time.
 
     Call all methods from one event loop. Slow operations run in threads: one writer and several readers.
+    This class never mines on its own: `noria.execution.dev_chain.DevChain` adds that for development.
 
     Parameters
     ----------
@@ -56,11 +55,7 @@ class ExecutionChain:
     spec
         The specification that the engine was opened with.
     limits
-        Mempool limits; `dev_limits` by default.
-    automine
-        Whether to mine a block as soon as transactions are pending.
-    block_time_seconds
-        Mine at this interval instead. With ``None`` and no automine, only `mine` produces blocks.
+        Mempool limits; `default_limits` by default.
     clock
         Returns the wall-clock time in Unix seconds.
     expiry_period_seconds
@@ -72,8 +67,6 @@ class ExecutionChain:
         The head that the mempool reflects. It equals `head`, except during a head change.
     events
         Subscriptions to heads and pending transactions.
-    production_error
-        The error of the last attempt to mine a block; ``None`` if it succeeded.
 
     Examples
     --------
@@ -90,8 +83,6 @@ class ExecutionChain:
         spec: ChainSpec,
         *,
         limits: MempoolLimits | None = None,
-        automine: bool = True,
-        block_time_seconds: float | None = None,
         clock: Callable[[], float] = time.time,
         expiry_period_seconds: float = 60.0,
     ) -> None:
@@ -100,22 +91,15 @@ class ExecutionChain:
         self.pool_head = engine.head
         self._changing = False
         self.events = Events()
-        self.mempool = Mempool(limits or dev_limits(spec, self.pool_head))
-        self.production_error: Exception | None = None
+        self.mempool = Mempool(limits or default_limits(spec, self.pool_head))
         self._wall = clock
         self._expiry_period = expiry_period_seconds
-        self._clock = DevClock(clock)
         self._waiters = InclusionWaiters()
         self._lock = asyncio.Lock()
         self._writer = ChainWriter(engine)
         self._writing = ThreadPoolExecutor(1, "noria-chain-write")
         self._readers = ThreadPoolExecutor(max(2, os.cpu_count() or 2), "noria-chain-read")
         self._admission = TransactionAdmission(self, self._readers, clock)
-        self._producer: Automine | IntervalMining | None = None
-        if block_time_seconds is not None:
-            self._producer = IntervalMining(self.mine, block_time_seconds)
-        elif automine:
-            self._producer = Automine(self._mine_pending)
         self._tasks: list[asyncio.Task[None]] = []
         self._writes: set[asyncio.Task[Any]] = set()
         self._stopped = False
@@ -129,8 +113,6 @@ class ExecutionChain:
             loop.create_task(self._admission.run(), name="chain-admission"),
             loop.create_task(self._expire(), name="chain-expiry"),
         ]
-        if self._producer is not None:
-            self._tasks.append(loop.create_task(self._producer.run(), name="chain-production"))
 
     async def stop(self) -> None:
         """Finish pending writes and stop. Subscriptions end with ``"chain-stopped"``."""
@@ -146,7 +128,7 @@ class ExecutionChain:
         await asyncio.to_thread(self._writing.shutdown)
         await asyncio.to_thread(self._readers.shutdown)
 
-    async def __aenter__(self) -> ExecutionChain:
+    async def __aenter__(self) -> Self:
         """Start the chain."""
         await self.start()
         return self
@@ -201,8 +183,6 @@ class ExecutionChain:
         """Announce newly executable transactions, and notify the waiters of dropped ones."""
         if executable:
             self.events.pending.publish(PendingEvent(executable))
-            if self._producer is not None:
-                self._producer.wake()
         self._notify_departed()
 
     # ------------------------------------------------------------ reading
@@ -218,24 +198,6 @@ class ExecutionChain:
         return await asyncio.get_running_loop().run_in_executor(self._readers, function, *arguments)
 
     # ------------------------------------------------------------ blocks
-
-    async def mine(self, timestamp: int | None = None) -> Header:
-        """Mine a block with the pending transactions, if any, and return its header.
-
-        Parameters
-        ----------
-        timestamp
-            Block time in Unix seconds, later than the parent's; the chain's clock by default.
-
-        Raises
-        ------
-        InvalidTimestamp
-            If the timestamp is too early or too large.
-        StoreError
-            If storing the block fails. The chain is then unchanged.
-        """
-        header, _ = await self._exclusive(self._mine(timestamp, empty=True))
-        return header
 
     async def import_block(
         self, rlp: bytes, system_calls: Iterable[tuple[bytes, bytes]] = (), *, make_head: bool | None = None
@@ -262,18 +224,6 @@ class ExecutionChain:
         """
         return await self._exclusive(self._import(rlp, tuple(system_calls), make_head))
 
-    async def revert_to(self, block_hash: bytes) -> None:
-        """Rewind the head to a stored block.
-
-        This discards the transactions of the removed blocks and revalidates the pending ones.
-
-        Raises
-        ------
-        UnknownBlock
-            If the block is not stored.
-        """
-        await self._exclusive(self._revert(block_hash))
-
     async def build(self, attributes: BlockAttributes, *, deadline_seconds: float) -> ExecutedBlock:
         """Build a child of the head from pending transactions, without storing it.
 
@@ -287,9 +237,7 @@ class ExecutionChain:
             Time after which the build adds no more transactions.
         """
         parent = self.pool_head
-        candidates = self.mempool.candidates(
-            parent.next_base_fee(), limit=self.spec.gas_limit // TRANSFER_GAS + _SPARE_CANDIDATES
-        )
+        candidates = self._candidates(parent)
         built, accounts = await self.read(
             self._writer.draft, parent, attributes, candidates, deadline_seconds
         )
@@ -323,44 +271,17 @@ class ExecutionChain:
         """
         await self._exclusive(self._switch(block_hash))
 
-    async def relax(self) -> None:
-        """Store blocks without syncing to disk until `settle`. Use it for bulk imports from peers.
+    async def defer_sync(self) -> None:
+        """Store blocks without syncing to disk until `sync`. Use it for bulk imports from peers.
 
         Killing the process loses no data. If the machine crashes meanwhile, the engine refuses to open: see
         `noria.chain.recovery.open_engine`.
         """
-        await self._write(self.engine.relax)
+        await self._write(self.engine.defer_sync)
 
-    async def settle(self) -> None:
+    async def sync(self) -> None:
         """Sync all blocks to disk, and sync after each block from now on."""
-        await self._write(self.engine.settle)
-
-    # ------------------------------------------------------------ time
-
-    @property
-    def now(self) -> int:
-        """The chain's time in Unix seconds: the wall clock plus the offset."""
-        return self._clock.now()
-
-    def increase_time(self, seconds: int) -> int:
-        """Advance the chain's clock and return its total offset in seconds.
-
-        Raises
-        ------
-        InvalidTimestamp
-            If ``seconds`` is negative or too large.
-        """
-        return self._clock.increase(seconds)
-
-    def set_next_timestamp(self, timestamp: int) -> None:
-        """Set the next block's timestamp, in Unix seconds. The clock continues from there.
-
-        Raises
-        ------
-        InvalidTimestamp
-            If the timestamp is not later than the head's, or is too large.
-        """
-        self._clock.set_next(timestamp, parent=self.head.timestamp)
+        await self._write(self.engine.sync)
 
     # ------------------------------------------------------------ one writer
 
@@ -404,36 +325,11 @@ class ExecutionChain:
     async def _write(self, function: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._writing, function, *arguments)
 
-    async def _mine_pending(self) -> bool:
-        """Mine the pending transactions. Return False if there were candidates but no progress."""
-        _, progress = await self._exclusive(self._mine(None, empty=False))
-        return progress
-
-    async def _mine(self, timestamp: int | None, *, empty: bool) -> tuple[Header, bool]:
-        parent = self.pool_head
-        at = self._clock.next_timestamp(parent.timestamp, timestamp)
-        attributes = dev_attributes(parent, timestamp=at, gas_limit=self.spec.gas_limit)
-        candidates = self.mempool.candidates(
+    def _candidates(self, parent: Header) -> list[Transaction]:
+        """Return the best pending transactions for a child of `parent`."""
+        return self.mempool.candidates(
             parent.next_base_fee(), limit=self.spec.gas_limit // TRANSFER_GAS + _SPARE_CANDIDATES
         )
-        if not candidates and not empty:
-            return parent, True
-        # EIP-7702 authorisations can raise the nonce of an account that sent no transaction.
-        others = self.mempool.senders() if any(tx.type == 4 for tx in candidates) else []
-        try:
-            built = await self._write(self._writer.build, parent, attributes, candidates, others, empty)
-        except Exception as error:
-            self.production_error = error
-            self._waiters.failed(error)
-            raise
-        self.production_error = None
-        if built.change is not None:
-            self._clock.record_block(at, requested=timestamp is not None)
-            self._adopt(built.change)
-        else:
-            self._refresh(built.accounts)
-        dropped = self._drop_rejected(built.rejected)
-        return self.pool_head, built.change is not None or dropped > 0
 
     async def _import(
         self, rlp: bytes, system_calls: tuple[tuple[bytes, bytes], ...], make_head: bool | Extend | None
@@ -443,9 +339,6 @@ class ExecutionChain:
         if change is not None:
             self._adopt(change)
         return header
-
-    async def _revert(self, block_hash: bytes) -> None:
-        self._adopt(await self._write(self._writer.set_head, block_hash, self.mempool.senders()))
 
     async def _store(self, block: ExecutedBlock) -> Header:
         change = await self._write(self._writer.store, block, self.mempool.senders())
@@ -476,8 +369,6 @@ class ExecutionChain:
         self.events.heads.publish(
             HeadEvent(change.removed, [header for header, _ in change.added], change.head)
         )
-        if self._producer is not None and len(self.mempool):
-            self._producer.wake()
 
     def _refresh(self, accounts: dict[bytes, tuple[int, int]]) -> None:
         """Revalidate pending transactions against their accounts at the current head."""
@@ -520,8 +411,8 @@ class ExecutionChain:
                 self._notify_departed()
 
 
-def dev_limits(spec: ChainSpec, head: Header) -> MempoolLimits:
-    """Return a development chain's mempool limits under the hardforks active at `head`."""
+def default_limits(spec: ChainSpec, head: Header) -> MempoolLimits:
+    """Return the default mempool limits under the hardforks active at `head`."""
     active = {name for name, timestamp in spec.hardforks if timestamp <= head.timestamp}
     return msgspec.structs.replace(
         MempoolLimits.for_dev(spec.chain_id, spec.gas_limit),

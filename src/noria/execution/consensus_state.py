@@ -237,7 +237,7 @@ class ConsensusState:
         """Bitfield of the inactive miners (protocol 4.3)."""
         return self._bits("asleep(uint256)", self._set_words)
 
-    def sign_of_life_epoch(self, miner: MinerState) -> int:
+    def last_active_epoch(self, miner: MinerState) -> int:
         """Return the epoch of a miner's last included vote, registration or `wake` within ``LEAK`` epochs."""
         bit = 1 << miner.index
         voted = [

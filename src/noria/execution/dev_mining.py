@@ -99,7 +99,7 @@ class IntervalMining:
 
     def __init__(self, produce: Callable[[], Awaitable[object]], period_seconds: float) -> None:
         if not 0 < period_seconds <= 86_400:
-            raise ValueError(f"block time {period_seconds:g} s is not within 0 and 86400 s")
+            raise ValueError(f"block time {period_seconds:g} s is not between 0 and 86400 s")
         self._produce = produce
         self._period = period_seconds
 

@@ -134,7 +134,7 @@ def check_miners(miners: Sequence[GenesisMiner], parameters: ChainParameters, or
         check_range(f"{where}.grant", miner.grant, 0, UINT64_MAX)
         if not parameters.bond_min_wei <= miner.bond <= UINT256_MAX:
             raise SpecError(
-                f"{where}.bond: {format_amount(miner.bond)} is below the least bond,"
+                f"{where}.bond: {format_amount(miner.bond)} is below the minimum bond,"
                 f" {format_amount(parameters.bond_min_wei)}"
             )
         covered = miner.bond // parameters.bond_per_capacity_wei

@@ -226,7 +226,7 @@ def _require_range(name: str, value: object, least: int, most: int) -> None:
             if name.endswith("_wei") and 0 <= value <= UINT256_MAX
             else value
         )
-        raise InvalidParameters(f"{name}: {shown} is not within {least} and {most}")
+        raise InvalidParameters(f"{name}: {shown} is not between {least} and {most}")
 
 
 DEVNET_GRANT_FUEL: Final = 2 * 10**11

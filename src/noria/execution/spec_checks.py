@@ -53,7 +53,7 @@ def check_range(where: str, value: int, least: int, most: int, hint: str = "") -
     """Raise `SpecError` if a number is out of bounds."""
     if not least <= value <= most:
         shown = str(value) if abs(value) < 10**30 else "the number"
-        raise SpecError(f"{where}: {shown} is not within {least} and {most}" + (f": {hint}" if hint else ""))
+        raise SpecError(f"{where}: {shown} is not between {least} and {most}" + (f": {hint}" if hint else ""))
 
 
 def check_length(where: str, value: bytes, least: int, most: int) -> None:

@@ -44,7 +44,7 @@ PROGRAM_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x07")
 REWARD_POOL: Final = Address(_NAMESPACE + b"\x00\x08")
 """Funds and pays block rewards."""
 
-OWN_CONTRACTS: Final = {
+NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,
     "WorkLedger": WORK_LEDGER,
@@ -157,7 +157,7 @@ def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tupl
         "CLOSE_BLOCKS": parameters.close_blocks,
     }
     own = []
-    for name, address in OWN_CONTRACTS.items():
+    for name, address in NORIA_CONTRACTS.items():
         compiled = artifact(name)
         words = [values[immutable].to_bytes(32, "big") for immutable in compiled.immutables]
         own.append(SystemContract(name, address, compiled.code + b"".join(words)))

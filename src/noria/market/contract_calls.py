@@ -236,7 +236,7 @@ def _listed(values: Sequence[bytes]) -> list[bytes]:
 def _compact(signature: bytes) -> tuple[int, int]:
     """Return a signature in the compact form of EIP-2098: r, and s with the y parity in its top bit."""
     if len(signature) != SIGNATURE_BYTES or signature[-1] not in _PARITIES:
-        raise ValueError(f"{signature.hex()} is no signature of {SIGNATURE_BYTES} bytes")
+        raise ValueError(f"{signature.hex()} is not a valid signature of {SIGNATURE_BYTES} bytes")
     s = int.from_bytes(signature[32:64])
     if s >> 255:
         raise ValueError(f"{signature.hex()} is malleable: its s is above half of the group's order")

@@ -34,7 +34,7 @@ UNITS_MAX: Final = 256
 """Most units in one `Order`, and most results or failures in one `Collected`."""
 PARTS_MAX: Final = 16
 """Most parts per input."""
-NAMES_MAX: Final = 4096
+UNIT_NUMBERS_MAX: Final = 4096
 """Most unit numbers or result commitments in one list."""
 WAIT_MILLISECONDS_MAX: Final = 20_000
 """Longest wait of a `Collect`. Must be shorter than `WORK_SECONDS`."""
@@ -53,7 +53,7 @@ WeiText: TypeAlias = Annotated[str, Meta(pattern=r"^(0|[1-9][0-9]{0,28})$")]
 """An amount in wei as decimal text, because MessagePack integers have at most 64 bits."""
 Name: TypeAlias = Annotated[str, Meta(max_length=128)]
 Reason: TypeAlias = Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
-Numbers: TypeAlias = Annotated[list[Count], Meta(max_length=NAMES_MAX)]
+Numbers: TypeAlias = Annotated[list[Count], Meta(max_length=UNIT_NUMBERS_MAX)]
 
 
 class _Message(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -124,7 +124,7 @@ class Refused(_Message, frozen=True):
     message: Reason = ""
 
 
-class Seal(_Message, frozen=True):
+class ResultCommitment(_Message, frozen=True):
     """The result commitment for one unit; see `noria.market.typed_data.result_commitment`."""
 
     number: Count
@@ -366,7 +366,7 @@ class Collected(_Message, frozen=True, tag="collected"):
     """
 
     results: Annotated[list[Result], Meta(max_length=UNITS_MAX)]
-    seals: Annotated[list[Seal], Meta(max_length=NAMES_MAX)]
+    seals: Annotated[list[ResultCommitment], Meta(max_length=UNIT_NUMBERS_MAX)]
     failures: Annotated[list[Failure], Meta(max_length=UNITS_MAX)]
     running: Count
     queued: Count

@@ -101,7 +101,7 @@ class BatchFields(Protocol):
 # ---------------------------------------------------------------- digests
 
 
-def allow_digest(domain: Domain, job: int, k: int, total: int) -> Hash32:
+def voucher_digest(domain: Domain, job: int, k: int, total: int) -> Hash32:
     """Return the digest of a payment voucher: assignment `k` may charge a cumulative `total` in wei.
 
     Raises
@@ -147,9 +147,9 @@ def session_digest(domain: Domain, job: int, k: int, peer: str) -> Hash32:
 # ---------------------------------------------------------------- signatures
 
 
-def sign_allow(key: PrivateKey, domain: Domain, job: int, k: int, total: int) -> Signature:
-    """Sign `allow_digest`."""
-    return key.sign(allow_digest(domain, job, k, total))
+def sign_voucher(key: PrivateKey, domain: Domain, job: int, k: int, total: int) -> Signature:
+    """Sign `voucher_digest`."""
+    return key.sign(voucher_digest(domain, job, k, total))
 
 
 def sign_approval(key: PrivateKey, domain: Domain, job: int, k: int, batch: BatchFields) -> Signature:
@@ -185,7 +185,7 @@ def terms_hash(program_id: bytes, details: Hash32) -> Hash32:
     )
 
 
-def seal(
+def result_commitment(
     genesis_root: bytes,
     job: int,
     unit_id: bytes,
@@ -241,7 +241,7 @@ def _digest(domain: Domain, struct_bytes: bytes) -> Hash32:
 
 def _integer(name: str, value: int, limit: int) -> bytes:
     if not 0 <= value <= limit:
-        raise ValueError(f"{name} is 0 to {limit}, not {value}")
+        raise ValueError(f"{name} must be 0 to {limit}, not {value}")
     return value.to_bytes(_WORD, "big")
 
 

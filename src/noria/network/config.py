@@ -165,6 +165,4 @@ class TransportConfig:
 
     def encode(self) -> bytes:
         """Return the configuration as JSON for the Rust swarm."""
-        document = msgspec.to_builtins(self)
-        document["limits"] |= {"streams_open": 1, "own_streams_open": 1}
-        return msgspec.json.encode(document | {"streams": []})
+        return msgspec.json.encode(self)

@@ -9,7 +9,7 @@ from typing import Final, NewType
 PeerId = NewType("PeerId", str)
 """A peer's ID, derived from its public key: ``12D3KooW…``."""
 
-FOREIGN: Final = "it is of the network "
+FOREIGN_BAN_PREFIX: Final = "the peer belongs to network "
 """Prefix of the ban reason for a peer of another network."""
 EVENTS_CAPACITY: Final = 1_024
 """Capacity of each subscriber's event queue."""

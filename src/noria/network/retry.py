@@ -13,7 +13,7 @@ PAUSES_MAX: Final = 20
 """Default number of retries. An honest but busy peer recovers quickly."""
 
 
-class Asking(Protocol):
+class RequestSender(Protocol):
     """The part of a transport that sends requests."""
 
     async def request(
@@ -24,7 +24,7 @@ class Asking(Protocol):
 
 
 async def request_with_retry(
-    transport: Asking,
+    transport: RequestSender,
     peer: PeerId,
     protocol: str,
     data: bytes,

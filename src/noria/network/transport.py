@@ -301,7 +301,7 @@ class Transport:
         UnknownName
             If the protocol is not configured.
         """
-        call_swarm(lambda: self._network.serve([*self._handlers, protocol], []))
+        call_swarm(lambda: self._network.serve([*self._handlers, protocol]))
         self._handlers[protocol] = handler
 
     # ------------------------------------------------------------ peers

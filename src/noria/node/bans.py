@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from noria.network.peers import FOREIGN, PeerEventKind, PeerId
+from noria.network.peers import FOREIGN_BAN_PREFIX, PeerEventKind, PeerId
 from noria.network.transport import TransportProtocol
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.line_budget import LineBudget
@@ -56,7 +56,7 @@ class BanLogger:
                     return
 
     def _log_ban(self, peer: PeerId, reason: str) -> None:
-        kind = "peer_on_another_chain" if reason.startswith(FOREIGN) else "peer_banned"
+        kind = "peer_on_another_chain" if reason.startswith(FOREIGN_BAN_PREFIX) else "peer_banned"
         left_out = self._lines.take(kind, asyncio.get_running_loop().time())
         if left_out is None:
             return

@@ -15,7 +15,7 @@ import structlog
 
 from noria._core import Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
-from noria.execution.chain import ExecutionChain
+from noria.execution.dev_chain import DevChain
 from noria.execution.mempool import MempoolLimits
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.node.data_dir import save_spec, saved_spec, store_path
@@ -98,13 +98,13 @@ class DevNode:
     def __init__(self, config: DevConfig) -> None:
         self.config = config
         self.accounts: list[DevAccount] = dev_accounts(config.accounts, config.mnemonic)
-        self._chain: ExecutionChain | None = None
+        self._chain: DevChain | None = None
         self._engine: Engine | None = None
         self._temporary: Path | None = None
         self._data_dir: Path | None = None
 
     @property
-    def chain(self) -> ExecutionChain:
+    def chain(self) -> DevChain:
         """The running chain."""
         if self._chain is None:
             raise RuntimeError("the node is not running")
@@ -149,7 +149,7 @@ class DevNode:
         assert self._data_dir is not None
         spec = self._specification(self._data_dir)
         self._engine = await asyncio.to_thread(self._open, self._data_dir, spec)
-        chain = ExecutionChain(
+        chain = DevChain(
             self._engine,
             spec,
             limits=self.config.mempool,

@@ -149,7 +149,7 @@ class FullNode:
 
         engine = await asyncio.to_thread(open_engine, self.folder.engine, self.spec)
         stack.push_async_callback(asyncio.to_thread, engine.close)
-        self.execution = ExecutionChain(engine, self.spec, automine=False)
+        self.execution = ExecutionChain(engine, self.spec)
         await stack.enter_async_context(self.execution)
         await self._start_network(engine, stack)
         await self._share_programs(programs, missing, stack)

@@ -19,10 +19,10 @@ from noria.execution.spec import ChainSpec
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_rules
 from noria.market.miner.batch_archive import BatchArchive
+from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.journal import open_journal
-from noria.market.miner.onchain import OnChain
 from noria.market.miner.service import MinerService
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.market.sending import TransactionSender
@@ -104,14 +104,14 @@ async def start_market(
         return None
     journal = await open_journal(folder.jobs / "journal.sqlite", rules.genesis_root, key.address)
     stack.push_async_callback(journal.close)
-    deliveries = await asyncio.to_thread(
+    uploads = await asyncio.to_thread(
         UploadStore,
         folder.jobs,
         quota_bytes=config.job_storage_mb << 20,
         pinned=programs,
         program_bytes_max=rules.parameters.program_bytes_max,
     )
-    stack.callback(deliveries.close)
+    stack.callback(uploads.close)
     workers = config.job_workers or len(os.sched_getaffinity(0))
     pool = await asyncio.to_thread(WorkerPool, workers, cache=cache)
 
@@ -119,24 +119,24 @@ async def start_market(
         await asyncio.to_thread(pool.close, cancel_queued=True, stop_running=True)
 
     stack.push_async_callback(end_pool)
-    signing = Signing(
+    signing = ReceiptSigner(
         rules.genesis_root, key, blake3(SECRET_TAG + key.secret), weight_rules(rules.parameters)
     )
     service = MinerService(
         access,
-        OnChain(access, TransactionSender(access, key)),
+        MinerContracts(access, TransactionSender(access, key)),
         transport,
         work_protocol(rules.genesis_root).name,
         journal=journal,
-        deliveries=deliveries,
-        keeper=BatchArchive(journal, deliveries, work, signing),
+        uploads=uploads,
+        archive=BatchArchive(journal, uploads, work, signing),
         pool=pool,
         workers=workers,
-        signing=signing,
+        signer=signing,
         domain=Domain(spec.chain_id, rules.genesis_root),
         rules=market_rules,
         pinned=frozenset(ProgramId(program) for program in spec.programs),
-        counting=lambda: batches_in_window(chain, key.address),
+        roots_in_window=lambda: batches_in_window(chain, key.address),
     )
     await service.start()
     stack.push_async_callback(service.stop)

@@ -64,7 +64,7 @@ def market(node: FullNode) -> dict[str, Any] | None:
         "queued": status.queued,
         "assigned": status.assigned,
         "problem": status.problem,
-        "jobs": [_session(session) for session in status.sessions],
+        "jobs": [_active_assignment(active) for active in status.assignments],
     }
 
 
@@ -87,27 +87,27 @@ async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
     }
 
 
-def _session(session: Assignment) -> dict[str, Any]:
-    record = session.record
+def _active_assignment(active: Assignment) -> dict[str, Any]:
+    record = active.record
     return {
         "job": record.job,
         "k": record.k,
         "program": format_data(record.program),
-        "peer": session.peer,
-        "onChain": session.is_here,
-        "closing": session.closing,
-        "running": session.running,
-        "queued": session.queued,
-        "held": session.held,
-        "untaken": len(session.results),
+        "peer": active.peer,
+        "onChain": active.is_canonical,
+        "closing": active.closing,
+        "running": active.running,
+        "queued": active.queued,
+        "held": active.held,
+        "untaken": len(active.results),
         "receipts": record.next_index,
         "fuel": record.fuel,
-        "priceWei": str(session.price),
-        "capWei": str(session.assignment.cap),
-        "allowedWei": str(record.allow_total),
-        "earnedWei": str(session.told_earned),
-        "committedWei": str(session.assignment.committed),
-        "paidWei": str(session.paid),
+        "priceWei": str(active.price),
+        "capWei": str(active.on_chain.cap),
+        "allowedWei": str(record.voucher_total),
+        "earnedWei": str(active.durable_earned),
+        "committedWei": str(active.on_chain.committed),
+        "paidWei": str(active.paid),
     }
 
 

@@ -159,7 +159,7 @@ class RangeSync:
     async def _defer_flush(self) -> None:
         """Stop flushing each block to disk. Many blocks follow, and peers can supply them again."""
         if not self._flush_deferred:
-            await self._chain.execution.relax()
+            await self._chain.execution.defer_sync()
             self._flush_deferred = True
 
     async def flush(self) -> None:
@@ -167,7 +167,7 @@ class RangeSync:
         if self._flush_deferred:
             self._flush_deferred = False
             try:
-                await self._chain.execution.settle()
+                await self._chain.execution.sync()
             except StoreError as error:
                 _log.error("store_not_settled", reason=str(error))
 

@@ -132,7 +132,7 @@ class _ReplayChain:
 
     async def __aenter__(self) -> ConsensusChain:
         self._engine = Engine(str(self._folder / "engine"), self._spec.engine_json(), sync=False)
-        self._execution = ExecutionChain(self._engine, self._spec, automine=False)
+        self._execution = ExecutionChain(self._engine, self._spec)
         await self._execution.start()
         self._chain = await open_chain(
             self._execution,

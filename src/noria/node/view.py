@@ -162,7 +162,7 @@ class NodeView:
             "address": format_data(address),
             "blsKey": format_data(record.bls_key),
             "bondWei": str(record.bond_wei),
-            "signOfLifeEpoch": record.sign_of_life_epoch,
+            "signOfLifeEpoch": record.last_active_epoch,
             "jailed": record.jailed(epoch),
             "jailedUntilEpoch": record.jailed_until_epoch,
             "slashedEpoch": record.slashed_epoch,

@@ -58,12 +58,12 @@ def parse_address(text: object, *, check_capitals: bool = True) -> Address:
     'f39fd6e51aad88f6f4ce6ab8827279cfffb92266'
     >>> parse_address("0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266")
     Traceback (most recent call last):
-    noria.primitives.addresses.WrongChecksum: 0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266 has wrong capitals...
+    noria.primitives.addresses.WrongChecksum: 0xF39Fd6e51aad88F6F4ce6aB8827279cffFb92266 has an invalid...
     """
     address = Address(parse_data(text, size=ADDRESS_BYTES))
     digits = str(text)[2:]
     if check_capitals and digits not in (digits.lower(), digits.upper(), checksum_address(address)[2:]):
-        raise WrongChecksum(f"{text} has wrong capitals (EIP-55): check it for a typing error")
+        raise WrongChecksum(f"{text} has an invalid EIP-55 checksum: check it for a typing error")
     return address
 
 

@@ -44,7 +44,7 @@ def interruptible(finish: Finish) -> Callable[[], None]:
             finish(stop=False)
         except KeyboardInterrupt:
             with suppress(KeyboardInterrupt):
-                print("interrupted: the calls that are left are stopped", file=sys.stderr)
+                print("interrupted: stopping the remaining calls", file=sys.stderr)
                 finish(stop=True)
             # CPython exits with SIGINT if a KeyboardInterrupt has escaped from code run by `exec`.
             with suppress(KeyboardInterrupt):

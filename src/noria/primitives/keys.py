@@ -209,7 +209,7 @@ def bls_verify_aggregate(public_keys: Sequence[bytes], message: bytes, signature
 def bls_verify_many(signed: Sequence[tuple[bytes, bytes, bytes]]) -> bool:
     """Verify a batch of signatures in about half the time of verifying each one.
 
-    The check uses a random linear combination, so invalid signatures cancel out with probability 2^-64.
+    The check uses a random linear combination, so invalid signatures cancel out with probability 2^-63.
 
     Parameters
     ----------

@@ -91,7 +91,7 @@ class SumNode:
 
 
 @dataclass(frozen=True, slots=True)
-class Folded:
+class FoldedPath:
     """The result of folding a leaf with its path.
 
     Attributes
@@ -144,7 +144,7 @@ class SumTree:
         """
         count, rest = divmod(len(leaves), NODE_BYTES)
         if rest:
-            raise InvalidNode(f"{len(leaves)} bytes are no whole number of nodes of {NODE_BYTES} bytes")
+            raise InvalidNode(f"{len(leaves)} bytes are not a whole number of nodes of {NODE_BYTES} bytes")
         _require_count(count)
         sums = list(_SUMS.iter_unpack(leaves))
         for name, total in (("fuel", sum(f for f, _ in sums)), ("weight", sum(w for _, w in sums))):
@@ -263,7 +263,7 @@ def path_length(position: int, count: int) -> int:
     return length
 
 
-def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) -> Folded:
+def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) -> FoldedPath:
     """Compute the root from a leaf and its path.
 
     Parameters
@@ -302,7 +302,7 @@ def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) 
         elif position + 1 < count:
             node = join(node, next(rest))
         position, count = position >> 1, (count + 1) >> 1
-    return Folded(node, fuel_before, weight_before)
+    return FoldedPath(node, fuel_before, weight_before)
 
 
 def encode_path(siblings: Sequence[SumNode]) -> bytes:
@@ -322,7 +322,7 @@ def decode_path(data: bytes) -> tuple[SumNode, ...]:
     """
     count, rest = divmod(len(data), NODE_BYTES)
     if rest:
-        raise InvalidNode(f"{len(data)} bytes are no whole number of nodes of {NODE_BYTES} bytes")
+        raise InvalidNode(f"{len(data)} bytes are not a whole number of nodes of {NODE_BYTES} bytes")
     if count > PATH_NODES_MAX:
         raise WrongPathLength(f"a path has at most {PATH_NODES_MAX} nodes, not {count}")
     return tuple(SumNode(Hash32(hash_), fuel, weight) for hash_, fuel, weight in _NODE.iter_unpack(data))

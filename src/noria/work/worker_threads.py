@@ -16,6 +16,7 @@ from typing import Any, Final
 from noria._core import CacheFailure, InvalidProgram, MachineFailure
 from noria.primitives.interpreter_exit import interruptible
 from noria.work.receipts import Status
+from noria.work.unit_future import UnitFuture
 from noria.work.worker_handle import (
     Loading,
     Outcome,
@@ -24,7 +25,6 @@ from noria.work.worker_handle import (
     WorkerProcess,
     WorkerSettings,
 )
-from noria.work.worker_units import UnitFuture
 
 LOGGER: Final = logging.getLogger("noria.workers")
 

@@ -23,10 +23,10 @@ from typing import Any, Final, Self, TypeVar
 from noria._core import CacheFailure, InvalidProgram, MachineFailure
 from noria.primitives.types import UINT64_MAX
 from noria.work.ids import InvalidFuelLimit
+from noria.work.unit_future import UnitFuture, UnitRecord
 from noria.work.worker_channel import PART_BYTES_MAX
 from noria.work.worker_handle import Loading, Outcome, ProgramMissing, ProgramSource, WorkerSettings
 from noria.work.worker_threads import PoolClosed, PoolForked, PoolState, PoolStats, QueueFull
-from noria.work.worker_units import UnitFuture, UnitRecord
 
 __all__ = [
     "CacheFailure",
@@ -114,9 +114,9 @@ class WorkerPool:
         if not sys.executable:
             raise ValueError("sys.executable is empty: a pool needs to know which Python starts its workers")
         settings = WorkerSettings(Path(cache).absolute(), engine, memory_bytes, wall_seconds, load_seconds)
-        self._crew = PoolState(workers, settings, queue_limit, queue_bytes)
+        self._state = PoolState(workers, settings, queue_limit, queue_bytes)
         # A garbage-collected pool finishes its units and shuts down.
-        weakref.finalize(self, self._crew.close).atexit = False
+        weakref.finalize(self, self._state.close).atexit = False
 
     def submit(
         self,
@@ -182,20 +182,20 @@ class WorkerPool:
             raise InputTooLarge(
                 f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
             )
-        self._crew.add(unit, priority, wait_seconds, is_bounded)
+        self._state.add(unit, priority, wait_seconds, is_bounded)
         return unit
 
     def stats(self) -> PoolStats:
         """Return the pool's current counters."""
-        return self._crew.stats()
+        return self._state.stats()
 
     def process_ids(self) -> list[int]:
         """Return the ids of the live worker processes."""
-        return self._crew.process_ids()
+        return self._state.process_ids()
 
     def loading(self) -> Loading | None:
         """Return the loading progress of a program, or None if no worker is loading one."""
-        return self._crew.loading()
+        return self._state.loading()
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False, stop_running: bool = False) -> None:
         """Stop accepting units, finish the pending ones and stop the workers.
@@ -209,7 +209,7 @@ class WorkerPool:
         stop_running
             Stop the running units.
         """
-        self._crew.close(wait=wait, cancel_queued=cancel_queued, stop_running=stop_running)
+        self._state.close(wait=wait, cancel_queued=cancel_queued, stop_running=stop_running)
 
     def __enter__(self) -> Self:
         return self

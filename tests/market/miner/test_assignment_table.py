@@ -38,7 +38,7 @@ async def with_result(miner: Miner, program: ProgramId, job: int, units: int = 1
 
 
 def jobs(miner: Miner) -> list[int]:
-    return sorted(assignment.record.job for assignment in miner.service.status().sessions)
+    return sorted(assignment.record.job for assignment in miner.service.status().assignments)
 
 
 async def test_idle_assignments_are_evicted(miner: Miner, echo: ProgramId) -> None:
@@ -86,7 +86,7 @@ async def test_an_assignment_to_which_money_is_owed_stays(miner: Miner, echo: Pr
         while any(active.settler.has_pending_batches for active in miner.service._assignments):
             miner.chain.mine(1, final=True)
             await asyncio.sleep(0.05)
-    assert all(assignment.paid for assignment in miner.service.status().sessions)
+    assert all(assignment.paid for assignment in miner.service.status().assignments)
     await late.hello()
     assert len(jobs(miner)) == 3
     assert 4 in jobs(miner)

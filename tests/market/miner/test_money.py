@@ -8,7 +8,7 @@ from typing import Any
 from noria.market.contracts import JobState
 from noria.market.messages import Allow
 from noria.market.miner.assignment import UNRELEASED_MAX
-from noria.market.typed_data import sign_allow
+from noria.market.typed_data import sign_voucher
 from noria.work.ids import ProgramId
 from tests.market.miner.world import BOSS, DOMAIN, PRICE, STRANGER, Miner, Requester, declined
 from tests.work.modules import turns
@@ -63,13 +63,13 @@ async def test_a_voucher_only_rises(miner: Miner, echo: ProgramId) -> None:
 async def test_a_voucher_must_be_the_jobs_own(miner: Miner, echo: ProgramId) -> None:
     requester = await working(miner, echo)
     for key, job, k in ((STRANGER, 1, 0), (requester.key, 2, 0), (requester.key, 1, 1)):
-        forged = Allow(str(ENOUGH), sign_allow(key, DOMAIN, job, k, ENOUGH))
+        forged = Allow(str(ENOUGH), sign_voucher(key, DOMAIN, job, k, ENOUGH))
         assert await declined(requester.collect(0, allow=forged)) == "wrong-signature"
     assert await declined(requester.collect(0, allow=Allow(str(ENOUGH), bytes(65)))) == "wrong-signature"
     # The requester's account may sign as well.
     await requester.order(requester.unit(1, b"x"))
     requester.allowed = ENOUGH
-    allow = Allow(str(ENOUGH), sign_allow(BOSS, DOMAIN, 1, 0, ENOUGH))
+    allow = Allow(str(ENOUGH), sign_voucher(BOSS, DOMAIN, 1, 0, ENOUGH))
     await requester.collect_all(1, allow=allow)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from noria.market.miner.output_store import Outputs
+from noria.market.miner.output_store import OutputStore
 from noria.work.blobs import BlobStore
 from noria.work.ids import BlobId, ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
@@ -28,8 +28,8 @@ def store(tmp_path: Path) -> Iterator[BlobStore]:
 
 
 @pytest.fixture
-def outputs(store: BlobStore) -> Outputs:
-    return Outputs(store)
+def outputs(store: BlobStore) -> OutputStore:
+    return OutputStore(store)
 
 
 def before_it_is_stored(monkeypatch: pytest.MonkeyPatch, store: BlobStore, event: Callable[[], Any]) -> None:
@@ -45,7 +45,7 @@ def before_it_is_stored(monkeypatch: pytest.MonkeyPatch, store: BlobStore, event
 
 
 def test_an_output_that_comes_when_its_assignment_is_over_is_not_held(
-    monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: Outputs
+    monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: OutputStore
 ) -> None:
     generation = outputs.begin(1)
     before_it_is_stored(monkeypatch, store, lambda: outputs.release(1))
@@ -58,7 +58,7 @@ def test_an_output_that_comes_when_its_assignment_is_over_is_not_held(
 
 @pytest.mark.parametrize("untaken", [0, 1])
 def test_an_output_of_an_earlier_generation_is_ignored(
-    monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: Outputs, untaken: int
+    monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: OutputStore, untaken: int
 ) -> None:
     store.put(DATA)
     generation = outputs.begin(1)
@@ -78,7 +78,7 @@ def test_an_output_of_an_earlier_generation_is_ignored(
     assert (store.holders(NAME), outputs.total(1)) == ([], 0)
 
 
-def test_a_late_drop_does_not_affect_the_next_generation(store: BlobStore, outputs: Outputs) -> None:
+def test_a_late_drop_does_not_affect_the_next_generation(store: BlobStore, outputs: OutputStore) -> None:
     first = outputs.begin(1)
     for _ in range(2):
         outputs.keep(1, first, NAME, DATA)
@@ -105,7 +105,7 @@ async def test_reactivation_pins_only_the_outputs_of_released_results(
         requester = await copying(miner, program)
         await requester.order(requester.unit(0, LONG), voucher=ENOUGH)
         await requester.collect_all(1, taken=[])
-        store, assignments = miner.deliveries._store, miner.service._assignments
+        store, assignments = miner.uploads._store, miner.service._assignments
 
         def wait() -> None:
             entered.set()

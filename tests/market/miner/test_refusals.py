@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from noria.market.contracts import JobState
 from noria.market.messages import (
     MESSAGE_BYTES_MAX,
-    NAMES_MAX,
+    UNIT_NUMBERS_MAX,
     UNITS_MAX,
     Ask,
     BlobPart,
@@ -215,7 +215,13 @@ def raw(data: bytes) -> Request:
         msgspec.msgpack.encode({"type": "collect", "job": 1, "k": 0, "wait_milliseconds": 10**9}),
         msgspec.msgpack.encode({"type": "collect", "job": 1, "k": 0, "wait_milliseconds": 0}) + b"\0",
         msgspec.msgpack.encode(
-            {"type": "collect", "job": 1, "k": 0, "wait_milliseconds": 0, "taken": [0] * (NAMES_MAX + 1)}
+            {
+                "type": "collect",
+                "job": 1,
+                "k": 0,
+                "wait_milliseconds": 0,
+                "taken": [0] * (UNIT_NUMBERS_MAX + 1),
+            }
         ),
         encode_message(Ask()) + bytes(MESSAGE_BYTES_MAX),
     ],
@@ -285,5 +291,5 @@ async def test_every_request_gets_a_response_or_a_named_rejection(
             kinds.append(refusal.kind)
         assert set(kinds) <= {"malformed", "busy", "no-session"}
     assert miner.service.status().problem == ""
-    units = [number for active in miner.service.status().sessions for number in active.units]
+    units = [number for active in miner.service.status().assignments for number in active.units]
     await requester.collect(0, cancel=units[:4096])

@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import BytesPart, Unit
 from noria.market.miner import interval_set
-from noria.market.miner.abandoned import WAIT_FACTOR, Abandoned
+from noria.market.miner.abandoned import WAIT_FACTOR, AbandonedUnits
 from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.batching import (
     APPROVAL_WAIT_BLOCKS,
@@ -30,7 +30,7 @@ from noria.market.miner.batching import (
 from noria.market.miner.interval_set import IntervalSet, TooScattered, decode_interval_set
 from noria.market.miner.journal_records import AssignmentRecord
 from noria.market.miner.terms import agreement_hash
-from noria.market.miner.units import FinishedUnit, OrderedUnit, Signing
+from noria.market.miner.units import FinishedUnit, OrderedUnit, ReceiptSigner
 from noria.primitives.types import Address, Hash32, Wei
 from noria.work.batches import BATCH_RECEIPTS_MAX, build_batch
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id
@@ -253,14 +253,14 @@ def record() -> AssignmentRecord:
         id=1,
         job=1,
         k=0,
-        mark=agreement_hash(JOB, ASSIGNMENT),
+        agreement_hash=agreement_hash(JOB, ASSIGNMENT),
         program=bytes(32),
         price=PRICE,
         royalty=1,
         credits=True,
         state="open",
-        allow_total=0,
-        allow_signature=b"",
+        voucher_total=0,
+        voucher_signature=b"",
         spent=IntervalSet(),
         next_index=0,
         earned=0,
@@ -275,7 +275,7 @@ def record() -> AssignmentRecord:
 
 
 def new_assignment() -> Assignment:
-    return Assignment(record(), JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True)
+    return Assignment(record(), JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", WEIGHT), pinned=True)
 
 
 def finished(
@@ -300,7 +300,7 @@ def finished(
 def test_ranges_are_reserved_before_units_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(interval_set, "RANGES_MAX", 4)
     assignment = new_assignment()
-    assignment.record.allow_total = CAP
+    assignment.record.voucher_total = CAP
     assignment.record.spent.add(1_000)
     orders = [assignment.order(Unit(number, 100, [])) for number in (10, 20, 30, 40)]
     assert [None if each is None else each.reason for each in orders] == [None, None, None, "full"]
@@ -332,7 +332,7 @@ def run_all(assignment: Assignment, seconds: float, long: bytes | None = None) -
 def test_units_that_were_cancelled_after_they_had_run_are_still_a_risk(sealed: bool) -> None:
     now = [1_000.0]
     assignment = new_assignment()
-    assignment._abandoned = Abandoned(lambda: now[0])
+    assignment._abandoned = AbandonedUnits(lambda: now[0])
     for number in range(200):
         assert assignment.order(Unit(number, 100, [], sealed)) is None
     assert run_all(assignment, 10) == UNRELEASED_MAX
@@ -344,7 +344,7 @@ def test_units_that_were_cancelled_after_they_had_run_are_still_a_risk(sealed: b
     now[0] += 10 * WAIT_FACTOR + 1
     assert run_all(assignment, 10) == 1
     # Paid work offsets the remaining units one by one.
-    assignment.record.allow_total = CAP
+    assignment.record.voucher_total = CAP
     assignment.reveal(range(200))
     assert len(assignment.release()) == 1
     assert run_all(assignment, 10) == 2
@@ -367,7 +367,7 @@ def test_units_that_are_cancelled_before_they_run_cost_nothing() -> None:
 
 def test_short_paid_work_does_not_offset_long_abandoned_work() -> None:
     now = [0.0]
-    abandoned = Abandoned(lambda: now[0])
+    abandoned = AbandonedUnits(lambda: now[0])
     abandoned.offset(100)
     abandoned.add(60)
     abandoned.add(1)
@@ -388,14 +388,14 @@ def test_a_long_output_is_dropped_by_each_unit_that_had_it() -> None:
     run_all(assignment, 1, long=b"long")
     # Cancel a held unit, an unrevealed unit and a running unit.
     assignment.cancel([1, 3, last.number])
-    assert assignment.unwanted == [blob_id(b"long")] * 2
+    assert assignment.stale_outputs == [blob_id(b"long")] * 2
     assignment.finish(last, finished(last, long=b"long"))
-    assert len(assignment.unwanted) == 3
-    assignment.record.allow_total = CAP
+    assert len(assignment.stale_outputs) == 3
+    assignment.record.voucher_total = CAP
     assignment.released(assignment.release())
     assert list(assignment.results) == [2]
     assignment.acknowledge([2, 2])
-    assert len(assignment.unwanted) == 4
+    assert len(assignment.stale_outputs) == 4
 
 
 class OneAssignment(RuleBasedStateMachine):
@@ -405,7 +405,7 @@ class OneAssignment(RuleBasedStateMachine):
     def begin(self) -> None:
         self.record = record()
         self.assignment = Assignment(
-            self.record, JOB, ASSIGNMENT, Signing(ROOT, MINER, b"secret", WEIGHT), pinned=True
+            self.record, JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", WEIGHT), pinned=True
         )
         self.running: list[OrderedUnit] = []
         self.unwritten: list[Any] = []
@@ -451,7 +451,7 @@ class OneAssignment(RuleBasedStateMachine):
 
     @rule(total=st.integers(0, 2 * CAP))
     def voucher(self, total: int) -> None:
-        self.record.allow_total = max(self.record.allow_total, total)
+        self.record.voucher_total = max(self.record.voucher_total, total)
 
     @rule()
     def release(self) -> None:
@@ -482,8 +482,8 @@ class OneAssignment(RuleBasedStateMachine):
             made = [each for group in self.unwritten for each in group]
             price = self.assignment.price
             assert self.record.earned == sum(each.fuel for each in self.written + made) * price
-            assert self.record.earned <= min(self.record.allow_total, CAP)
-            assert self.assignment.told_earned == sum(each.fuel for each in self.written) * price
+            assert self.record.earned <= min(self.record.voucher_total, CAP)
+            assert self.assignment.durable_earned == sum(each.fuel for each in self.written) * price
 
     @invariant()
     def receipts_are_consecutive_and_of_different_units(self) -> None:
@@ -527,7 +527,7 @@ class OneAssignment(RuleBasedStateMachine):
             for each in self.written
         ]
         batch = build_batch(receipts).commitment
-        assert batch.fuel * self.assignment.price == self.assignment.told_earned
+        assert batch.fuel * self.assignment.price == self.assignment.durable_earned
 
 
 TestOneAssignment = OneAssignment.TestCase

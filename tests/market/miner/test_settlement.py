@@ -89,7 +89,7 @@ async def all_paid(miner: Miner, requester: Requester) -> None:
 async def over(miner: Miner) -> None:
     """Wait until settlement is final and no assignment is active."""
     async with asyncio.timeout(20):
-        while miner.service.status().sessions:
+        while miner.service.status().assignments:
             miner.chain.mine(1, final=True)
             await asyncio.sleep(0.1)
 
@@ -158,12 +158,12 @@ async def test_gas_is_not_spent_on_small_batches(miner: Miner, echo: ProgramId) 
     await requester.order(*[requester.unit(n, b"%d" % n) for n in range(5, 8)])
     await requester.collect_all(8)
     chain.mine()
-    await miner.wait_until(lambda: miner.service.status().sessions[0].offers)
+    await miner.wait_until(lambda: miner.service.status().assignments[0].offers)
     assert chain.calls == []
     chain.mine(APPROVAL_WAIT_BLOCKS)
     await miner.wait_until(lambda: chain.calls == ["commit"])
     assert chain.state.assignments[1, 0].next_index == 8
-    assignment = miner.service.status().sessions[0]
+    assignment = miner.service.status().assignments[0]
     await miner.wait_until(lambda: assignment.record.gas == 100_000 * chain.gas_price_wei)
     ledger = await miner.service.earnings(10)
     assert ledger.totals.earned == sum(result.fuel for result in requester.results.values()) * price
@@ -192,7 +192,7 @@ async def test_a_job_that_closes_has_everything_committed_once_it_is_worth_its_g
     income = earned(requester) * 95 // 100
     chain.gas_price_wei = income // (GAS_MARGIN * (COMMIT_GAS + pay_gas(1))) + 1
     chain.close()
-    (assignment,) = miner.service.status().sessions
+    (assignment,) = miner.service.status().assignments
     await miner.wait_until(lambda: assignment.offers)
     chain.mine()
     await asyncio.sleep(0.3)
@@ -350,7 +350,7 @@ async def test_an_assignment_that_cannot_be_settled_stops_and_goes_on_when_it_ca
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     requester = await done(miner, echo, units=1)
-    (assignment,) = miner.service.status().sessions
+    (assignment,) = miner.service.status().assignments
 
     async def broken(settler: Settler) -> bool:
         raise RuntimeError("unexpected failure")
@@ -391,7 +391,7 @@ async def test_reverted_commits_are_repeated(miner: Miner, echo: ProgramId) -> N
     miner.chain.revert(1)
     await miner.wait_until(lambda: miner.chain.calls == ["commit_approved"] * 2)
     miner.chain.mine(RULES.challenge_blocks)
-    await miner.wait_until(lambda: miner.service.status().sessions[0].credited)
+    await miner.wait_until(lambda: miner.service.status().assignments[0].credited)
     miner.chain.revert(1)
     await miner.wait_until(lambda: miner.chain.calls[2:] == ["credit"] * 2)
     # Revert the commit and all later blocks.
@@ -409,7 +409,7 @@ async def test_a_job_that_reorganisations_remove_and_restore(miner: Miner, echo:
     state = chain.state
     job, assignment = state.jobs.pop(1), state.assignments.pop((1, 0))
     chain.mine()
-    await miner.wait_until(lambda: not miner.service.status().sessions[0].is_here)
+    await miner.wait_until(lambda: not miner.service.status().assignments[0].is_canonical)
     assert await declined(requester.collect(0)) == "unknown-job"
     assert await declined(requester.hello()) == "unknown-job"
     chain.state.jobs[1], chain.state.assignments[1, 0] = job, assignment
@@ -435,7 +435,9 @@ async def test_another_job_under_the_same_number_is_another_job(miner: Miner, ec
     # The original job returns with its original state.
     chain.state.jobs[1], chain.state.assignments[1, 0] = old_job, old_assignment
     chain.mine()
-    await miner.wait_until(lambda: [s.is_here for s in miner.service.status().sessions] == [True, False])
+    await miner.wait_until(
+        lambda: [s.is_canonical for s in miner.service.status().assignments] == [True, False]
+    )
     welcome = await requester.hello()
     assert welcome.next_index == 5
     assert int(welcome.earned) == earned(requester)
@@ -443,7 +445,7 @@ async def test_another_job_under_the_same_number_is_another_job(miner: Miner, ec
     await all_paid(miner, requester)
     # The miner drops the other branch's assignment once its removal is final.
     async with asyncio.timeout(20):
-        while len(miner.service.status().sessions) == 2:
+        while len(miner.service.status().assignments) == 2:
             chain.mine(1, final=True)
             await asyncio.sleep(0.1)
     states = {
@@ -466,7 +468,7 @@ async def test_an_assignment_that_comes_back_is_activated_once(miner: Miner, ech
     chain.state.assignments[1, 0] = assignment
     welcome = await requester.hello()
     assert assignments.at(1, 0) is mine
-    assert len(miner.service.status().sessions) == 2
+    assert len(miner.service.status().assignments) == 2
     assert int(welcome.earned) == earned(requester)
     # The miner reports an outcome for every unit that was in flight.
     async with asyncio.timeout(20):
@@ -493,7 +495,7 @@ async def test_after_a_restart_each_job_of_a_number_is_activated_once(miner: Min
     assert len(before) == 2
     last = assignments.at(1, 0)
     assert last is not None
-    assert last.session.record.price == PRICE + 1
+    assert last.assignment.record.price == PRICE + 1
     await requester.hello()
     assert set(assignments) == before
     assert assignments.at(1, 0) is not last
@@ -505,7 +507,7 @@ async def test_an_assignment_is_not_readmitted_before_its_clean_up_ends(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     requester = await done(miner, echo)
-    chain, release = miner.chain, miner.deliveries.release
+    chain, release = miner.chain, miner.uploads.release
     entered, go_on = threading.Event(), threading.Event()
 
     def slow(assignment: int) -> None:
@@ -513,7 +515,7 @@ async def test_an_assignment_is_not_readmitted_before_its_clean_up_ends(
         assert go_on.wait(20)
         release(assignment)
 
-    monkeypatch.setattr(miner.deliveries, "release", slow)
+    monkeypatch.setattr(miner.uploads, "release", slow)
     job, assignment = chain.state.jobs.pop(1), chain.state.assignments.pop((1, 0))
     try:
         while not entered.is_set():
@@ -523,7 +525,7 @@ async def test_an_assignment_is_not_readmitted_before_its_clean_up_ends(
         assert await declined(requester.hello()) == "closed"
     finally:
         go_on.set()
-    await miner.wait_until(lambda: not miner.service.status().sessions)
+    await miner.wait_until(lambda: not miner.service.status().assignments)
     welcome = await requester.hello()
     assert welcome.known == []
 
@@ -538,7 +540,7 @@ async def test_a_syncing_node_keeps_its_batches(miner: Miner, echo: ProgramId) -
     miner.chain.mine(RULES.challenge_blocks)
     await miner.wait_until(lambda: miner.chain.calls[-1] == "credit")
     async with asyncio.timeout(20):
-        while miner.service.status().sessions[0].record.paid != earned(requester):
+        while miner.service.status().assignments[0].record.paid != earned(requester):
             miner.chain.mine(1, final=True)
             await asyncio.sleep(0.1)
     miner.chain.gas_price_wei = 10**9
@@ -569,25 +571,25 @@ async def offered_rest(requester: Requester, count: int) -> None:
 async def test_batches_outside_the_window_are_pruned(
     tmp_path: Path, pool: WorkerPool, pinned: dict[ProgramId, Path], echo: ProgramId
 ) -> None:
-    counting: set[Hash32] = set()
-    async with a_miner(tmp_path, pool, pinned, counting=lambda: counting) as miner:
+    roots_in_window: set[Hash32] = set()
+    async with a_miner(tmp_path, pool, pinned, roots_in_window=lambda: roots_in_window) as miner:
         requester = await done(miner, echo)
         miner.chain.close()
         await all_paid(miner, requester)
         (root,) = miner.work.roots()
         certificate, _ = miner.work.certificate(root, 0)
         batch, _records = await miner.service._assignments._archive.build(
-            miner.service.status().sessions[0].record, 0, 5
+            miner.service.status().assignments[0].record, 0, 5
         )
         verify_draw(batch.commitment, certificate.proof, 0)
         # The batch is first in the journal, then in the weight window, then in neither.
         await miner.service._prune_archive()
         assert miner.work.roots() == [root]
-        counting.add(root)
+        roots_in_window.add(root)
         miner.chain.change_job(state=JobState.ENDED)
         await over(miner)
         await miner.service._prune_archive()
         assert miner.work.roots() == [root]
-        counting.clear()
+        roots_in_window.clear()
         await miner.service._prune_archive()
         assert miner.work.roots() == []

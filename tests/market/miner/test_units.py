@@ -11,7 +11,7 @@ import pytest
 from noria.market.messages import INLINE_BYTES_MAX, PIECE_BYTES_MAX, BlobPart
 from noria.market.miner import upload_store
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
-from noria.market.typed_data import seal
+from noria.market.typed_data import result_commitment
 from noria.work.ids import ProgramId, blob_id, program_id
 from noria.work.receipts import Status
 from noria.work.workers import WorkerPool
@@ -132,7 +132,7 @@ async def test_the_commitment_precedes_the_result(miner: Miner, echo: ProgramId)
     result = requester.results[1]
     assert (result.index, result.output) == (1, b"secret")
     receipt = requester.receipt(result)
-    assert shown == seal(
+    assert shown == result_commitment(
         ROOT,
         1,
         receipt.unit_id,
@@ -181,7 +181,7 @@ async def test_a_reveal_matches_the_commitment_from_before_a_restart(miner: Mine
     await requester.collect_all(20, open=list(range(20)))
     for number, result in requester.results.items():
         receipt = requester.receipt(result)
-        shown = seal(
+        shown = result_commitment(
             ROOT,
             1,
             receipt.unit_id,
@@ -297,7 +297,7 @@ async def test_a_long_input_is_put_together_outside_the_event_loop(miner: Miner,
     part = BlobPart(name, len(shared))
     assert await requester.order(requester.unit(1, b"1", part, part), voucher=ENOUGH) == []
     # The blob is cached, but the miner answers the order before it assembles the input.
-    (assignment,) = miner.service.status().sessions
+    (assignment,) = miner.service.status().assignments
     assert assignment.running == 1
     assert assignment.units[1].future is None
     await requester.collect_all(1, taken=[])
@@ -332,8 +332,8 @@ async def test_an_assignment_cannot_exceed_its_quota(
         # The end of the job frees its blobs.
         miner.chain.close()
         miner.chain.mine(10, final=True)
-        await miner.wait_until(lambda: len(miner.service.status().sessions) == 1)
-        await miner.wait_until(lambda: miner.deliveries._store.usage().pinned_bytes <= 604 << 10)
+        await miner.wait_until(lambda: len(miner.service.status().assignments) == 1)
+        await miner.wait_until(lambda: miner.uploads._store.usage().pinned_bytes <= 604 << 10)
 
 
 async def test_a_program_that_is_not_pinned_comes_from_the_requester(
@@ -400,7 +400,7 @@ async def test_foreign_programs_are_refused_and_active_ones_never_evicted(
         for number in (1, 2):
             miner.chain.close(number)
         async with asyncio.timeout(20):
-            while len(miner.service.status().sessions) > 2:
+            while len(miner.service.status().assignments) > 2:
                 miner.chain.mine(1, final=True)
                 await asyncio.sleep(0.05)
         assert (await requesters[3].put(requesters[3].program, modules[3], kind="program")).complete
@@ -432,7 +432,7 @@ async def test_long_outputs_are_read_piece_by_piece(
             await requester.hello()
         await requester.collect(0, taken=[1])
         assert await declined(requester.read(1, 0)) == "malformed"
-        await miner.wait_until(lambda: not miner.deliveries._store.holders(blob_id(expected)))
+        await miner.wait_until(lambda: not miner.uploads._store.holders(blob_id(expected)))
 
 
 async def copying(miner: Miner, program: ProgramId, job: int = 1) -> Requester:
@@ -468,7 +468,7 @@ async def test_a_long_output_stays_while_another_unit_has_it(copier: tuple[Miner
     await requester.collect_all(3, taken=[])
     while not requester.seals:
         await requester.collect(1_000, taken=[])
-    store = miner.deliveries._store
+    store = miner.uploads._store
     await requester.collect(0, taken=[0])
     await requester.collect(0, taken=[1], cancel=[3])
     # Process another output to let the clean-up of these finish.
@@ -480,7 +480,7 @@ async def test_a_long_output_stays_while_another_unit_has_it(copier: tuple[Miner
     # Also after a restart.
     await miner.restart()
     await requester.hello()
-    store = miner.deliveries._store
+    store = miner.uploads._store
     await requester.collect(0, taken=[])
     assert store.holders(name) == ["output/1"]
     assert await requester.read(2, 0) == (LONG * LONG_TURNS)[:PIECE_BYTES_MAX]
@@ -494,9 +494,9 @@ async def test_outputs_of_units_that_are_cancelled_are_dropped(copier: tuple[Min
     await requester.order(requester.unit(1, LONG, sealed=True), requester.unit(2, LONG + b"2"))
     while not requester.seals or requester.last is None or not requester.last.held:
         await requester.collect(1_000)
-    assert miner.deliveries._store.usage().pinned_bytes >= 2 * LONG_BYTES
+    assert miner.uploads._store.usage().pinned_bytes >= 2 * LONG_BYTES
     await requester.collect(0, cancel=[1, 2])
-    await miner.wait_until(lambda: not miner.deliveries._store.usage().pinned_bytes)
+    await miner.wait_until(lambda: not miner.uploads._store.usage().pinned_bytes)
 
 
 async def test_outputs_that_were_lost_in_a_restart_hold_no_room(copier: tuple[Miner, ProgramId]) -> None:
@@ -506,7 +506,7 @@ async def test_outputs_that_were_lost_in_a_restart_hold_no_room(copier: tuple[Mi
     while not requester.seals:
         await requester.collect(1_000)
     await miner.restart()
-    assert not miner.deliveries._store.usage().pinned_bytes
+    assert not miner.uploads._store.usage().pinned_bytes
 
 
 async def test_large_outputs_count_against_the_quota(copier: tuple[Miner, ProgramId]) -> None:
@@ -521,10 +521,10 @@ async def test_large_outputs_count_against_the_quota(copier: tuple[Miner, Progra
     await miner.wait_until(lambda: miner.pool.stats().running == 0)
     answer = await requester.collect(300, taken=[])
     assert answer.queued >= 20 - begun
-    assert miner.deliveries._store.usage().pinned_bytes <= begun * (LONG_BYTES + (8 << 10))
+    assert miner.uploads._store.usage().pinned_bytes <= begun * (LONG_BYTES + (8 << 10))
     blob = bytes(share // 2)
     assert await declined(requester.put(blob_id(blob), blob)) == "busy"
     # Acknowledging results frees space for the rest.
     await requester.collect_all(20)
     await requester.collect(0)
-    await miner.wait_until(lambda: not miner.deliveries._store.usage().pinned_bytes)
+    await miner.wait_until(lambda: not miner.uploads._store.usage().pinned_bytes)

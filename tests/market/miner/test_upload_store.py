@@ -108,7 +108,7 @@ async def test_an_upload_during_deactivation_is_not_pinned(
         await coming
     assert holders(uploads, b"late") == []
     assert len(holders(uploads, b"there already")) == 1
-    assert FIRST not in uploads._here
+    assert FIRST not in uploads._blob_sizes
     assert not uploads._locks.keys() & {FIRST}
 
 
@@ -128,7 +128,7 @@ async def test_an_upload_does_not_count_against_the_next_generation(
     monkeypatch.setattr(uploads._store, "put", late)
     with pytest.raises(Declined, match=r"^busy: the assignment was reactivated"):
         await upload(uploads, FIRST, b"late")
-    assert (holders(uploads, b"late"), uploads._here[FIRST], uploads._bytes(FIRST)) == ([], {}, 0)
+    assert (holders(uploads, b"late"), uploads._blob_sizes[FIRST], uploads._bytes(FIRST)) == ([], {}, 0)
     await upload(uploads, FIRST, b"late")
     assert (len(holders(uploads, b"late")), uploads._bytes(FIRST)) == (1, 4)
 

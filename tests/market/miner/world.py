@@ -41,18 +41,18 @@ from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.journal import MinerJournal, open_journal
 from noria.market.miner.service import MinerService
 from noria.market.miner.terms import HeldVoucher, MarketChain
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import (
     Domain,
-    allow_digest,
     approval_digest,
     details_hash,
-    sign_allow,
     sign_approval,
     sign_session,
+    sign_voucher,
     signer_of,
     terms_hash,
+    voucher_digest,
 )
 from noria.network.peers import PeerId
 from noria.network.transport import Request
@@ -251,7 +251,7 @@ class FakeChain:
             if approval is None:
                 _require(voucher is not None and committed <= voucher.total, "more than was allowed")
                 assert voucher is not None
-                digest = allow_digest(DOMAIN, batch.job, batch.k, voucher.total)
+                digest = voucher_digest(DOMAIN, batch.job, batch.k, voucher.total)
                 _require(signer_of(digest, voucher.signature) in speakers, "not the requester's voucher")
             else:
                 digest = approval_digest(DOMAIN, batch.job, batch.k, batch)
@@ -349,15 +349,15 @@ class Miner:
     network: MemoryNetwork
     quota_bytes: int = 64 << 20
     workers: int = 1
-    counting: Callable[[], Set[Hash32] | None] | None = None
+    roots_in_window: Callable[[], Set[Hash32] | None] | None = None
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
-    deliveries: UploadStore = field(init=False)
+    uploads: UploadStore = field(init=False)
 
     async def start(self) -> None:
         self.journal = await open_journal(self.folder / "journal.sqlite", ROOT, MINER.address)
-        self.deliveries = UploadStore(
+        self.uploads = UploadStore(
             self.folder / "deliveries",
             quota_bytes=self.quota_bytes,
             pinned=self.programs,
@@ -365,7 +365,7 @@ class Miner:
             durable=False,
         )
         self.work = WorkArchive(self.folder / "work", durable=False)
-        signing = Signing(ROOT, MINER, b"secret", WEIGHT)
+        signer = ReceiptSigner(ROOT, MINER, b"secret", WEIGHT)
         access: Any = self.chain
         market: MarketChain = self.chain
         self.transport = self.network.connect("miner")
@@ -375,15 +375,15 @@ class Miner:
             self.transport,
             PROTOCOL,
             journal=self.journal,
-            deliveries=self.deliveries,
-            keeper=BatchArchive(self.journal, self.deliveries, self.work, signing),
+            uploads=self.uploads,
+            archive=BatchArchive(self.journal, self.uploads, self.work, signer),
             pool=self.pool,
             workers=self.workers,
-            signing=signing,
+            signer=signer,
             domain=DOMAIN,
             rules=RULES,
             pinned=frozenset(self.programs),
-            counting=self.counting,
+            roots_in_window=self.roots_in_window,
             clock=lambda: self.chain.times[-1],
         )
         await self.service.start()
@@ -391,7 +391,7 @@ class Miner:
     async def stop(self) -> None:
         await self.service.stop()
         await self.journal.close()
-        self.deliveries.close()
+        self.uploads.close()
         await self.transport.close()
 
     async def restart(self) -> None:
@@ -456,7 +456,7 @@ class Requester:
 
     def voucher(self, total: int) -> Allow:
         self.allowed = max(total, self.allowed)
-        return Allow(str(total), sign_allow(self.key, DOMAIN, self.job, self.k, total))
+        return Allow(str(total), sign_voucher(self.key, DOMAIN, self.job, self.k, total))
 
     def unit(self, number: int, *parts: bytes | BlobPart, limit: int = FUEL, sealed: bool = False) -> Unit:
         made = [part if isinstance(part, BlobPart) else BytesPart(part) for part in parts]

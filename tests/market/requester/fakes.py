@@ -30,7 +30,7 @@ from noria.market.messages import (
     Read,
     Refused,
     Result,
-    Seal,
+    ResultCommitment,
     Stored,
     Unit,
     Welcome,
@@ -42,7 +42,7 @@ from noria.market.requester.errors import NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verified_result import VerifiedResult
-from noria.market.typed_data import Domain, allow_digest, approval_digest, session_digest, signer_of
+from noria.market.typed_data import Domain, approval_digest, session_digest, signer_of, voucher_digest
 from noria.network.errors import DialFailed, PeerNotConnected, RequestRefused, RequestTimeout
 from noria.network.peers import PeerId, PeerInfo
 from noria.primitives.hashes import blake3
@@ -247,7 +247,7 @@ class FakeAssignment:
         return Ordered(refused)
 
     def allow(self, total: int, signature: bytes) -> None:
-        assert signer_of(allow_digest(DOMAIN, self.job, self.k, total), signature) == self.session_key
+        assert signer_of(voucher_digest(DOMAIN, self.job, self.k, total), signature) == self.session_key
         assert total >= self.allowed
         self.allowed = total
 
@@ -424,7 +424,7 @@ class FakeAssignment:
         if not empty:
             for number, entry in self.units.items():
                 if entry.seal is not None and not entry.opened:
-                    seals.append(Seal(number, entry.seal))
+                    seals.append(ResultCommitment(number, entry.seal))
                     entry.completions = True  # type: ignore[attr-defined]
         return Collected(
             results=[] if empty else list(self.results.values())[:200],

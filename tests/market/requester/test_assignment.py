@@ -17,7 +17,7 @@ from noria.market.messages import (
     Ordered,
     Refused,
     Result,
-    Seal,
+    ResultCommitment,
     Welcome,
 )
 from noria.market.requester.assignment import (
@@ -30,7 +30,7 @@ from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.claim_checks import Claimant, InvalidClaim
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.units import AssignmentEvents, Replica, UnitState, WorkUnit, make_part
-from noria.market.typed_data import allow_digest, signer_of
+from noria.market.typed_data import signer_of, voucher_digest
 from noria.primitives.types import ZERO_HASH
 from noria.work.batches import build_batch
 from noria.work.ids import blob_id
@@ -130,7 +130,7 @@ def test_an_order_has_the_queued_replicas_and_a_signed_voucher(driver: Driver) -
     order = driver.send()
     assert [(unit.number, unit.sealed) for unit in order.units] == [(1, False), (2, True)]
     assert order.allow is not None
-    digest = allow_digest(DOMAIN, JOB, 0, int(order.allow.total))
+    digest = voucher_digest(DOMAIN, JOB, 0, int(order.allow.total))
     assert signer_of(digest, order.allow.signature) == SESSION.address
     assert driver.assignment.order_delay() is None
     assert driver.poll().allow is None
@@ -232,7 +232,7 @@ def test_unsolicited_messages_are_invalid(driver: Driver) -> None:
     committed = driver.add(commits=True)
     driver.send()
     with pytest.raises(InvalidClaim, match="ordered without"):
-        driver.poll(seals=[Seal(1, ZERO_HASH)])
+        driver.poll(seals=[ResultCommitment(1, ZERO_HASH)])
     with pytest.raises(InvalidClaim, match="before it was asked for"):
         driver.poll(results=[result_of(committed)])
     with pytest.raises(InvalidClaim, match="never ordered"):

@@ -48,7 +48,7 @@ class FakeAssignment:
     def room(self) -> int:
         return self.rooms - len(self.replicas)
 
-    def eagerness(self) -> float:
+    def spare_capacity(self) -> float:
         return float(self.room())
 
     def order(self, replica: Replica) -> None:

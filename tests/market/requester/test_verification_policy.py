@@ -102,7 +102,7 @@ class SimulatedAssignment:
     def room(self) -> int:
         return 1_000
 
-    def eagerness(self) -> float:
+    def spare_capacity(self) -> float:
         return 0.0
 
     def order(self, replica: Replica) -> None:

@@ -149,7 +149,7 @@ fn control() -> Vec<Case> {
         (local.set $j (i64.xor (local.get $j) (i64.shr_u (local.get $j) (i64.const 7))))";
     let mut cases = Vec::new();
     cases.push(case(
-        "a branch nobody foresees",
+        "an unpredictable branch",
         "",
         "",
         &format!("{random} (if (i32.and (i32.const 1) (i32.wrap_i64 (local.get $j))) (then (i32.store (i32.const 0) (local.get $i))))"),
@@ -161,7 +161,7 @@ fn control() -> Vec<Case> {
     let ends: String =
         (0..15).map(|index| format!(") (local.set $i (i32.add (local.get $i) (i32.const {index}))) ")).collect();
     cases.push(case(
-        "a jump table nobody foresees",
+        "an unpredictable jump table",
         "",
         "",
         &format!(
@@ -175,7 +175,7 @@ fn control() -> Vec<Case> {
         .collect();
     let names: String = (0..64).map(|index| format!("$f{index} ")).collect();
     cases.push(case(
-        "an indirect call nobody foresees",
+        "an unpredictable indirect call",
         &format!("(type $t (func (param i32) (result i32))) (table 64 funcref) (elem (i32.const 0) func {names}) {functions}"),
         "",
         &format!("{random} (local.set $i (call_indirect (type $t) (local.get $i) (i32.and (i32.const 63) (i32.wrap_i64 (local.get $j)))))"),

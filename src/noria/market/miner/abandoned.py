@@ -11,7 +11,7 @@ WAIT_FACTOR: Final = 8
 """Without paid work, an abandoned unit expires after this multiple of its run time."""
 
 
-class Abandoned:
+class AbandonedUnits:
     """The units of one assignment that were cancelled after they had started, oldest first.
 
     Paid work offsets an equal amount of abandoned worker time. Elapsed time offsets it too, but `WAIT_FACTOR`

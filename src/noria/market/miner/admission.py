@@ -23,12 +23,12 @@ from noria.market.miner.terms import HeldVoucher
 from noria.market.typed_data import (
     BatchFields,
     Domain,
-    allow_digest,
     approval_digest,
     details_hash,
     session_digest,
     signer_of,
     terms_hash,
+    voucher_digest,
 )
 from noria.network.errors import Refusal
 from noria.primitives.hashes import blake3
@@ -117,7 +117,7 @@ def check_voucher(
     total = int(voucher.total)
     if held is not None and total <= held.total:
         return None
-    signer = signer_of(allow_digest(domain, job.number, k, total), voucher.signature)
+    signer = signer_of(voucher_digest(domain, job.number, k, total), voucher.signature)
     if signer not in (job.session_key, job.requester):
         raise Declined("wrong-signature", f"the voucher for {total} wei is not signed for job {job.number}")
     return HeldVoucher(total, Signature(voucher.signature))

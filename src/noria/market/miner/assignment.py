@@ -26,10 +26,10 @@ from noria.market.messages import (
     Failure,
     Refused,
     Result,
-    Seal,
+    ResultCommitment,
     Unit,
 )
-from noria.market.miner.abandoned import Abandoned
+from noria.market.miner.abandoned import AbandonedUnits
 from noria.market.miner.admission import check_unit, inline_bytes, unit_digest
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.long_poll import LongPoll
@@ -37,12 +37,12 @@ from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
     FinishedUnit,
     OrderedUnit,
-    Signing,
+    ReceiptSigner,
     UnacknowledgedResult,
     UnitStage,
     unacknowledged_of,
 )
-from noria.market.typed_data import seal
+from noria.market.typed_data import result_commitment
 from noria.primitives.types import Hash32, Signature
 from noria.work.ids import BlobId
 from noria.work.receipts import Receipt
@@ -51,7 +51,7 @@ WINDOW: Final = 512
 """Most units per assignment that are ordered but not yet released."""
 UNRELEASED_MAX: Final = 64
 """Most started but unpaid units per assignment. Bounds the miner's loss."""
-UNTAKEN_MAX: Final = 2_048
+UNACKNOWLEDGED_MAX: Final = 2_048
 UNACKNOWLEDGED_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
 """Most bytes of inline input in the unreleased units of one assignment."""
@@ -98,14 +98,14 @@ class Assignment:
         record: AssignmentRecord,
         job: Job,
         on_chain: ChainAssignment,
-        signing: Signing,
+        signer: ReceiptSigner,
         *,
         pinned: bool,
     ) -> None:
-        self.record, self.job, self.assignment, self.pinned = record, job, on_chain, pinned
-        self._signer = signing
+        self.record, self.job, self.on_chain, self.pinned = record, job, on_chain, pinned
+        self._signer = signer
         self.peer: str | None = None
-        self.is_here = True
+        self.is_canonical = True
         self.closing = False
         self.problem = ""
         self.flush = False
@@ -117,11 +117,11 @@ class Assignment:
         self.results: dict[int, UnacknowledgedResult] = {}
         self.failures: dict[int, Failure] = {}
         self.running = 0
-        self.told_earned = record.earned
-        self.unwanted: list[BlobId] = []
+        self.durable_earned = record.earned
+        self.stale_outputs: list[BlobId] = []
         self.generation = 0
         self._queue: deque[OrderedUnit] = deque()
-        self._abandoned = Abandoned()
+        self._abandoned = AbandonedUnits()
         self._held: deque[OrderedUnit] = deque()
         self._unrevealed = 0
         self._inline_bytes = 0
@@ -138,12 +138,12 @@ class Assignment:
     @property
     def budget(self) -> int:
         """Most wei that the miner may charge: the lower of voucher total and cap."""
-        return min(self.record.allow_total, self.assignment.cap)
+        return min(self.record.voucher_total, self.on_chain.cap)
 
     @property
     def voucher(self) -> HeldVoucher | None:
         """The latest payment voucher."""
-        total, signature = self.record.allow_total, self.record.allow_signature
+        total, signature = self.record.voucher_total, self.record.voucher_signature
         return HeldVoucher(total, Signature(signature)) if signature else None
 
     @property
@@ -160,7 +160,7 @@ class Assignment:
 
     @property
     def _is_accepting(self) -> bool:
-        return self.is_here and not self.closing and not self.problem
+        return self.is_canonical and not self.closing and not self.problem
 
     # ------------------------------------------------------------ orders
 
@@ -192,7 +192,7 @@ class Assignment:
             return Refused(number, "closing", "the job is over")
         if self.problem:
             return Refused(number, "full", self.problem)
-        if len(self.units) >= WINDOW or len(self.results) >= UNTAKEN_MAX:
+        if len(self.units) >= WINDOW or len(self.results) >= UNACKNOWLEDGED_MAX:
             return Refused(number, "full", f"{len(self.units)} units in flight: acknowledge results or wait")
         if self._unacknowledged_bytes > UNACKNOWLEDGED_BYTES_MAX or len(self.failures) >= FAILURES_MAX:
             return Refused(number, "full", "too many unacknowledged results: acknowledge them first")
@@ -205,8 +205,8 @@ class Assignment:
             return Refused(
                 number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei"
             )
-        if self.record.earned >= self.assignment.cap:
-            return Refused(number, "unpaid", f"the assignment's cap of {self.assignment.cap} wei is used up")
+        if self.record.earned >= self.on_chain.cap:
+            return Refused(number, "unpaid", f"the assignment's cap of {self.on_chain.cap} wei is used up")
         return None
 
     # ------------------------------------------------------------ running
@@ -254,7 +254,7 @@ class Assignment:
             # Also if the reveal was requested already: the result must match a commitment from before a
             # restart.
             unit.nonce = self._signer.nonce(record.job, record.k, unit.number, finished.unit)
-            unit.commitment = seal(
+            unit.commitment = result_commitment(
                 self._signer.genesis_root,
                 record.job,
                 finished.unit,
@@ -349,7 +349,7 @@ class Assignment:
             if pending is not None:
                 self._unacknowledged_bytes -= pending.size
                 if pending.result.output is None:
-                    self.unwanted.append(BlobId(Hash32(pending.result.output_id)))
+                    self.stale_outputs.append(BlobId(Hash32(pending.result.output_id)))
                 indices.append(pending.result.index)
         return indices
 
@@ -363,7 +363,7 @@ class Assignment:
 
     def _discard_output(self, finished: FinishedUnit) -> None:
         if finished.output is None:
-            self.unwanted.append(finished.output_id)
+            self.stale_outputs.append(finished.output_id)
 
     # ------------------------------------------------------------ release
 
@@ -379,15 +379,15 @@ class Assignment:
         return records
 
     def _receipt(self, unit: OrderedUnit) -> ReceiptRecord:
-        record, finished, signing = self.record, unit.finished, self._signer
+        record, finished, signer = self.record, unit.finished, self._signer
         assert finished is not None
         record.spent.add(unit.number)
         weight = self._weight(unit, finished)
         receipt = Receipt(
-            genesis_root=signing.genesis_root,
+            genesis_root=signer.genesis_root,
             job=record.job,
             k=record.k,
-            miner=signing.key.address,
+            miner=signer.key.address,
             index=record.next_index,
             unit_id=finished.unit,
             output_id=finished.output_id,
@@ -395,7 +395,7 @@ class Assignment:
             fuel=finished.fuel,
             weight=weight,
         )
-        signature = signing.key.sign(receipt.leaf().hash)
+        signature = signer.key.sign(receipt.leaf().hash)
         record.next_index += 1
         record.earned += finished.fuel * self.price
         record.fuel += finished.fuel
@@ -426,7 +426,7 @@ class Assignment:
             unit = self.units.pop(record.number, None)
             if unit is not None:
                 self._inline_bytes -= unit.inline_bytes
-            self.told_earned += record.fuel * self.price
+            self.durable_earned += record.fuel * self.price
             self.retain(record)
         self.notify()
 
@@ -460,7 +460,7 @@ class Assignment:
         """Build the response to `Collect`. With `empty`, omit results, commitments and failures."""
         results: list[Result] = []
         failures: list[Failure] = []
-        commitments: list[Seal] = []
+        commitments: list[ResultCommitment] = []
         if not empty:
             size = 0
             for pending in self.results.values():
@@ -470,7 +470,7 @@ class Assignment:
                 results.append(pending.result)
             failures = list(islice(self.failures.values(), UNITS_MAX))
             commitments = [
-                Seal(unit.number, unit.commitment)
+                ResultCommitment(unit.number, unit.commitment)
                 for unit in self.units.values()
                 if unit.state is UnitStage.UNREVEALED and unit.commitment is not None
             ]
@@ -484,10 +484,10 @@ class Assignment:
             queued=self.queued,
             held=len(self._held),
             needed=str(self.needed),
-            earned=str(self.told_earned),
+            earned=str(self.durable_earned),
             offers=self.offers,
-            committed=str(self.assignment.committed),
-            paid=str(min(self.paid, self.assignment.committed)),
+            committed=str(self.on_chain.committed),
+            paid=str(min(self.paid, self.on_chain.committed)),
             note=self.note[:REASON_CHARACTERS_MAX],
         )
 

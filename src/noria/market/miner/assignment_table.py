@@ -23,7 +23,7 @@ from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.settlement import Settler
 from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import Domain
 from noria.primitives.background import BackgroundTasks
@@ -44,7 +44,7 @@ _log = structlog.get_logger(__name__)
 class ActiveAssignment:
     """An assignment in memory, with its settler and settlement task."""
 
-    session: Assignment
+    assignment: Assignment
     settler: Settler
     wake: asyncio.Event = field(default_factory=asyncio.Event)
     task: asyncio.Task[None] | None = None
@@ -83,38 +83,38 @@ class AssignmentTable:
         chain: MarketChain,
         *,
         journal: MinerJournal,
-        deliveries: UploadStore,
-        keeper: BatchArchive,
+        uploads: UploadStore,
+        archive: BatchArchive,
         pool: WorkerPool,
         workers: int,
-        signing: Signing,
+        signer: ReceiptSigner,
         domain: Domain,
         rules: MarketRules,
         pinned: frozenset[ProgramId],
         clock: Callable[[], float],
     ) -> None:
         self._access, self._chain = access, chain
-        self._journal, self._uploads, self._archive = journal, deliveries, keeper
-        self._signer, self._domain, self._rules, self._pinned = signing, domain, rules, pinned
+        self._journal, self._uploads, self._archive = journal, uploads, archive
+        self._signer, self._domain, self._rules, self._pinned = signer, domain, rules, pinned
         self._clock = clock
-        self.scheduler = UnitScheduler(pool, workers, deliveries, self.release)
+        self.scheduler = UnitScheduler(pool, workers, uploads, self.release)
         self.problem = ""
-        self._live: dict[int, ActiveAssignment] = {}
-        self._at: dict[tuple[int, int], ActiveAssignment] = {}
+        self._active: dict[int, ActiveAssignment] = {}
+        self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}
         self._next_id = 1
         self._tasks = BackgroundTasks("market assignments")
 
     def __iter__(self) -> Iterator[ActiveAssignment]:
-        return iter(list(self._live.values()))
+        return iter(list(self._active.values()))
 
     def at(self, job: int, k: int) -> ActiveAssignment | None:
         """Return the active assignment with this job number and index, if any."""
-        return self._at.get((job, k))
+        return self._by_job.get((job, k))
 
     def programs(self) -> frozenset[bytes]:
         """Return the program ids of all active assignments."""
-        return frozenset(active.session.record.program for active in self._live.values())
+        return frozenset(active.assignment.record.program for active in self._active.values())
 
     # ------------------------------------------------------------ life cycle
 
@@ -136,32 +136,32 @@ class AssignmentTable:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         await self.scheduler.close()
         for active in self:
-            for unit in active.session.units.values():
+            for unit in active.assignment.units.values():
                 self.scheduler.stop(unit)
-            active.session.notify()
+            active.assignment.notify()
         await self._tasks.stop()
 
     async def resume(self, record: AssignmentRecord) -> None:
         """Activate an assignment from its journal record."""
         job = await self._chain.job(record.job)
         on_chain = None if job is None else await self._chain.assignment(record.job, record.k)
-        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.mark:
+        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.agreement_hash:
             # Only the journal has the assignment, but a reorganisation may bring it back.
             job, on_chain = _placeholders(record, self._signer)
         active = await self._activate(record, job, on_chain)
-        active.session.is_here = agreement_hash(job, on_chain) == record.mark
+        active.assignment.is_canonical = agreement_hash(job, on_chain) == record.agreement_hash
         await self._load_results(active)
         active.wake.set()
 
     async def _load_results(self, active: ActiveAssignment) -> None:
         """Load the unacknowledged results from the journal."""
-        assignment_id, generation = active.session.record.id, active.session.generation
-        receipts = await self._journal.untaken(assignment_id)
+        assignment_id, generation = active.assignment.record.id, active.assignment.generation
+        receipts = await self._journal.unacknowledged(assignment_id)
         long = [(BlobId(Hash32(r.output_id)), r.output_bytes) for r in receipts if r.output is None]
         with suppress(BlobStoreError):
             await asyncio.to_thread(self._uploads.resume, assignment_id, generation, long)
         for receipt in receipts:
-            active.session.retain(receipt)
+            active.assignment.retain(receipt)
 
     async def _activate(
         self, record: AssignmentRecord, job: Job, on_chain: ChainAssignment
@@ -185,7 +185,7 @@ class AssignmentTable:
             lambda: self._on_refresh(assignment),
         )
         active = ActiveAssignment(assignment, settler)
-        self._live[record.id] = self._at[record.job, record.k] = active
+        self._active[record.id] = self._by_job[record.job, record.k] = active
         self.scheduler.add(assignment)
         active.task = self._tasks.spawn(self._settle(active))
         return active
@@ -205,7 +205,7 @@ class AssignmentTable:
         if active is not None:
             if active.settler.finished:
                 raise Declined("busy", f"job {job.number} is being cleaned up: try again later")
-            self._at[job.number, on_chain.k] = active
+            self._by_job[job.number, on_chain.k] = active
             active.wake.set()
             return active
         record = await self._journal.assignment(job.number, on_chain.k, agreement)
@@ -215,14 +215,14 @@ class AssignmentTable:
                 id=self._next_id,
                 job=job.number,
                 k=on_chain.k,
-                mark=agreement,
+                agreement_hash=agreement,
                 program=program,
                 price=on_chain.price,
                 royalty=job.royalty,
                 credits=job.earns_credit,
                 state="open",
-                allow_total=0,
-                allow_signature=b"",
+                voucher_total=0,
+                voucher_signature=b"",
                 spent=IntervalSet(),
                 next_index=on_chain.next_index,
                 earned=on_chain.committed,
@@ -236,12 +236,12 @@ class AssignmentTable:
             )
             self._next_id += 1
             await self._journal.write(
-                journal_records.begin_assignment(record), journal_records.keep_sums(record)
+                journal_records.insert_assignment(record), journal_records.update_sums(record)
             )
             active = await self._activate(record, job, on_chain)
         else:
             record.state = "open"
-            await self._journal.write(journal_records.keep_income(record))
+            await self._journal.write(journal_records.update_income(record))
             active = await self._activate(record, job, on_chain)
             await self._load_results(active)
         active.wake.set()
@@ -249,27 +249,29 @@ class AssignmentTable:
 
     def _find(self, job: int, k: int, agreement: bytes) -> ActiveAssignment | None:
         """Find an active assignment, even if its job number now refers to a different job."""
-        for active in self._live.values():
-            record = active.session.record
-            if (record.job, record.k, record.mark) == (job, k, agreement):
+        for active in self._active.values():
+            record = active.assignment.record
+            if (record.job, record.k, record.agreement_hash) == (job, k, agreement):
                 return active
         return None
 
     async def _evict_if_full(self, record: AssignmentRecord | None) -> None:
         """If the table is full, evict the assignment that has earned least for its age."""
-        if len(self._live) < ASSIGNMENTS_MAX:
+        if len(self._active) < ASSIGNMENTS_MAX:
             return
         gas_wei = COMMIT_GAS * await self._chain.gas_price()
         lowest = min(
-            (active for active in self._live.values() if not _has_money_at_stake(active, gas_wei)),
-            key=lambda active: self._rank(active.session.record),
+            (active for active in self._active.values() if not _has_money_at_stake(active, gas_wei)),
+            key=lambda active: self._rank(active.assignment.record),
             default=None,
         )
         # An evicted assignment returns only if it ranks higher, or assignments would evict each other for
         # ever.
-        if lowest is None or (record is not None and self._rank(record) < self._rank(lowest.session.record)):
+        if lowest is None or (
+            record is not None and self._rank(record) < self._rank(lowest.assignment.record)
+        ):
             raise Declined("busy", f"this miner already has {ASSIGNMENTS_MAX} assignments: try again later")
-        _log.info("market_place_let_go", job=lowest.session.record.job, k=lowest.session.record.k)
+        _log.info("market_place_let_go", job=lowest.assignment.record.job, k=lowest.assignment.record.k)
         await self._evict(lowest)
 
     def _rank(self, record: AssignmentRecord) -> tuple[float, int]:
@@ -278,7 +280,7 @@ class AssignmentTable:
 
     async def _evict(self, active: ActiveAssignment) -> None:
         """Deactivate an unfinished assignment, but keep the results that the requester has paid for."""
-        assignment = active.session
+        assignment = active.assignment
         self._remove(active)
         for unit in assignment.cancel(
             list(assignment.units), "cancelled", "this miner evicted the assignment"
@@ -298,11 +300,11 @@ class AssignmentTable:
             await asyncio.to_thread(self._uploads.release_inputs, assignment_id)
 
     def _remove(self, active: ActiveAssignment) -> None:
-        record = active.session.record
-        self.scheduler.remove(active.session)
-        self._live.pop(record.id, None)
-        if self._at.get((record.job, record.k)) is active:
-            del self._at[record.job, record.k]
+        record = active.assignment.record
+        self.scheduler.remove(active.assignment)
+        self._active.pop(record.id, None)
+        if self._by_job.get((record.job, record.k)) is active:
+            del self._by_job[record.job, record.k]
         if active.task is not None and active.task is not asyncio.current_task():
             active.task.cancel()
 
@@ -310,17 +312,17 @@ class AssignmentTable:
 
     def release(self, assignment: Assignment) -> None:
         """Journal the payable results and publish them once they are on disk. Drop stale outputs."""
-        if assignment.unwanted:
-            unwanted, assignment.unwanted = assignment.unwanted, []
-            self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, unwanted))
+        if assignment.stale_outputs:
+            stale_outputs, assignment.stale_outputs = assignment.stale_outputs, []
+            self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, stale_outputs))
         if self.problem:
             return
         records = assignment.release()
         if not records:
             return
         assignment_id = assignment.record.id
-        statements = [journal_records.release(assignment_id, record) for record in records]
-        written = self._journal.write_soon(*statements, journal_records.keep_sums(assignment.record))
+        statements = [journal_records.insert_receipt(assignment_id, record) for record in records]
+        written = self._journal.write_soon(*statements, journal_records.update_sums(assignment.record))
         written.add_done_callback(lambda done: self._on_written(assignment, records, done))
 
     def _on_written(
@@ -340,7 +342,7 @@ class AssignmentTable:
             _log.error("market_journal_failed", reason=str(error))
 
     async def _settle(self, active: ActiveAssignment) -> None:
-        assignment = active.session
+        assignment = active.assignment
         while not active.settler.finished:
             await active.wake.wait()
             active.wake.clear()
@@ -368,7 +370,7 @@ class AssignmentTable:
 
     def _on_refresh(self, assignment: Assignment) -> None:
         """React to fresh chain state: continue the job, or stop its units if it is over."""
-        if assignment.closing or not assignment.is_here:
+        if assignment.closing or not assignment.is_canonical:
             reason, message = "closing", "the job is over"
             if not assignment.closing:
                 reason, message = "cancelled", "a reorganisation removed the job"
@@ -393,14 +395,14 @@ class AssignmentTable:
 
 def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
     """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch."""
-    assignment = active.session
+    assignment = active.assignment
     return (
-        assignment.record.earned - assignment.assignment.committed > gas_wei
+        assignment.record.earned - assignment.on_chain.committed > gas_wei
         or active.settler.has_pending_batches
     )
 
 
-def _placeholders(record: AssignmentRecord, signing: Signing) -> tuple[Job, ChainAssignment]:
+def _placeholders(record: AssignmentRecord, signer: ReceiptSigner) -> tuple[Job, ChainAssignment]:
     """Build placeholders for a job and an assignment until they return to the canonical chain."""
     no_address, zero = Address(bytes(20)), Wei(0)
     job = Job(
@@ -423,7 +425,7 @@ def _placeholders(record: AssignmentRecord, signing: Signing) -> tuple[Job, Chai
         developer=no_address,
         royalty=record.royalty,
     )
-    miner = signing.key.address
+    miner = signer.key.address
     return job, ChainAssignment(
         job=record.job, k=record.k, miner=miner, price=record.price, cap=zero, committed=zero, next_index=0
     )

@@ -13,7 +13,7 @@ from noria.chain.work_archive import ArchivedUnit, WorkArchive
 from noria.market.messages import BlobPart, BytesPart
 from noria.market.miner.journal import MinerJournal
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.primitives.types import Hash32
 from noria.work.batches import Batch, build_batch
@@ -39,9 +39,9 @@ class BatchArchive:
     """
 
     def __init__(
-        self, journal: MinerJournal, deliveries: UploadStore, work: WorkArchive, signing: Signing
+        self, journal: MinerJournal, uploads: UploadStore, work: WorkArchive, signer: ReceiptSigner
     ) -> None:
-        self._journal, self._uploads, self._work, self._signer = journal, deliveries, work, signing
+        self._journal, self._uploads, self._work, self._signer = journal, uploads, work, signer
 
     async def build(
         self, assignment: AssignmentRecord, first: int, count: int
@@ -51,14 +51,14 @@ class BatchArchive:
         return await asyncio.to_thread(self._build, assignment, records), records
 
     def _build(self, assignment: AssignmentRecord, records: Sequence[ReceiptRecord]) -> Batch:
-        signing = self._signer
+        signer = self._signer
         return build_batch(
             [
                 Receipt(
-                    genesis_root=signing.genesis_root,
+                    genesis_root=signer.genesis_root,
                     job=assignment.job,
                     k=assignment.k,
-                    miner=signing.key.address,
+                    miner=signer.key.address,
                     index=record.index,
                     unit_id=UnitId(Hash32(record.unit)),
                     output_id=BlobId(Hash32(record.output_id)),

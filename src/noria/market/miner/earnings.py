@@ -92,7 +92,7 @@ class MarketStatus:
     queued: int
     assigned: int
     problem: str
-    sessions: tuple[Assignment, ...]
+    assignments: tuple[Assignment, ...]
 
 
 def report(
@@ -128,7 +128,7 @@ def _earnings_of(record: AssignmentRecord, assignment: Assignment | None) -> Ass
         weight=record.weight,
         price=record.price,
         earned=Wei(record.earned),
-        committed=Wei(paid if assignment is None else assignment.assignment.committed),
+        committed=Wei(paid if assignment is None else assignment.on_chain.committed),
         paid=Wei(paid),
         credited=record.credited if assignment is None else assignment.credited,
         gas=Wei(record.gas),

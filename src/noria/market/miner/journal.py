@@ -257,7 +257,7 @@ class MinerJournal:
         found, fuel, least = await self._read(lambda connection: connection.execute(query, values).fetchone())
         return (found, fuel) if least == first else (0, 0)
 
-    async def untaken(self, assignment_id: int) -> list[ReceiptRecord]:
+    async def unacknowledged(self, assignment_id: int) -> list[ReceiptRecord]:
         """Return the unacknowledged receipts in order, with outputs and logs."""
         query = f"SELECT {RECEIPT_COLUMNS} FROM receipt WHERE place = ? AND taken = 0 ORDER BY idx"
         return await self._read(

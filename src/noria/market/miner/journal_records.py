@@ -47,14 +47,14 @@ class AssignmentRecord:
     id: int
     job: int
     k: int
-    mark: bytes
+    agreement_hash: bytes
     program: bytes
     price: int
     royalty: int
     credits: bool
     state: str
-    allow_total: int
-    allow_signature: bytes
+    voucher_total: int
+    voucher_signature: bytes
     spent: IntervalSet
     next_index: int
     earned: int
@@ -121,7 +121,7 @@ RECEIPT_COLUMNS: Final = (
 # ---------------------------------------------------------------- statements
 
 
-def begin_assignment(record: AssignmentRecord) -> Statement:
+def insert_assignment(record: AssignmentRecord) -> Statement:
     """Insert an assignment. The caller allocates its id."""
     return (
         "INSERT OR IGNORE INTO place (id, job, k, mark, program, price, royalty, credits, opened, seen)"
@@ -130,7 +130,7 @@ def begin_assignment(record: AssignmentRecord) -> Statement:
             record.id,
             record.job,
             record.k,
-            record.mark,
+            record.agreement_hash,
             record.program,
             str(record.price),
             str(record.royalty),
@@ -141,7 +141,7 @@ def begin_assignment(record: AssignmentRecord) -> Statement:
     )
 
 
-def keep_allow(assignment_id: int, total: int, signature: bytes) -> Statement:
+def update_voucher(assignment_id: int, total: int, signature: bytes) -> Statement:
     """Store the latest payment voucher."""
     return (
         "UPDATE place SET allow_total = ?, allow_signature = ? WHERE id = ?",
@@ -149,7 +149,7 @@ def keep_allow(assignment_id: int, total: int, signature: bytes) -> Statement:
     )
 
 
-def release(assignment_id: int, record: ReceiptRecord) -> Statement:
+def insert_receipt(assignment_id: int, record: ReceiptRecord) -> Statement:
     """Insert a released receipt."""
     return (
         f"INSERT INTO receipt (place, {RECEIPT_COLUMNS}) VALUES (?, {', '.join('?' * 17)})",
@@ -176,7 +176,7 @@ def release(assignment_id: int, record: ReceiptRecord) -> Statement:
     )
 
 
-def keep_sums(record: AssignmentRecord) -> Statement:
+def update_sums(record: AssignmentRecord) -> Statement:
     """Store the totals of an assignment's receipts."""
     return (
         "UPDATE place SET spent = ?, next_index = ?, earned = ?, fuel = ?, weight = ? WHERE id = ?",
@@ -191,7 +191,7 @@ def keep_sums(record: AssignmentRecord) -> Statement:
     )
 
 
-def keep_income(record: AssignmentRecord) -> Statement:
+def update_income(record: AssignmentRecord) -> Statement:
     """Store an assignment's payments, credit, gas cost and state."""
     return (
         "UPDATE place SET paid = ?, credited = ?, gas = ?, state = ? WHERE id = ?",
@@ -199,7 +199,7 @@ def keep_income(record: AssignmentRecord) -> Statement:
     )
 
 
-def take(assignment_id: int, index: int) -> Statement:
+def mark_acknowledged(assignment_id: int, index: int) -> Statement:
     """Delete the output and log of an acknowledged result, but keep its receipt."""
     return (
         "UPDATE receipt SET taken = 1, output = NULL, log = x'' WHERE place = ? AND idx = ?",
@@ -207,7 +207,7 @@ def take(assignment_id: int, index: int) -> Statement:
     )
 
 
-def offer(assignment_id: int, batch: BatchRecord) -> Statement:
+def insert_batch(assignment_id: int, batch: BatchRecord) -> Statement:
     """Insert an offered batch."""
     return (
         "INSERT OR IGNORE INTO batch VALUES (?, ?, ?, ?, ?, ?, ?, ?)",

@@ -13,7 +13,7 @@ from noria.work.ids import BlobId
 
 
 @dataclass(slots=True)
-class _Held:
+class _Generation:
     """One generation of an assignment's outputs: reference count and size of each, and total bytes."""
 
     generation: int
@@ -36,7 +36,7 @@ class _Held:
         return references == 1
 
 
-class Outputs:
+class OutputStore:
     """The large outputs of a miner's assignments. Thread-safe; most methods write to disk.
 
     Several units of an assignment can have the same output, which stays pinned until the last one drops it.
@@ -51,7 +51,7 @@ class Outputs:
 
     def __init__(self, store: BlobStore) -> None:
         self._store = store
-        self._assignments: dict[int, _Held] = {}
+        self._assignments: dict[int, _Generation] = {}
         self._generation = 0
         self._lock = threading.Lock()
 
@@ -64,7 +64,7 @@ class Outputs:
         """Start an empty generation for an assignment and return its number, without disk access."""
         with self._lock:
             self._generation += 1
-            self._assignments[assignment_id] = _Held(self._generation)
+            self._assignments[assignment_id] = _Generation(self._generation)
             return self._generation
 
     def keep(self, assignment_id: int, generation: int, output: BlobId, data: bytes) -> None:
@@ -101,7 +101,7 @@ class Outputs:
 
     def resume(self, assignment_id: int, generation: int, outputs: Iterable[tuple[BlobId, int]]) -> None:
         """Replace an assignment's pinned outputs with `outputs`, given as (id, size in bytes)."""
-        held = _Held(generation)
+        held = _Generation(generation)
         for output, size in outputs:
             held.add(output, size)
         with self._lock:
@@ -120,7 +120,7 @@ class Outputs:
             self._assignments.pop(assignment_id, None)
             self._store.release(_holder(assignment_id))
 
-    def _current(self, assignment_id: int, generation: int) -> _Held | None:
+    def _current(self, assignment_id: int, generation: int) -> _Generation | None:
         held = self._assignments.get(assignment_id)
         return held if held is not None and held.generation == generation else None
 

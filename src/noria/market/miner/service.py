@@ -7,7 +7,7 @@
     …
     await service.stop()
 
-`noria.market.miner.stream` handles requests, and `noria.market.miner.assignment_table` manages the
+`noria.market.miner.request_handler` handles requests, and `noria.market.miner.assignment_table` manages the
 assignments. This module connects both to new chain heads.
 """
 
@@ -26,9 +26,9 @@ from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.earnings import Earnings, MarketStatus, report
 from noria.market.miner.journal import MinerJournal
-from noria.market.miner.stream import WorkStream
+from noria.market.miner.request_handler import WorkRequestHandler
 from noria.market.miner.terms import MarketChain
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import Domain
 from noria.network.transport import Request, TransportProtocol
@@ -78,40 +78,45 @@ class MinerService:
         protocol: str,
         *,
         journal: MinerJournal,
-        deliveries: UploadStore,
-        keeper: BatchArchive,
+        uploads: UploadStore,
+        archive: BatchArchive,
         pool: WorkerPool,
         workers: int,
-        signing: Signing,
+        signer: ReceiptSigner,
         domain: Domain,
         rules: MarketRules,
         pinned: frozenset[ProgramId],
-        counting: Callable[[], Set[Hash32] | None] | None = None,
+        roots_in_window: Callable[[], Set[Hash32] | None] | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
-        self._journal, self._archive, self._signer, self._counting = journal, keeper, signing, counting
+        self._journal, self._archive, self._signer, self._roots_in_window = (
+            journal,
+            archive,
+            signer,
+            roots_in_window,
+        )
         self._assignments = AssignmentTable(
             access,
             chain,
             journal=journal,
-            deliveries=deliveries,
-            keeper=keeper,
+            uploads=uploads,
+            archive=archive,
             pool=pool,
             workers=workers,
-            signing=signing,
+            signer=signer,
             domain=domain,
             rules=rules,
             pinned=pinned,
             clock=clock,
         )
-        self._stream = WorkStream(
+        self._handler = WorkRequestHandler(
             chain,
             transport,
             self._assignments,
-            deliveries,
+            uploads,
             journal,
-            signing=signing,
+            signer=signer,
             domain=domain,
             clock=clock,
         )
@@ -128,7 +133,7 @@ class MinerService:
         MinerJournalError, ChainAccessError
             If reading the journal or the chain fails.
         """
-        self._stream.ask_price = await self._chain.ask_price()
+        self._handler.ask_price = await self._chain.ask_price()
         await self._assignments.start()
         head = await self._access.head()
         self._tasks.spawn(self._follow(head.number))
@@ -136,13 +141,13 @@ class MinerService:
 
     async def stop(self) -> None:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
-        await self._stream.stop()
+        await self._handler.stop()
         await self._assignments.stop()
         await self._tasks.stop()
 
     async def answer(self, request: Request) -> bytes:
-        """Answer one request of a peer; see `WorkStream.answer`."""
-        return await self._stream.answer(request)
+        """Answer one request of a peer; see `WorkRequestHandler.answer`."""
+        return await self._handler.answer(request)
 
     # ------------------------------------------------------------ the chain
 
@@ -154,14 +159,14 @@ class MinerService:
                 if head.number > number:
                     await self._record_assigned(number + 1, head.number)
                 number = head.number
-                self._stream.ask_price = await self._chain.ask_price()
+                self._handler.ask_price = await self._chain.ask_price()
             except ChainAccessError as error:
                 _log.warning("market_chain_unreadable", reason=str(error))
                 await asyncio.sleep(1.0)
                 continue
             for active in self._assignments:
                 active.wake.set()
-            if self._counting is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
+            if self._roots_in_window is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
                 last_pruned = number
                 self._tasks.spawn(self._prune_archive())
 
@@ -174,12 +179,12 @@ class MinerService:
                 del self._assigned[next(iter(self._assigned))]
 
     async def _prune_archive(self) -> None:
-        assert self._counting is not None
+        assert self._roots_in_window is not None
         # Read the journal first: a batch that leaves it between the two reads is already credited.
         pending = await self._journal.roots()
-        counting = await asyncio.to_thread(self._counting)
-        if counting is not None:
-            await asyncio.to_thread(self._archive.prune, counting, pending)
+        roots_in_window = await asyncio.to_thread(self._roots_in_window)
+        if roots_in_window is not None:
+            await asyncio.to_thread(self._archive.prune, roots_in_window, pending)
 
     # ------------------------------------------------------------ reports
 
@@ -187,13 +192,13 @@ class MinerService:
         """Return the miner's current market activity."""
         return MarketStatus(
             miner=self._signer.key.address,
-            ask_price=self._stream.ask_price,
+            ask_price=self._handler.ask_price,
             workers=self._assignments.scheduler.workers,
             running=self._assignments.scheduler.running,
             queued=self._assignments.scheduler.queued,
             assigned=len(self._assigned),
             problem=self._assignments.problem,
-            sessions=tuple(active.session for active in self._assignments),
+            assignments=tuple(active.assignment for active in self._assignments),
         )
 
     async def earnings(self, limit: int) -> Earnings:
@@ -205,5 +210,5 @@ class MinerService:
             If reading the journal fails.
         """
         assignments = await self._journal.assignments(limit=limit)
-        active = {each.session.record.id: each.session for each in self._assignments}
+        active = {each.assignment.record.id: each.assignment for each in self._assignments}
         return report(assignments, active, await self._journal.totals())

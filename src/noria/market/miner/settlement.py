@@ -69,7 +69,7 @@ class Settler:
         self,
         assignment: Assignment,
         journal: MinerJournal,
-        keeper: BatchArchive,
+        archive: BatchArchive,
         access: ChainAccess,
         chain: MarketChain,
         domain: Domain,
@@ -78,12 +78,12 @@ class Settler:
         on_refresh: Callable[[], None] = lambda: None,
     ) -> None:
         self.assignment, self.finished = assignment, False
-        self._journal, self._archive, self._access, self._chain = journal, keeper, access, chain
+        self._journal, self._archive, self._access, self._chain = journal, archive, access, chain
         self._domain, self._rules, self._on_refresh = domain, rules, on_refresh
         self._batches = list(batches)
         self._approvals: dict[Hash32, bytes] = {b.root: b.approval for b in batches if b.approval}
         self._offered_block: int | None = None
-        self._unkept: set[Hash32] = set()
+        self._unarchived: set[Hash32] = set()
         self._done: dict[Hash32, int] = {}
         """Fully settled batches, with the head number at which they were first seen settled."""
         self._not_before: dict[Hash32, tuple[int, int]] = {}
@@ -126,9 +126,9 @@ class Settler:
             If the chain or the journal is unavailable. The caller can retry at the next block.
         """
         while True:
-            is_here = await self._refresh()
+            is_canonical = await self._refresh()
             self._on_refresh()
-            if not is_here or not await self._act():
+            if not is_canonical or not await self._act():
                 return
 
     async def _refresh(self) -> bool:
@@ -137,24 +137,24 @@ class Settler:
         head = await self._access.head()
         job = await self._chain.job(record.job)
         on_chain = None if job is None else await self._chain.assignment(record.job, record.k)
-        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.mark:
+        if job is None or on_chain is None or agreement_hash(job, on_chain) != record.agreement_hash:
             await self._handle_missing(head.number)
             return False
-        assignment.is_here, self._gone_block = True, None
-        assignment.job, assignment.assignment = job, on_chain
+        assignment.is_canonical, self._gone_block = True, None
+        assignment.job, assignment.on_chain = job, on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
             assignment.closing = True
         if on_chain.next_index > record.next_index:
             # The journal is out of date: the chain has receipts that it lacks.
             _log.warning("journal_behind", job=record.job, index=on_chain.next_index, known=record.next_index)
             record.next_index = on_chain.next_index
-            await self._journal.write(journal_records.keep_sums(record))
+            await self._journal.write(journal_records.update_sums(record))
         await self._end_if_over(job, head.number)
         return not self.finished
 
     async def _handle_missing(self, head: int) -> None:
         """Handle an assignment that a reorganisation removed. It may return until its removal is final."""
-        self.assignment.is_here = False
+        self.assignment.is_canonical = False
         if self._gone_block is None:
             self._gone_block = head
             _log.warning("place_taken_back", job=self.assignment.record.job, k=self.assignment.record.k)
@@ -170,18 +170,18 @@ class Settler:
             return
         if self._ended_block is None:
             self._ended_block = head
-        committed = [b for b in self._batches if b.end <= self.assignment.assignment.next_index]
+        committed = [b for b in self._batches if b.end <= self.assignment.on_chain.next_index]
         if not committed and await self._access.finalised_number() >= self._ended_block:
             await self._finish("ended")
 
     async def _finish(self, state: str) -> None:
         assignment, record = self.assignment, self.assignment.record
-        lost = record.next_index - assignment.assignment.next_index
+        lost = record.next_index - assignment.on_chain.next_index
         if lost > 0:
             _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state)
         record.state = state
         await self._journal.write(
-            journal_records.keep_income(record), *journal_records.delete_receipts(record.id)
+            journal_records.update_income(record), *journal_records.delete_receipts(record.id)
         )
         self.finished = True
         assignment.notify()
@@ -200,7 +200,7 @@ class Settler:
 
     async def _commit_next(self) -> bool:
         assignment = self.assignment
-        first = assignment.assignment.next_index
+        first = assignment.on_chain.next_index
         await self._drop_conflicting_batches(first)
         pending = [batch for batch in self._batches if batch.first_index >= first]
         offered = pending[0] if pending else None
@@ -258,7 +258,7 @@ class Settler:
         record = BatchRecord(
             commitment.root, first, commitment.count, commitment.fuel, commitment.weight, b"", False
         )
-        statements = [journal_records.offer(self.assignment.record.id, record)]
+        statements = [journal_records.insert_batch(self.assignment.record.id, record)]
         if old is not None and old.root != record.root:
             statements.insert(0, journal_records.delete_batch(old.root))
             self._batches.remove(old)
@@ -271,7 +271,7 @@ class Settler:
         self.assignment.notify()
 
     def _update_offers(self) -> None:
-        first = self.assignment.assignment.next_index
+        first = self.assignment.on_chain.next_index
         self.assignment.offers = [
             BatchOffer(batch.root, batch.first_index, batch.count, batch.fuel, batch.weight)
             for batch in self._batches
@@ -316,7 +316,7 @@ class Settler:
             await self._archive.store(self.assignment.record, batch, receipts)
         except NotArchived as error:
             # Claim payment but no credit: the miner could not build a certificate from this batch.
-            self._unkept.add(root)
+            self._unarchived.add(root)
             _log.error("batch_not_kept", reason=str(error))
 
     # ------------------------------------------------------------ payment and credit
@@ -330,7 +330,7 @@ class Settler:
         finalize: list[Hash32] = []
         credit: list[Hash32] = []
         paid, credited, retired = record.paid, record.credited, False
-        for batch in [b for b in self._batches if b.end <= assignment.assignment.next_index]:
+        for batch in [b for b in self._batches if b.end <= assignment.on_chain.next_index]:
             found = await self._chain.batch(batch.root)
             if found is None:
                 continue
@@ -393,7 +393,7 @@ class Settler:
 
     def _may_be_credited(self, found: SettledBatch) -> bool:
         """Return whether a batch can still earn credit."""
-        if found.credited or found.void or not found.weight or found.root in self._unkept:
+        if found.credited or found.void or not found.weight or found.root in self._unarchived:
             return False
         return (
             self.assignment.job.earns_credit
@@ -413,7 +413,7 @@ class Settler:
         for known in (self._approvals, self._done, self._not_before):
             known.pop(batch.root, None)
         await self._journal.write(
-            journal_records.keep_income(record), *journal_records.delete_settled_batch(record.id, batch)
+            journal_records.update_income(record), *journal_records.delete_settled_batch(record.id, batch)
         )
 
     async def _record_transaction(
@@ -434,5 +434,5 @@ class Settler:
             block=result.block_number,
             fee_wei=result.fee,
         )
-        await self._journal.write(journal_records.keep_income(record))
+        await self._journal.write(journal_records.update_income(record))
         return result.ok

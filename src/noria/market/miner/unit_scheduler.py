@@ -58,12 +58,12 @@ class UnitScheduler:
         self,
         pool: WorkerPool,
         workers: int,
-        deliveries: UploadStore,
+        uploads: UploadStore,
         on_unit_done: Callable[[Assignment], None],
     ) -> None:
-        self._pool, self._uploads, self._on_unit_done = pool, deliveries, on_unit_done
+        self._pool, self._uploads, self._on_unit_done = pool, uploads, on_unit_done
         self.workers = workers
-        self._sessions: dict[int, Assignment] = {}
+        self._assignments: dict[int, Assignment] = {}
         self._in_pool = 0
         self._tasks = BackgroundTasks("work")
         self._loop = asyncio.get_running_loop()
@@ -78,21 +78,21 @@ class UnitScheduler:
     @property
     def queued(self) -> int:
         """Number of units that wait for the pool."""
-        return sum(assignment.queued for assignment in self._sessions.values())
+        return sum(assignment.queued for assignment in self._assignments.values())
 
     def add(self, assignment: Assignment) -> None:
         """Start scheduling an assignment."""
         assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
-        self._sessions[assignment.record.id] = assignment
+        self._assignments[assignment.record.id] = assignment
 
     def remove(self, assignment: Assignment) -> None:
         """Stop scheduling an assignment."""
-        self._sessions.pop(assignment.record.id, None)
+        self._assignments.pop(assignment.record.id, None)
 
     async def close(self) -> None:
         """Stop submitting units."""
         self._closed = True
-        self._sessions.clear()
+        self._assignments.clear()
         await self._tasks.stop()
 
     def note(self) -> str:
@@ -110,7 +110,7 @@ class UnitScheduler:
         while not self._closed and self._in_pool < self.workers * UNITS_PER_WORKER:
             ready = [
                 assignment
-                for assignment in self._sessions.values()
+                for assignment in self._assignments.values()
                 if assignment.may_begin() and self._uploads.has_output_quota(assignment.record.id)
             ]
             if not ready:
@@ -161,7 +161,7 @@ class UnitScheduler:
         if unit.assignment.units.get(unit.number) is not unit:
             self._fail(unit, "cancelled", "")
             return
-        assignment_id, generation, deliveries = (
+        assignment_id, generation, uploads = (
             unit.assignment.record.id,
             unit.assignment.generation,
             self._uploads,
@@ -172,7 +172,7 @@ class UnitScheduler:
             assert record is not None
             is_long = len(outcome.output) > INLINE_BYTES_MAX
             if is_long:
-                deliveries.keep_output(assignment_id, generation, record.output_id, outcome.output)
+                uploads.keep_output(assignment_id, generation, record.output_id, outcome.output)
             return FinishedUnit(
                 unit=record.unit_id,
                 input=blob_id(data),

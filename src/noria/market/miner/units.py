@@ -14,7 +14,7 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, UnitId
 from noria.work.receipts import Status, WeightRules
-from noria.work.worker_units import UnitFuture
+from noria.work.unit_future import UnitFuture
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
@@ -82,7 +82,7 @@ class OrderedUnit:
 
 
 @dataclass(frozen=True, slots=True)
-class Signing:
+class ReceiptSigner:
     """The keys and rules with which a miner creates receipts and result commitments.
 
     Attributes

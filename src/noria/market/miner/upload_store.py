@@ -15,7 +15,7 @@ from typing import Final
 
 from noria.market.messages import PIECE_BYTES_MAX, Put, Stored
 from noria.market.miner.admission import Declined
-from noria.market.miner.output_store import Outputs
+from noria.market.miner.output_store import OutputStore
 from noria.primitives.types import Hash32
 from noria.work.blob_errors import BlobMissing, BlobStoreError, DiskFull, QuotaExceeded
 from noria.work.blobs import BlobStore
@@ -65,13 +65,13 @@ class UploadStore:
         for path in (self._partials, self._programs):
             path.mkdir(parents=True, exist_ok=True)
         self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
-        self._outputs = Outputs(self._store)
+        self._outputs = OutputStore(self._store)
         self._assignment_bytes_max = quota_bytes // 4
         self._pinned, self._program_bytes_max = pinned, program_bytes_max
         self._cache: OrderedDict[bytes, bytes] = OrderedDict()
         self._cached_bytes = 0
-        self._here: dict[int, dict[bytes, int]] = {}
-        self._here_bytes: Counter[int] = Counter()
+        self._blob_sizes: dict[int, dict[bytes, int]] = {}
+        self._input_bytes: Counter[int] = Counter()
         self._locks: dict[int, asyncio.Lock] = {}
         self._sources: dict[bytes, ProgramSource] = {}
         self._refused: dict[bytes, str] = {}
@@ -82,7 +82,7 @@ class UploadStore:
 
     def begin(self, assignment_id: int) -> int:
         """Activate an assignment; return the generation to pass to `keep_output` and `drop_output`."""
-        self._here.setdefault(assignment_id, {})
+        self._blob_sizes.setdefault(assignment_id, {})
         return self._outputs.begin(assignment_id)
 
     # ------------------------------------------------------------ uploads
@@ -154,13 +154,13 @@ class UploadStore:
 
     def _sizes_of(self, assignment_id: int) -> dict[bytes, int]:
         """Return the sizes of the blobs pinned in an assignment's current generation."""
-        sizes = self._here.get(assignment_id)
+        sizes = self._blob_sizes.get(assignment_id)
         if sizes is None:
             raise Declined("closed", "the assignment is not active on this miner")
         return sizes
 
     def _bytes(self, assignment_id: int) -> int:
-        return self._here_bytes[assignment_id] + self._outputs.total(assignment_id)
+        return self._input_bytes[assignment_id] + self._outputs.total(assignment_id)
 
     def has_output_quota(self, assignment_id: int) -> bool:
         """Return whether more units may start: the assignment is within its quota or holds no outputs."""
@@ -172,13 +172,13 @@ class UploadStore:
         self, assignment_id: int, sizes: dict[bytes, int], blob: bytes, data: bytes
     ) -> None:
         """Count a pinned blob against the quota, or unpin it if the assignment became inactive meanwhile."""
-        if assignment_id not in self._here:
+        if assignment_id not in self._blob_sizes:
             await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment_id))
         if self._sizes_of(assignment_id) is not sizes:
             raise Declined("busy", "the assignment was reactivated during the request: try again")
         if blob not in sizes:
             sizes[blob] = len(data)
-            self._here_bytes[assignment_id] += len(data)
+            self._input_bytes[assignment_id] += len(data)
         self._add_to_cache(blob, data)
 
     def _add_to_cache(self, blob: bytes, data: bytes) -> None:
@@ -316,8 +316,8 @@ class UploadStore:
 
     def deactivate(self, assignment_id: int) -> None:
         """Refuse further uploads for an assignment. Call it on the event loop before releasing the blobs."""
-        self._here.pop(assignment_id, None)
-        self._here_bytes.pop(assignment_id, None)
+        self._blob_sizes.pop(assignment_id, None)
+        self._input_bytes.pop(assignment_id, None)
         self._locks.pop(assignment_id, None)
 
     def release(self, assignment_id: int) -> None:

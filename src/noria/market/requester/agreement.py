@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.market.requester.units import Claim, Key, Replica, UnitState, WorkUnit
+from noria.market.requester.units import Claim, Replica, ResultKey, UnitState, WorkUnit
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.workers import Outcome
@@ -25,13 +25,13 @@ class Agreement:
         Whether the results differed.
     """
 
-    key: Key | None
+    key: ResultKey | None
     right: tuple[Replica, ...]
     wrong: tuple[Replica, ...]
     is_disputed: bool
 
 
-def find_agreement(replicas: Sequence[Replica], required: int, truth: Key | None = None) -> Agreement:
+def find_agreement(replicas: Sequence[Replica], required: int, truth: ResultKey | None = None) -> Agreement:
     """Compare the claims of a unit's replicas.
 
     Parameters
@@ -49,7 +49,7 @@ def find_agreement(replicas: Sequence[Replica], required: int, truth: Key | None
         Has a key if the unit ran locally, if enough replicas agree and none differs, or if one disputed
         result has at least two votes and more than all others together.
     """
-    votes: dict[Key, list[Replica]] = {}
+    votes: dict[ResultKey, list[Replica]] = {}
     for replica in replicas:
         if replica.claim is not None:
             votes.setdefault(replica.claim.key, []).append(replica)
@@ -68,7 +68,7 @@ def find_agreement(replicas: Sequence[Replica], required: int, truth: Key | None
     return Agreement(best, tuple(right), others, is_disputed)
 
 
-def _all(votes: dict[Key, list[Replica]]) -> tuple[Replica, ...]:
+def _all(votes: dict[ResultKey, list[Replica]]) -> tuple[Replica, ...]:
     return tuple(replica for replicas in votes.values() for replica in replicas)
 
 
@@ -125,7 +125,7 @@ def build_result(
     )
 
 
-def describe_difference(replica: Replica, key: Key, accepted: Key) -> str:
+def describe_difference(replica: Replica, key: ResultKey, accepted: ResultKey) -> str:
     """Describe how a claim differs from the accepted result."""
     words = []
     for name, mine, right in zip(("status", "output", "fuel"), key, accepted, strict=True):

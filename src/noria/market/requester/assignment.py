@@ -25,7 +25,7 @@ from noria.market.requester.job_config import JobTerms
 from noria.market.requester.receipt_ledger import ReceiptLedger
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import AssignmentEvents, Claim, Replica
-from noria.market.typed_data import sign_allow, sign_session
+from noria.market.typed_data import sign_session, sign_voucher
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId
@@ -171,7 +171,7 @@ class AssignmentState:
             return 0
         return max(0, self._limit() - len(self._replicas))
 
-    def eagerness(self) -> float:
+    def spare_capacity(self) -> float:
         """Return the unused share of the assignment's capacity."""
         return self.room() / max(1, self._limit())
 
@@ -595,5 +595,5 @@ class AssignmentState:
             return None
         terms = self.terms
         total = self._sent_total = self.budget.allowed
-        signature = sign_allow(terms.session_key, terms.domain, terms.job, self.claimant.k, total)
+        signature = sign_voucher(terms.session_key, terms.domain, terms.job, self.claimant.k, total)
         return Allow(str(total), signature)

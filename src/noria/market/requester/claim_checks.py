@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from noria.market.messages import BatchOffer, Result
 from noria.market.requester.verified_result import InclusionProof, SignedReceipt
-from noria.market.typed_data import seal as seal_of
+from noria.market.typed_data import result_commitment
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import ZERO_HASH, Address, Hash32, Signature, Wei
 from noria.work.batches import Batch, BatchError, build_batch
@@ -147,7 +147,7 @@ def is_signed_by(receipt: Receipt, signature: bytes, miner: Address) -> bool:
 
 def result_commitment(receipt: Receipt, nonce: Hash32) -> Hash32:
     """Return the result commitment for a receipt."""
-    return seal_of(
+    return result_commitment(
         receipt.genesis_root,
         receipt.job,
         receipt.unit_id,

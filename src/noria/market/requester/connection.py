@@ -25,7 +25,7 @@ from noria.market.messages import (
 from noria.market.requester.claim_checks import Claimant, InvalidClaim
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo
-from noria.network.retry import Asking, request_with_retry
+from noria.network.retry import RequestSender, request_with_retry
 from noria.work.ids import BlobId, ProgramId
 
 Answer = TypeVar("Answer")
@@ -40,7 +40,7 @@ INPUT_KIND = "input"
 PROGRAM_KIND = "program"
 
 
-class WorkTransport(Asking, Protocol):
+class WorkTransport(RequestSender, Protocol):
     """The part of a transport that a requester needs."""
 
     @property

@@ -18,7 +18,7 @@ from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
 from noria.market.requester.local_execution import LocalExecution, random_sampler
 from noria.market.requester.reservations import Reservations, UnreservedFunds
-from noria.market.requester.settling import Settling
+from noria.market.requester.result_verifier import ResultVerifier
 from noria.market.requester.timeouts import StragglerDetector
 from noria.market.requester.unit_table import UnitTable
 from noria.market.requester.units import AssignmentLink, Claim, Replica, UnitState, WorkUnit
@@ -88,7 +88,7 @@ class Scheduler:
         self._table = UnitTable(replicas, self._probes.ended)
         self.assignments, self.counts = self._table.assignments, self._table.counts
         self._reservations = Reservations(self._table, budget, self._estimates, self._probes, clock)
-        self._verifier = Settling(
+        self._verifier = ResultVerifier(
             self._table, self, local_runs, spawn=spawn, keep=keep, warn=warn, clock=clock
         )
         self._stragglers = StragglerDetector()
@@ -238,7 +238,7 @@ class Scheduler:
         assignments = self._candidates(state, usable)
         if len(assignments) < min(at_least, missing):
             return False
-        assignments.sort(key=lambda assignment: assignment.eagerness(), reverse=True)
+        assignments.sort(key=lambda assignment: assignment.spare_capacity(), reverse=True)
         chosen = self._reservations.choose(state, assignments, missing, funds)
         if not chosen:
             return state.ended
@@ -300,7 +300,7 @@ class Scheduler:
             since = [replica.waits_since for replica in state.live() if replica.waits_since is not None]
             is_late = any(now - each > limit for each in since)
             if is_late and (chosen := self._candidates(state, free)):
-                assignment = max(chosen, key=lambda assignment: assignment.eagerness())
+                assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
                 if funds.can_pay([assignment], state.need):
                     self.counts.replaced += 1
                     funds.reserve([assignment], state.need)
@@ -347,7 +347,7 @@ class Scheduler:
         elif state.accepted is not None:
             self._verifier.compare_late(replica, claim.key, state.accepted)
         else:
-            self._table.accept_copy(replica)
+            self._table.accept_replica(replica)
 
     def on_failed(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
         """Replace a replica that its miner did not run, or fail the unit."""

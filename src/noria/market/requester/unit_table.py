@@ -143,12 +143,12 @@ class UnitTable:
         for replica in state.replicas:
             if replica.claim is not None and state.accepted is None:
                 # The claims of an abandoned unit are never compared. The miner did the work, so pay it.
-                self.accept_copy(replica)
+                self.accept_replica(replica)
             elif replica.claim is None and not replica.is_verified:
                 replica.is_dropped = True
                 self.assignments[replica.k].cancel(replica)
 
-    def accept_copy(self, replica: Replica) -> None:
+    def accept_replica(self, replica: Replica) -> None:
         """Mark a replica's claim as verified."""
         replica.is_verified = True
         self.assignments[replica.k].verified(replica)

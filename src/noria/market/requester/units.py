@@ -16,7 +16,7 @@ from noria.work.workers import Outcome
 BLOB_FROM_BYTES: Final = 1024
 """A shared part of at least this size is uploaded once for all units."""
 
-Key: TypeAlias = tuple[int, bytes, int]
+ResultKey: TypeAlias = tuple[int, bytes, int]
 """The values on which replicas must agree: status, output id and fuel."""
 
 
@@ -170,13 +170,13 @@ class Claim:
     log: bytes
 
     @property
-    def key(self) -> Key:
+    def key(self) -> ResultKey:
         """The values on which all replicas must agree."""
         receipt = self.signed.receipt
         return (int(receipt.status), bytes(receipt.output_id), receipt.fuel)
 
 
-def outcome_key(outcome: Outcome) -> Key:
+def outcome_key(outcome: Outcome) -> ResultKey:
     """Return a local run's result in the form in which claims are compared."""
     return (int(outcome.status), bytes(blob_id(outcome.output)), outcome.fuel)
 
@@ -295,7 +295,7 @@ class UnitState:
     outcome: Outcome | None = None
     local_running: bool = False
     local_failed: bool = False
-    accepted: Key | None = None
+    accepted: ResultKey | None = None
     ended: bool = False
     is_started: bool = False
     first_at: float = 0.0
@@ -335,7 +335,7 @@ class AssignmentLink(Protocol):
         """Return how many more units the assignment can accept now."""
         ...
 
-    def eagerness(self) -> float:
+    def spare_capacity(self) -> float:
         """Return a score that is higher the sooner the miner would run another unit."""
         ...
 

@@ -38,14 +38,14 @@ def running(network: Network, node: NodeEntry) -> int | None:
     return pid if started and _started(pid) == started.strip() else None
 
 
-class Nursery:
+class NodeLauncher:
     """Forks nodes from one process. Create it early: it imports their modules in the background.
 
     Examples
     --------
     >>> def example(network: Network) -> None:
-    ...     with Nursery() as nursery:
-    ...         nursery.start(network, network.nodes)
+    ...     with NodeLauncher() as launcher:
+    ...         launcher.start(network, network.nodes)
     """
 
     def __init__(self) -> None:
@@ -99,8 +99,8 @@ class Nursery:
 
 def start_nodes(network: Network, nodes: Sequence[NodeEntry]) -> None:
     """Start the nodes that are not running, or raise `NetworkError`."""
-    with Nursery() as nursery:
-        nursery.start(network, nodes)
+    with NodeLauncher() as launcher:
+        launcher.start(network, nodes)
 
 
 def write_pid_file(path: Path, pid: int) -> None:

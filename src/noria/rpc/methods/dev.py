@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Raw
 
 from noria._core import decode_transaction
+from noria.execution.dev_chain import DevChain
 from noria.rpc.context import Context, DevState
 from noria.rpc.errors import ParamError, invalid_params, limit_exceeded, server_error
 from noria.rpc.methods.eth import submit_one
@@ -68,6 +69,13 @@ def _dev(context: Context) -> DevState:
     if context.node.dev is None:
         raise server_error("not a development node")
     return context.node.dev
+
+
+def _dev_chain(context: Context) -> DevChain:
+    chain = context.node.chain
+    if not isinstance(chain, DevChain):
+        raise server_error("not a development node")
+    return chain
 
 
 # ---------------------------------------------------------------- accounts
@@ -144,7 +152,7 @@ async def mine(context: Context, options: _MineArg = (None, 1)) -> str:
     """Mine one block, or several; the first gets the given timestamp in seconds."""
     timestamp, blocks = options
     for index in range(blocks):
-        await context.node.chain.mine(timestamp if index == 0 else None)
+        await _dev_chain(context).mine(timestamp if index == 0 else None)
     return "0x0"
 
 
@@ -168,17 +176,17 @@ async def revert(context: Context, number: QuantityArg) -> bool:
         return False
     for later in [one for one in dev.snapshots if one >= number]:
         del dev.snapshots[later]
-    await context.node.chain.revert_to(block_hash)
+    await _dev_chain(context).revert_to(block_hash)
     return True
 
 
 @registry.method("evm_increaseTime", {"type": "integer"})
 def increase_time(context: Context, seconds: CountArg) -> int:
     """Advance the clock for future blocks and return the total offset in seconds."""
-    return context.node.chain.increase_time(seconds)
+    return _dev_chain(context).increase_time(seconds)
 
 
 @registry.method("evm_setNextBlockTimestamp", nullable(BOOLEAN))
 def set_next_block_timestamp(context: Context, timestamp: CountArg) -> None:
     """Set the next block's timestamp in Unix seconds; later blocks continue from it."""
-    context.node.chain.set_next_timestamp(timestamp)
+    _dev_chain(context).set_next_timestamp(timestamp)

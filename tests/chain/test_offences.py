@@ -23,7 +23,7 @@ from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vo
 from noria.primitives.types import BlsSignature, Hash32
 from noria.work.ids import ProgramId
 from noria.work.workers import Outcome
-from tests.chain.drawn import (
+from tests.chain.harness import (
     FakeKey,
     Network,
     Node,
@@ -206,7 +206,7 @@ def lying_network(folder: Path) -> Network:
     return fast_network(folder, liars={3: claims_another_output})
 
 
-def test_a_lie_about_work_is_refuted_by_everybody_and_never_becomes_final(tmp_path: Path) -> None:
+def test_a_false_certificate_is_refuted_by_all_nodes_and_never_becomes_final(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(lying_network(tmp_path))
         liar, honest = network.nodes[3], network.nodes[:3]
@@ -308,7 +308,7 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
     run_virtually(story())
 
 
-def test_a_machine_whose_engines_disagree_accuses_nobody(tmp_path: Path) -> None:
+def test_a_machine_whose_engines_disagree_accuses_no_miner(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         network.machine.broken.add("wasmtime")

@@ -23,7 +23,7 @@ from noria.consensus.validity import Accepted, BlockState
 from noria.consensus.votes import Vote, decode_signed_vote
 from noria.execution.parameters import DEVNET
 from noria.primitives.types import Hash32
-from tests.chain.drawn import Node, agree, chain_of, fast_network, final_roots, heads, running, sent
+from tests.chain.harness import Node, agree, chain_of, fast_network, final_roots, heads, running, sent
 from tests.virtual_time import run_virtually
 
 
@@ -262,7 +262,7 @@ def votes_of(node: Node) -> list[Vote]:
     return [decode_signed_vote(data).vote for kind, data in node.said if kind == "vote"]
 
 
-def test_who_has_lost_everything_votes_when_it_has_what_others_have(tmp_path: Path) -> None:
+def test_a_miner_that_lost_all_data_votes_once_it_is_in_sync(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         await network.run_to(70)

@@ -13,7 +13,7 @@ from noria.consensus.validity import Accepted
 from noria.execution.accounts import dev_accounts
 from noria.execution.consensus_state import ConsensusState, TallyState
 from noria.primitives.types import Hash32
-from tests.chain.drawn import (
+from tests.chain.harness import (
     Network,
     address,
     agree,
@@ -225,7 +225,7 @@ def test_a_block_that_comes_early_is_held_until_its_slot(tmp_path: Path) -> None
     run_virtually(story())
 
 
-def test_what_is_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
+def test_a_block_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         node = network.nodes[0]

@@ -29,7 +29,7 @@ from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent
 from noria.consensus.validity import Accepted, PayloadBodyMismatch, Rejected
 from noria.primitives import rlp
 from noria.primitives.types import BlsSignature, Hash32
-from tests.chain.drawn import (
+from tests.chain.harness import (
     PARAMETERS,
     FakeKey,
     Node,
@@ -316,9 +316,7 @@ def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_any_change_of_a_block_is_judged_by_name_and_the_true_one_still_accepted(
-    tmp_path: Path, seed: int
-) -> None:
+def test_a_mutated_block_gets_a_named_outcome_and_the_original_is_accepted(tmp_path: Path, seed: int) -> None:
     async def story() -> None:
         node, late = await observer_of(tmp_path, 24)
         chance = random.Random(seed)

@@ -37,7 +37,7 @@ from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
 from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.terms import MarketChain, agreement_hash
-from noria.market.miner.units import Signing
+from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
 from noria.market.typed_data import Domain
 from noria.network.peers import PeerId
@@ -56,7 +56,7 @@ MALFORMED_PENALTY: Final = -5.0
 """Change of a peer's score for a malformed message."""
 
 
-class WorkStream:
+class WorkRequestHandler:
     """Serves the work protocol. `answer` is the transport's request handler.
 
     Parameters
@@ -83,16 +83,16 @@ class WorkStream:
         chain: MarketChain,
         transport: TransportProtocol,
         assignments: AssignmentTable,
-        deliveries: UploadStore,
+        uploads: UploadStore,
         journal: MinerJournal,
         *,
-        signing: Signing,
+        signer: ReceiptSigner,
         domain: Domain,
         clock: Callable[[], float],
     ) -> None:
         self._chain, self._transport, self._assignments = chain, transport, assignments
-        self._uploads, self._journal = deliveries, journal
-        self._signer, self._domain, self._clock = signing, domain, clock
+        self._uploads, self._journal = uploads, journal
+        self._signer, self._domain, self._clock = signer, domain, clock
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
         self._stopped = False
@@ -145,7 +145,7 @@ class WorkStream:
         return encode_message(answer)
 
     async def _put(self, put: Put, active: ActiveAssignment) -> Stored:
-        record = active.session.record
+        record = active.assignment.record
         if put.kind == "program" and put.blob != record.program:
             raise Declined("malformed", f"wrong program: job {record.job} runs {record.program.hex()}")
         return await self._uploads.put(record.id, put, self._assignments.programs())
@@ -162,9 +162,9 @@ class WorkStream:
 
     def _authorised(self, peer: PeerId, job: int, k: int) -> ActiveAssignment:
         active = self._assignments.at(job, k)
-        if active is None or active.session.peer != peer:
+        if active is None or active.assignment.peer != peer:
             raise Declined("no-session", f"send Hello for assignment {k} of job {job} first")
-        if not active.session.is_here:
+        if not active.assignment.is_canonical:
             raise Declined("unknown-job", f"job {job} is not on this node's canonical chain")
         if active.settler.finished:
             raise Declined("closed", f"job {job} is over")
@@ -183,13 +183,13 @@ class WorkStream:
             assert job is not None
             admission.check_hello(self._domain, job, hello, peer)
             active = self._assignments.at(hello.job, hello.k)
-            if active is None or active.session.record.mark != agreement_hash(job, on_chain):
+            if active is None or active.assignment.record.agreement_hash != agreement_hash(job, on_chain):
                 admission.check_running(job, int(self._clock()))
                 active = await self._assignments.admit(Hash32(hello.program), job, on_chain)
             elif job.state is JobState.ENDED or active.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
-        assignment = active.session
-        assignment.is_here, assignment.job, assignment.assignment = True, job, on_chain
+        assignment = active.assignment
+        assignment.is_canonical, assignment.job, assignment.on_chain = True, job, on_chain
         assignment.set_peer(peer)
         return Welcome(
             version=VERSION,
@@ -197,15 +197,15 @@ class WorkStream:
             workers=self._assignments.scheduler.workers,
             window=WINDOW,
             next_index=assignment.record.next_index,
-            earned=str(assignment.told_earned),
-            committed=str(assignment.assignment.committed),
+            earned=str(assignment.durable_earned),
+            committed=str(assignment.on_chain.committed),
             known=assignment.known(),
         )
 
     # ------------------------------------------------------------ orders
 
     async def _order(self, order: Order, active: ActiveAssignment) -> Ordered:
-        assignment = active.session
+        assignment = active.assignment
         self._update_voucher(active, order.allow)
         if order.units:
             assignment.flush = False
@@ -238,25 +238,25 @@ class WorkStream:
     def _update_voucher(self, active: ActiveAssignment, voucher: Allow | None) -> None:
         if voucher is None:
             return
-        assignment = active.session
+        assignment = active.assignment
         held = admission.check_voucher(
             self._domain, assignment.job, assignment.record.k, voucher, assignment.voucher
         )
         if held is None:
             return
         record = assignment.record
-        record.allow_total, record.allow_signature = held.total, held.signature
+        record.voucher_total, record.voucher_signature = held.total, held.signature
         # No need to wait: the journal writes the voucher before the receipts that depend on it.
-        self._journal.write_soon(journal_records.keep_allow(record.id, held.total, held.signature))
+        self._journal.write_soon(journal_records.update_voucher(record.id, held.total, held.signature))
 
     # ------------------------------------------------------------ results
 
     async def _collect(self, collect: Collect, active: ActiveAssignment) -> WorkAnswer:
-        assignment = active.session
+        assignment = active.assignment
         self._update_voucher(active, collect.allow)
         if indices := assignment.acknowledge(collect.taken):
             self._journal.write_soon(
-                *(journal_records.take(assignment.record.id, index) for index in indices)
+                *(journal_records.mark_acknowledged(assignment.record.id, index) for index in indices)
             )
         assignment.reveal(collect.open)
         for unit in assignment.cancel(collect.cancel):
@@ -288,7 +288,7 @@ class WorkStream:
         return ""
 
     async def _read(self, read: Read, active: ActiveAssignment) -> Piece:
-        pending = active.session.results.get(read.number)
+        pending = active.assignment.results.get(read.number)
         if pending is None:
             raise Declined("malformed", f"unit {read.number} has no unacknowledged result")
         result = pending.result

@@ -236,7 +236,7 @@ class Node:
         network = self.network
         self.folder.mkdir(exist_ok=True)
         self.engine = self.wrap(Engine(str(self.folder / "engine"), network.spec.engine_json(), sync=False))
-        self.execution = ExecutionChain(self.engine, network.spec, automine=False, clock=self.wall)
+        self.execution = ExecutionChain(self.engine, network.spec, clock=self.wall)
         await self.execution.start()
         self.chain = await open_chain(
             self.execution,

@@ -29,7 +29,7 @@ from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import NOR, ZERO_HASH, Address, BlsPublicKey, Hash32, Wei
 from noria.work.batches import build_batch
 from noria.work.folders import compiled_folder
-from noria.work.runtimes import installed
+from noria.work.runtimes import ensure_installed
 from noria.work.workers import WorkerPool
 
 GRANT_PER_COVERED: Final = (5, 2)
@@ -58,7 +58,7 @@ Progress = Callable[[str, float], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class NetworkPlan:
     """The settings for a new development network.
 
     Attributes
@@ -108,7 +108,7 @@ class _Member:
         )
 
 
-def make_network(folder: Path, plan: Plan, progress: Progress = lambda what, share: None) -> Network:
+def make_network(folder: Path, plan: NetworkPlan, progress: Progress = lambda what, share: None) -> Network:
     """Create a network in a folder. Its genesis time is a few seconds after this function returns.
 
     Raises
@@ -116,7 +116,7 @@ def make_network(folder: Path, plan: Plan, progress: Progress = lambda what, sha
     NetworkError
         If the folder is not empty or cannot be written.
     RuntimeProblem
-        If the Python runtime, which the network pins, is not installed.
+        If the Python runtime is missing and its automatic installation fails.
     MachineFailure
         If the genesis work cannot run.
     """
@@ -136,8 +136,8 @@ def make_network(folder: Path, plan: Plan, progress: Progress = lambda what, sha
         raise
 
 
-def _make(folder: Path, plan: Plan, progress: Progress) -> Network:
-    installed()  # fail before creating any file if the runtime is missing
+def _make(folder: Path, plan: NetworkPlan, progress: Progress) -> Network:
+    ensure_installed()  # Install first: it can fail, and the genesis time must not include it.
     ports = iter(_free_ports(2 * plan.nodes))
     members = [
         _Member(
@@ -174,7 +174,7 @@ def _write_keys(folder: Path, members: Sequence[_Member]) -> None:
         write_keystore(folder / f"{member.name}.key.json", member.bls, password, rounds=KEYSTORE_ROUNDS)
 
 
-def _run_work(members: Sequence[_Member], plan: Plan, progress: Progress) -> list[GenesisBatch]:
+def _run_work(members: Sequence[_Member], plan: NetworkPlan, progress: Progress) -> list[GenesisBatch]:
     """Run each miner's genesis work. The units differ between miners and between networks."""
     base = secrets.randbits(31)
     batches = []
@@ -196,7 +196,7 @@ def _run_work(members: Sequence[_Member], plan: Plan, progress: Progress) -> lis
 
 
 def _specification(
-    members: Sequence[_Member], batches: Sequence[GenesisBatch], plan: Plan
+    members: Sequence[_Member], batches: Sequence[GenesisBatch], plan: NetworkPlan
 ) -> tuple[ChainSpec, list[GenesisBatch]]:
     name = f"noria-devnet-{secrets.token_hex(4)}"
     timestamp = int(time.time() + START_SECONDS + START_SECONDS_EACH * len(members))
@@ -219,7 +219,7 @@ def _specification(
         extra_data=b"noria-devnet",
         alloc=funded,
         parameters=parameters,
-        programs=(Hash32(module().id), Hash32(installed().program_id)),
+        programs=(Hash32(module().id), Hash32(ensure_installed().program_id)),
         miners=tuple(_genesis_miner(member, origin, parameters, grant) for member in members),
         genesis_work=tuple(batch.entry for batch in batches),
         reward_vault=VAULT,

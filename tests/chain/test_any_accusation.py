@@ -51,7 +51,7 @@ from noria.consensus.votes import (
 )
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, BlsSignature, Hash32
-from tests.chain.drawn import PARAMETERS, FakeKey, Node, address, fast_network, state_of
+from tests.chain.harness import PARAMETERS, FakeKey, Node, address, fast_network, state_of
 from tests.chain.mortal import NEVER, Mortal
 from tests.chain.network_machine import NetworkMachine, WatchedNode
 from tests.consensus.world import FAKE

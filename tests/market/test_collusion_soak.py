@@ -14,11 +14,10 @@ from noria import Executor
 from noria.market.requester import job as job_module
 from noria.market.requester import scheduler as dispatch
 from noria.market.requester.agreement import Agreement
-from noria.market.requester.assignment_link import AssignmentLink
-from noria.market.requester.assignment_session import AssignmentSession
+from noria.market.requester.assignment import AssignmentState
+from noria.market.requester.result_verifier import ResultVerifier
 from noria.market.requester.scheduler import Scheduler
-from noria.market.requester.settling import Settling
-from noria.market.requester.units import Key, Replica, UnitState
+from noria.market.requester.units import AssignmentLink, Replica, ResultKey, UnitState
 from noria.market.requester.verification_policy import wrong_probability
 from tests.client.runtime import python_runtime
 from tests.market.client_process import trivial
@@ -62,21 +61,21 @@ class Unbanned(Scheduler):
         return self.source.sample(found, len(found))
 
 
-class Watched(Settling):
+class Watched(ResultVerifier):
     """Records each unit's miners and whether an invalid result was detected."""
 
     caught: set[bytes]
     asked: list[list[int]]
 
-    def _accept(self, state: UnitState, verdict: Agreement) -> None:
-        type(self).asked.append([copy.k for copy in state.live()])
-        super()._accept(state, verdict)
+    def _accept(self, state: UnitState, agreement: Agreement) -> None:
+        type(self).asked.append([replica.k for replica in state.live()])
+        super()._accept(state, agreement)
 
-    def compare_late(self, copy: Replica, key: Key, accepted: Key) -> None:
+    def compare_late(self, replica: Replica, key: ResultKey, accepted: ResultKey) -> None:
         if key != accepted:
-            type(self).caught.add(bytes(copy.state.unit_id))
+            type(self).caught.add(bytes(replica.state.unit_id))
         # Accept the result anyway, so that the miner gets more units.
-        self._table.accept_copy(copy)
+        self._table.accept_replica(replica)
 
 
 @pytest.mark.parametrize(("replicas", "sample"), [(1, 0.1), (2, 0.0), (2, 0.3)])
@@ -91,8 +90,8 @@ def test_detection_rate_with_thirty_percent_dishonest_miners(
     with monkeypatch.context() as patched:
         Watched.caught, Watched.asked = set(), []
         patched.setattr(job_module, "Scheduler", Unbanned)
-        patched.setattr(dispatch, "Settling", Watched)
-        patched.setattr(AssignmentSession, "eagerness", lambda self: 0.0)
+        patched.setattr(dispatch, "ResultVerifier", Watched)
+        patched.setattr(AssignmentState, "spare_capacity", lambda self: 0.0)
         with Executor("4 NOR", replicas=replicas, sample=sample, miners=10, progress=False) as executor:
             futures: dict[Future[int], int] = {}
             for number in range(units):

@@ -16,7 +16,7 @@ from noria.market.requester.agreement import (
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import Key, Replica, UnitState, WorkUnit, outcome_key
+from noria.market.requester.units import Replica, ResultKey, UnitState, WorkUnit, outcome_key
 from noria.market.requester.verified_result import VerifiedResult
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
@@ -44,7 +44,7 @@ class VerifierEvents(Protocol):
         ...
 
 
-class Settling:
+class ResultVerifier:
     """Decides which result of each unit to accept.
 
     Parameters
@@ -97,10 +97,10 @@ class Settling:
             return
         self._accept(state, agreement)
 
-    def compare_late(self, replica: Replica, key: Key, accepted: Key) -> None:
+    def compare_late(self, replica: Replica, key: ResultKey, accepted: ResultKey) -> None:
         """Compare a claim with the result that was accepted without it."""
         if key == accepted:
-            self._table.accept_copy(replica)
+            self._table.accept_replica(replica)
         else:
             self._scheduler.ban(replica.k, describe_difference(replica, key, accepted))
 
@@ -185,7 +185,7 @@ class Settling:
             unit, outcome, signed, self._clock() - state.first_at, state.outcome is not None
         )
         for replica in agreement.right:
-            self._table.accept_copy(replica)
+            self._table.accept_replica(replica)
         is_short = outcome.status is Status.OUT_OF_FUEL and state.fuel_limit < (unit.long_limit or 0)
         if not is_short:
             self._table.counts.done += 1

@@ -34,7 +34,7 @@ from noria.work.batches import BatchCommitment
 NO_SIGNATURE: Final = b""
 
 
-class OnChain:
+class MinerContracts:
     """Reads the market contracts through `access` and calls them from the miner's account with `sender`."""
 
     def __init__(self, access: ChainAccess, sender: TransactionSender) -> None:

@@ -1,0 +1,80 @@
+"""Commands and executors install the Python runtime at first use."""
+
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from noria import LocalExecutor
+from noria.client.chain_setup import ProgramUnknown, job_program
+from noria.work.runtimes import DownloadFailed, installed, local, pinned
+from tests.cli.command import assert_one_line_error, noria
+from tests.client.runtime import python_runtime
+
+FACTS: Any = SimpleNamespace(programs={"python": pinned("python").program_id})
+
+
+def offline(folder: Path) -> dict[str, str]:
+    """The environment of a user with an empty cache and no registry."""
+    pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(folder), "PIP_CONFIG_FILE": os.devnull}
+    return {"NORIA_CACHE": str(folder / "cache"), **pip}
+
+
+@pytest.fixture
+def no_registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in offline(tmp_path).items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.fixture
+def quick_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty runtimes folder, with the snapshot and compiled code taken from the real cache."""
+    module = python_runtime().path.read_bytes()
+    monkeypatch.setattr(local, "runtimes_folder", lambda: tmp_path / "runtimes")
+    monkeypatch.setattr(local, "fetch_and_build", lambda *_: module)
+
+
+@pytest.mark.usefixtures("quick_build")
+def test_a_local_executor_installs_the_runtime(capsys: pytest.CaptureFixture[str]) -> None:
+    with LocalExecutor(1, progress=False) as executor:
+        assert executor.submit(abs, -3).result() == 3
+    assert "installing the python runtime" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("quick_build")
+def test_a_job_installs_the_runtime(tmp_path: Path) -> None:
+    source = job_program(FACTS, None, None).source
+    assert source is not None
+    assert source.path == installed(folder=tmp_path / "runtimes").path
+
+
+@pytest.mark.usefixtures("no_registry")
+def test_a_local_executor_without_a_registry_gives_the_remedy() -> None:
+    with pytest.raises(DownloadFailed, match="noria runtime install python --wheel"):
+        LocalExecutor()
+
+
+@pytest.mark.usefixtures("no_registry")
+def test_a_job_without_a_registry_warns_and_continues(capsys: pytest.CaptureFixture[str]) -> None:
+    assert job_program(FACTS, None, None).source is None
+    assert "cannot re-execute" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("no_registry")
+def test_a_chain_without_the_runtime_causes_no_installation(tmp_path: Path) -> None:
+    facts: Any = SimpleNamespace(programs={})
+    with pytest.raises(ProgramUnknown):
+        job_program(facts, None, None)
+    assert not (tmp_path / "cache").exists()
+
+
+@pytest.mark.parametrize("command", ["run {}/s.py", "run {}/s.py --map {}/in", "network up --dir {}/net"])
+def test_a_command_without_a_registry_gives_the_remedy(command: str, tmp_path: Path) -> None:
+    (tmp_path / "s.py").write_text("def main(x=1): return x\n")
+    (tmp_path / "in").write_text("1\n")
+    done = noria(*(word.format(tmp_path) for word in command.split()), environment=offline(tmp_path))
+    assert "installing the python runtime" in done.stderr
+    assert_one_line_error(done, 1, "noria runtime install python --wheel")
+    assert done.stdout == ""
