@@ -1,5 +1,6 @@
-"""Fixtures that several rooms' tests share."""
+"""Fixtures that the tests of several packages share."""
 
+import decimal
 import importlib
 import os
 import signal
@@ -43,6 +44,13 @@ def own_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for name in ("XDG_DATA_HOME", "XDG_STATE_HOME"):
             patch.setenv(name, str(home / name.lower()))
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def default_decimal_context() -> Iterator[None]:
+    """Undo the precision that importing Vyper sets, which would become part of every captured function."""
+    with decimal.localcontext(decimal.Context()):
         yield
 
 

@@ -8,7 +8,6 @@ this job, and re-executes that unit. It fails if any step times out.
 """
 
 import argparse
-import shutil
 import subprocess
 import sys
 import time
@@ -188,8 +187,6 @@ def main(arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
     if (options.dir / "network.json").exists():
         noria("network", "down", "--dir", str(options.dir), "--remove")
-    elif options.dir.exists():
-        shutil.rmtree(options.dir)
     try:
         run(options.dir, options.output)
     finally:

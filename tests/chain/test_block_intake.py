@@ -159,6 +159,23 @@ def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> Non
     run_virtually(story())
 
 
+def test_a_copy_with_an_empty_input_does_not_get_the_valid_block_rejected(tmp_path: Path) -> None:
+    async def story() -> None:
+        node, late = await observer_of(tmp_path, 40, 12)
+        blocks = iter(late)
+        while (sent := decode_sent_block(data := next(blocks), PARAMETERS)).input is not None:
+            await node.chain.import_block(data)
+        forged, valid = await asyncio.gather(
+            node.chain.process_gossip_block(encode_sent_block(SentBlock(sent.block, b"")), "forger"),
+            node.chain.process_gossip_block(data, "honest"),
+        )
+        assert isinstance(forged, Rejected)
+        assert isinstance(valid, Accepted)
+        await node.stop()
+
+    run_virtually(story())
+
+
 def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
     async def story() -> None:
         node, late = await observer_of(tmp_path, 40, 12)

@@ -267,6 +267,14 @@ def test_a_table_that_does_not_fit_is_refused_before_any_call(tmp_path: Path, ta
     assert words in str(caught.value)
 
 
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_a_short_last_row_is_complete_only_with_a_line_ending(tmp_path: Path, end: str) -> None:
+    table = end.join(["x,power", *["1,2"] * 15, "1"])
+    assert len(calls(tmp_path, table + end)) == 16
+    with pytest.raises(CommandError, match="truncated"):
+        calls(tmp_path, table)
+
+
 def test_a_column_that_cannot_be_an_argument_is_not_used(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

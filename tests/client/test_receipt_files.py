@@ -15,7 +15,7 @@ from noria.client.receipt_files import (
     verify_receipt,
     verify_receipt_file,
 )
-from noria.market.requester.claim_checks import result_commitment
+from noria.market.requester.claim_checks import receipt_commitment
 from noria.market.requester.verified_result import InclusionProof, SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Wei
@@ -51,7 +51,7 @@ def signed(k: int) -> SignedReceipt:
         receipt=own,
         signature=key_of(k).sign(own.leaf().hash),
         nonce=nonce,
-        seal=result_commitment(own, nonce),
+        seal=receipt_commitment(own, nonce),
         milliseconds=1,
         price=Wei(500),
         find_proof=lambda: InclusionProof(batch.commitment, batch.proof(2)),

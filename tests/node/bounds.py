@@ -276,8 +276,8 @@ def fields(owner: object) -> Iterator[tuple[str, object]]:
 def beyond_bounds(target: NodeUnderTest) -> list[str]:
     """Describe each container that exceeds its bound or has no declared bound."""
     services = (
-        target.chain, target.execution, target.operations, target.gossip, target.sync, target.exchange, target.bans,
-        target.blobs, target.service,
+        target.chain, target.execution, target.operations, target.gossip, target.sync, target.exchange,
+        target.bans, target.blobs, target.service,
     )  # fmt: skip
     found = []
     for name, owner, length in containers(*services):

@@ -15,8 +15,6 @@ from noria.work.functions import capture
 from tests.work.functions_project import mixture
 from tests.work.guest_process import install
 
-pytestmark = pytest.mark.usefixtures("default_decimal_context")
-
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -19,8 +19,6 @@ from noria.work.result_parts import EXTENDED, decode_any
 from noria.work.results_text import SOURCE, results_text, stripped
 from tests.work.guest_process import Guest, install
 
-pytestmark = pytest.mark.usefixtures("default_decimal_context")
-
 BERLIN = zoneinfo.ZoneInfo("Europe/Berlin")
 
 

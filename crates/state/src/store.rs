@@ -147,10 +147,9 @@ impl Store {
         let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.options.sync {
             self.shared.set_no_sync(FlagSetMode::Disable)?;
-            self.shared.env.force_sync()?;
-            self.shared.directory.clear_deferred_sync()?;
         }
-        Ok(())
+        self.shared.env.force_sync()?;
+        self.shared.directory.clear_deferred_sync()
     }
 
     /// Directory of the store.

@@ -298,7 +298,12 @@ fn commits_that_did_not_wait_are_there_after_a_kill_and_refused_after_a_power_lo
     let store = Store::open(&path, options).unwrap();
     assert_eq!(store.head().unwrap(), Some(second.hash));
     assert!(!mark.exists());
+
+    // A store that is opened without `sync` must clear the marker too, or the next reboot would condemn it.
+    store.defer_sync().unwrap();
     drop(store);
+    drop(Store::open(&path, QUICK).unwrap());
+    assert!(!mark.exists());
 
     // Simulate a reboot, which loses unsynced writes.
     std::fs::write(&mark, b"another run\n").unwrap();

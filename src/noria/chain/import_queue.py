@@ -65,7 +65,7 @@ class ReceivedBlock:
     @property
     def key(self) -> Hash32:
         """A hash that distinguishes this copy from others with the same root."""
-        return blake3(self.data + (self.input or b""))
+        return blake3(self.data + (b"" if self.input is None else b"\x01" + self.input))
 
     @property
     def size(self) -> int:

@@ -15,6 +15,7 @@ from noria.consensus.votes import SIGNED_VOTE_BYTES_MAX, SignedVote, decode_sign
 from noria.consensus.voting import SigningRecord, record_proposal, record_vote
 from noria.consensus.wire import InvalidMessage, Reader, integer_to_bytes
 from noria.primitives import rlp
+from noria.primitives.folder_sync import sync_folder
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address, Hash32
 
@@ -157,11 +158,7 @@ class SlashingProtection:
                 file.flush()
                 os.fsync(file.fileno())
             partial.replace(self._path)
-            folder = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                os.fsync(folder)
-            finally:
-                os.close(folder)
+            sync_folder(self._path.parent)
         except OSError as error:
             raise SlashingProtectionError(
                 f"{self._path} cannot be written: {error.strerror}; the miner will not sign"

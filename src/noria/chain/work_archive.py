@@ -18,6 +18,7 @@ from typing import Final
 from noria.consensus.certificate import Certificate
 from noria.consensus.wire import FieldOutOfRange, InvalidMessage, Reader, TooManyItems, integer_to_bytes
 from noria.primitives import rlp
+from noria.primitives.folder_sync import sync_folder
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.batches import BATCH_BYTES_MAX, BATCH_RECEIPTS_MAX, Batch, BatchError, decode_batch
@@ -236,11 +237,7 @@ class WorkArchive:
             partial.unlink(missing_ok=True)
             raise
         if self._durable:
-            descriptor = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            sync_folder(self._folder)
 
     def _path(self, root: Hash32) -> Path:
         return self._folder / f"{root.hex()}.batch"

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from noria.market.requester.claim_checks import result_commitment
+from noria.market.requester.claim_checks import receipt_commitment
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import parse_data
@@ -326,7 +326,7 @@ def _check_replica(raw: _Replica) -> CheckedReplica:
     if signer != receipt.miner:
         raise ValueError(f"the receipt of {shown} is signed by {checksum_address(signer)}")
     nonce = _hash(raw.nonce, "nonce")
-    if raw.seal is not None and _hash(raw.seal, "seal") != result_commitment(receipt, nonce):
+    if raw.seal is not None and _hash(raw.seal, "seal") != receipt_commitment(receipt, nonce):
         raise ValueError(f"the commitment of {shown} belongs to another result")
     root: Hash32 | None = None
     if raw.batch is not None and raw.proof is not None:

@@ -20,6 +20,7 @@ import msgspec
 
 from noria._core import InvalidKey, private_key_address
 from noria.primitives.addresses import checksum_address, parse_address
+from noria.primitives.folder_sync import sync_folder
 from noria.primitives.types import Address
 
 if TYPE_CHECKING:
@@ -203,11 +204,7 @@ class Keystore:
                 file.flush()
                 os.fsync(file.fileno())
             Path(temporary).replace(path)
-            directory = os.open(self._directory, os.O_RDONLY)
-            try:
-                os.fsync(directory)
-            finally:
-                os.close(directory)
+            sync_folder(self._directory)
         except OSError as error:
             if temporary is not None:
                 Path(temporary).unlink(missing_ok=True)

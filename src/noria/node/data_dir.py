@@ -8,6 +8,7 @@ from typing import Final
 
 from noria.execution.spec import ChainSpec
 from noria.node.errors import NodeError
+from noria.primitives.folder_sync import sync_folder
 
 SPEC_FILE: Final = "chain.json"
 STORE_FOLDER: Final = "store"
@@ -79,18 +80,10 @@ def save_spec(data_dir: Path, spec: ChainSpec) -> ChainSpec:
                 return ChainSpec.load(path, is_stored=True)
         finally:
             partial.unlink(missing_ok=True)
-        _sync_folder(data_dir)
+        sync_folder(data_dir)
     except OSError as error:
         raise UnusableDataDirectory(_unusable_message(data_dir, error)) from error
     return spec
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _unusable_message(data_dir: Path, error: OSError) -> str:

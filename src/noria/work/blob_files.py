@@ -23,6 +23,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.folder_sync import sync_folder
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.blob_errors import BlobCorrupt, BlobMissing, BlobTooLarge, UnsafeFolder, os_failure
 from noria.work.blob_index import IndexTransaction
@@ -244,11 +245,7 @@ class BlobFiles:
 
     def _sync(self, folder: Path) -> None:
         if self._durable:
-            descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            sync_folder(folder)
 
 
 @contextmanager

@@ -37,7 +37,7 @@ from noria.market.messages import (
     decode_request,
     encode_message,
 )
-from noria.market.requester.claim_checks import ClaimRules, result_commitment
+from noria.market.requester.claim_checks import ClaimRules, receipt_commitment
 from noria.market.requester.errors import NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
@@ -279,7 +279,7 @@ class FakeAssignment:
         entry.outcome = outcome
         if entry.sealed:
             entry.nonce = blake3(b"nonce %d" % entry.unit.number)
-            entry.seal = result_commitment(self.receipt(entry, 0), Hash32(entry.nonce))
+            entry.seal = receipt_commitment(self.receipt(entry, 0), Hash32(entry.nonce))
         if not entry.sealed or entry.opened or behaviour.shows_unasked:
             self.held.append(entry)
             self.release()

@@ -167,6 +167,25 @@ def test_a_replica_cancelled_during_its_order_is_cancelled_at_the_miner(driver: 
     assert driver.poll().cancel == [1]
 
 
+@pytest.mark.parametrize("end", ["cancelled", "finished", "refused", "lost"])
+def test_a_cancellation_during_an_order_always_ends(driver: Driver, end: str) -> None:
+    assignment, replica = driver.assignment, driver.add()
+    order = assignment.next_order([replica])
+    assert order is not None
+    assignment.cancel(replica)
+    if end == "lost":
+        assignment.on_welcome(WELCOME)
+    else:
+        assignment.on_ordered(order, Ordered([Refused(1, "full")] if end == "refused" else []))
+    driver.poll(
+        failures=[Failure(1, "cancelled")] if end == "cancelled" else [],
+        results=[result_of(replica)] if end == "finished" else [],
+    )
+    assert not assignment.is_cancelling
+    assert assignment.order_delay() is None
+    assert assignment.budget.received == (FUEL if end == "finished" else 0)
+
+
 def test_a_confirmed_cancellation_is_not_a_failure(driver: Driver) -> None:
     replica = driver.add()
     driver.send()

@@ -197,7 +197,7 @@ class Table:
     def _ends_a_line(self) -> bool:
         size = self._stream.seek(0, io.SEEK_END)
         self._stream.seek(max(self._start, size - 4))
-        return any(end in self._stream.read() for end in b"\r\n")
+        return self._stream.read().rstrip(b"\0").endswith((b"\r", b"\n"))
 
     def _rows(self) -> Iterator[tuple[int, list[str]]]:
         self._stream.seek(self._start)

@@ -107,6 +107,8 @@ class AssignmentState:
         self._replicas: dict[int, Replica] = {}
         self._to_order: dict[int, Replica] = {}
         self._downloading: dict[int, Replica] = {}
+        # Numbers in the unanswered order. The miner may already be running these units.
+        self._ordering: set[int] = set()
         self._highest_number = 0
         # Content of the next poll. The dictionaries are ordered sets of replica numbers.
         self._to_acknowledge: dict[int, None] = {}
@@ -222,7 +224,7 @@ class AssignmentState:
         """Cancel a replica. An unfinished unit costs nothing."""
         if replica.number not in self._replicas:
             return
-        if self._to_order.pop(replica.number, None):
+        if self._to_order.pop(replica.number, None) and replica.number not in self._ordering:
             self._forget(replica.number)
             return
         self._to_reveal.pop(replica.number, None)
@@ -284,9 +286,12 @@ class AssignmentState:
         self._workers, self._window = max(1, welcome.workers), max(1, welcome.window)
         self._uploaded.clear()
         self._sent_total = 0
+        self._ordering.clear()
         known = set(welcome.known)
+        for number in self._to_cancel.keys() - known:
+            self._forget(number)
         for number, replica in self._replicas.items():
-            if number not in known and number not in self._to_cancel:
+            if number not in known:
                 self._to_order[number] = replica
             if replica.reveal_requested:
                 self._to_reveal[number] = None
@@ -386,21 +391,26 @@ class AssignmentState:
             if (unit := replica.state.unit) is not None and replica.number in self._to_order:
                 parts = [part.message() for part in unit.parts]
                 units.append(messages.Unit(replica.number, unit.fuel_limit, parts, replica.needs_commitment))
+        self._ordering = {unit.number for unit in units}
         return Order(self.terms.job, self.claimant.k, units, self._next_voucher()) if units else None
 
     def on_ordered(self, order: Order, answer: Ordered) -> None:
         """Apply the miner's answer to an order."""
         self._answered_at = self._clock()
+        self._ordering.clear()
         refusals = {each.number: each for each in answer.refused}
         # Accepted units count as queued until the miner's next report.
         self._queued += sum(unit.number not in refusals for unit in order.units)
         for unit in order.units:
             refusal = refusals.get(unit.number)
-            if self._to_order.pop(unit.number, None) is None and refusal is None:
-                # The replica was cancelled while the order was in flight.
-                self._to_cancel[unit.number] = None
-                self._wake_poller()
-            if refusal is not None and unit.number in self._replicas:
+            self._to_order.pop(unit.number, None)
+            if unit.number in self._to_cancel:
+                if refusal is None:
+                    # The cancellation may have overtaken the order, so send it again.
+                    self._wake_poller()
+                else:
+                    self._forget(unit.number)
+            elif refusal is not None and unit.number in self._replicas:
                 self._on_unit_refused(self._replicas[unit.number], refusal.reason, refusal.message)
         if refusals:
             self._events.fill()
@@ -444,9 +454,9 @@ class AssignmentState:
             self.terms.job,
             self.claimant.k,
             APPROVAL_WAIT_MILLISECONDS if approvals else wait,
-            taken=list(self._to_acknowledge)[: messages.NAMES_MAX],
-            open=reveals[: messages.NAMES_MAX],
-            cancel=list(self._to_cancel)[: messages.NAMES_MAX],
+            taken=list(self._to_acknowledge)[: messages.UNIT_NUMBERS_MAX],
+            open=reveals[: messages.UNIT_NUMBERS_MAX],
+            cancel=list(self._to_cancel)[: messages.UNIT_NUMBERS_MAX],
             allow=self._next_voucher(),
             approvals=approvals,
             flush=flush,

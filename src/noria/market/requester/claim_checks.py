@@ -117,7 +117,7 @@ def check_result(
     if seal is None:
         if nonce != ZERO_HASH:
             raise InvalidClaim(f"the result of unit {result.number} has a nonce but no commitment")
-    elif seal != result_commitment(receipt, nonce):
+    elif seal != receipt_commitment(receipt, nonce):
         raise InvalidClaim(f"the result of unit {result.number} does not match its commitment")
     return SignedReceipt(
         receipt=receipt,
@@ -145,7 +145,7 @@ def is_signed_by(receipt: Receipt, signature: bytes, miner: Address) -> bool:
         return False
 
 
-def result_commitment(receipt: Receipt, nonce: Hash32) -> Hash32:
+def receipt_commitment(receipt: Receipt, nonce: Hash32) -> Hash32:
     """Return the result commitment for a receipt."""
     return result_commitment(
         receipt.genesis_root,
