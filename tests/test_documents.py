@@ -1,5 +1,6 @@
-"""Links, test names and protocol citations resolve, and the documented parameters match the code."""
+"""Links, cited code, test names and protocol citations resolve, and documented parameters match the code."""
 
+import ast
 import re
 from collections import Counter
 from dataclasses import asdict
@@ -14,11 +15,17 @@ from noria.primitives.types import NOR
 REPOSITORY = Path(__file__).resolve().parent.parent
 DOCS = REPOSITORY / "docs"
 PROTOCOL = DOCS / "protocol.md"
+JOURNEY = DOCS / "journey.md"
+PACKAGE = REPOSITORY / "src" / "noria"
 DOCUMENTS = sorted([*REPOSITORY.glob("*.md"), *DOCS.rglob("*.md"), *(REPOSITORY / "examples").rglob("*.md")])
 SOURCE_FOLDERS = ("src", "crates", "contracts", "tests", "benchmarks", "examples")
 SOURCE_SUFFIXES = {".py", ".pyi", ".rs", ".vy", ".toml", ".csv", ".json", ".c"}
+# The tutorials ask the reader to create these files.
+READERS_FILES = {"collatz.py", "script.py"}
 
 CODE_BLOCK = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
+CODE_SPAN = re.compile(r"`([^`]+)`")
+SOURCE_FILE = re.compile(r"`([\w/]+\.(?:pyi?|rs|vy))`")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)")
 TEST_NAME = re.compile(r"`((?:tests/[\w/]+\.py::)?(?:test_\w+::)?(?:\w*test_\w+|…\w+|(?<=::)Test\w+)…?)`")
@@ -92,6 +99,90 @@ def test_the_readme_is_among_the_documents() -> None:
     assert REPOSITORY / "README.md" in DOCUMENTS
 
 
+def test_the_readme_lists_every_page() -> None:
+    readme = REPOSITORY / "README.md"
+    listed = {REPOSITORY / link for link in LINK.findall(section(readme, "Documentation"))}
+    assert set(DOCS.rglob("*.md")) - listed == set()
+
+
+@cache
+def source_files() -> frozenset[Path]:
+    return frozenset(
+        path
+        for folder in SOURCE_FOLDERS
+        for path in (REPOSITORY / folder).rglob("*")
+        if path.suffix in SOURCE_SUFFIXES and "node_modules" not in path.parts
+    )
+
+
+@each_document
+def test_cited_source_files_exist(document: Path) -> None:
+    cited = set(SOURCE_FILE.findall(read(document))) - READERS_FILES
+    assert {name for name in cited if not any(str(p).endswith(f"/{name}") for p in source_files())} == set()
+
+
+def python_names(body: list[ast.stmt]) -> set[str]:
+    """Return the functions and classes in a scope, with methods and fields as ``Class.member``."""
+    names = set()
+    for node in body:
+        match node:
+            case ast.ClassDef(name=name):
+                names |= {name, *(f"{name}.{member}" for member in python_names(node.body))}
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                names.add(name)
+            case ast.AnnAssign(target=ast.Name(id=name)):
+                names.add(name)
+    return names
+
+
+@cache
+def names_in(path: Path) -> set[str]:
+    """Return the names that a Python, Rust or Vyper file defines."""
+    if path.suffix in {".py", ".pyi"}:
+        return python_names(ast.parse(read(path)).body)
+    return set(re.findall(r"^(?:def| *(?:pub\S* )?fn) (\w+)", read(path), re.MULTILINE))
+
+
+def step_exists(file: str, functions: str) -> bool:
+    """Check that the file in a row of the journey defines all of the row's functions."""
+    name = file.strip("`")
+    path = (PACKAGE if name.endswith(".py") else REPOSITORY) / name
+    cited = set(CODE_SPAN.findall(functions))
+    return bool(cited) and path.is_file() and cited <= names_in(path)
+
+
+@pytest.mark.parametrize("heading", ["A unit", "A block", "A transaction"])
+def test_each_step_of_the_journey_exists(heading: str) -> None:
+    steps = [(file, functions) for _, file, functions, _ in table_rows(section(JOURNEY, heading))]
+    assert len(steps) > 10
+    assert [step for step in steps if not step_exists(*step)] == []
+
+
+@pytest.mark.parametrize(
+    ("file", "right", "wrong"),
+    [
+        ("execution/chain.py", "ExecutionChain.submit", "DevChain.submit"),
+        ("execution/chain.py", "default_limits", "submit"),
+        ("crates/evm/src/block.rs", "build", "commit"),
+        ("contracts/JobMarket.vy", "assign", "draw"),
+    ],
+)
+def test_a_stale_step_is_noticed(file: str, right: str, wrong: str) -> None:
+    assert step_exists(f"`{file}`", f"`{right}`")
+    assert not step_exists(f"`{file}`", f"`{right}`, `{wrong}`")
+    assert not step_exists(f"`moved/{file}`", f"`{right}`")
+
+
+@pytest.mark.parametrize("document", [JOURNEY, DOCS / "architecture.md"], ids=lambda path: path.name)
+def test_cited_classes_and_members_exist(document: Path) -> None:
+    known = {name for path in PACKAGE.rglob("*.py") for name in names_in(path)}
+    known |= names_in(PACKAGE / "_core.pyi")
+    known |= {path.stem for path in (REPOSITORY / "contracts").glob("*.vy")}
+    cited = set(re.findall(r"`([A-Z][a-z][\w.]*)`", read(document)))
+    assert cited
+    assert cited - known == set()
+
+
 @cache
 def definitions() -> dict[Path, frozenset[str]]:
     """Return the names of the functions and classes in each test file."""
@@ -149,12 +240,7 @@ def citations(text: str) -> set[str]:
 
 
 def test_protocol_citations_resolve() -> None:
-    sources = {
-        path
-        for folder in SOURCE_FOLDERS
-        for path in (REPOSITORY / folder).rglob("*")
-        if path.suffix in SOURCE_SUFFIXES and "node_modules" not in path.parts
-    } - {Path(__file__).resolve()}
+    sources = source_files() - {Path(__file__).resolve()}
     cited = {path: found for path in [*DOCUMENTS, *sources] if (found := citations(read(path)))}
     assert REPOSITORY / "contracts" / "Consensus.vy" in sources
     assert {path.suffix for path in cited} >= {".py", ".rs", ".md"}
