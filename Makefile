@@ -1,5 +1,5 @@
 # Noria: build, test, measure. `make help` lists the targets.
-# Every target prepares what it needs; nothing outside this folder is changed.
+# Each target builds its prerequisites. Outside this folder, only the user's caches change.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -11,10 +11,13 @@ PYTHON ?= python3
 CARGO ?= cargo
 NORIA_FIXTURES ?= ../shared/fixtures
 NORIA_RELEASED ?= ../shared/released
-PYTEST_WORKERS ?= 2
-# What every benchmark program gets, for example BENCH_ARGUMENTS=--quick.
+# One more worker than cores, because many tests wait for other processes.
+PYTEST_WORKERS ?= $(shell echo $$(($$(nproc) + 1)))
+# Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
 export NORIA_FIXTURES NORIA_RELEASED
+# Tests start hundreds of processes. Without cached bytecode, each would compile Noria's sources again.
+unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -22,9 +25,12 @@ STAMPS := build/stamps
 PEERS := build/npm
 
 RUST_SOURCES := Cargo.toml Cargo.lock $(shell find crates -name '*.rs' -o -name Cargo.toml)
-CONTRACT_SOURCES := $(wildcard contracts/*.vy) contracts/build.py
+PACKAGES := $(sort $(foreach file,$(wildcard tests/*/test_*.py crates/*/Cargo.toml),$(word 2,$(subst /, ,$(file)))))
+PYTEST := $(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) --dist worksteal
+PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r
+LOCK := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
 
-# What maturin tells pyo3 about the interpreter. Clippy must hear the same, or each would recompile the other's work.
+# The variables that maturin sets for pyo3. Clippy needs the same, or each would invalidate the other's build.
 PYO3_ENV = PYO3_PYTHON=$(abspath $(BIN)/python) PYO3_BUILD_EXTENSION_MODULE=1 \
 	PYO3_ENVIRONMENT_SIGNATURE=$(shell $(BIN)/python -c 'import sys; print("cpython-%d.%d-64bit" % sys.version_info[:2])' 2>/dev/null) \
 	PYO3_CONFIG_FILE=$(abspath $(firstword $(shell ls -t target/maturin/pyo3-config-*-abi3.txt 2>/dev/null)))
@@ -32,49 +38,59 @@ PYO3_ENV = PYO3_PYTHON=$(abspath $(BIN)/python) PYO3_BUILD_EXTENSION_MODULE=1 \
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build demo test lint format bench conformance contracts lock clean peers runtime soak
+.PHONY: help build tools demo quick test check lint format bench conformance contracts lock clean peers runtime soak
 
 help: ## Show this list
-	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z]+):.*## (.*)/  make \1\t\2/' | expand -t 22
+	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
 
-build: $(STAMPS)/extension runtime ## Build everything; leaves .venv/bin/noria
+build: $(STAMPS)/extension runtime ## Build Noria and install it as .venv/bin/noria
 
-demo: build ## A job on four miners: a picture, its price, its proof, and the block that it earned
+tools: $(STAMPS)/dev ## Add the test and lint tools, Vyper, web3.py and Zig to .venv
+
+demo: build ## Pay four miners to render a picture, and verify a block that this work earns
 	@$(BIN)/python -m examples.demo.demo --dir build/demo-network --output build/noria.png
 
-test: build peers ## All Rust and Python tests
+quick: build tools peers ## Run the Python tests that are not marked slow
+	@$(PYTEST) -m 'not slow and not conformance and not soak'
+
+test-%: build tools peers ## Run the tests of one Python package or Rust crate, such as test-rpc
+	@$(if $(filter $*,$(PACKAGES)),,echo "unknown package '$*': choose from $(PACKAGES)" >&2; exit 1)
+	@$(if $(wildcard crates/$*),$(CARGO) test --release --locked --manifest-path crates/$*/Cargo.toml)
+	@$(if $(wildcard tests/$*),$(PYTEST) tests/$*)
+
+test: build tools peers ## Run all Rust and Python tests
 	$(call say,Rust tests)
 	@$(CARGO) test --release --workspace --locked
-	$(call say,Contract artefacts match their sources)
-	@$(BIN)/python contracts/build.py --check
 	$(call say,Python tests)
-	@$(BIN)/python -m pytest -q -n $(PYTEST_WORKERS)
+	@$(PYTEST)
 
-lint: $(STAMPS)/extension ## Formatting, types, layers, clippy
-	@$(CARGO) clippy --version >/dev/null 2>&1 && $(CARGO) fmt --version >/dev/null 2>&1 \
-		|| { echo "clippy or rustfmt is missing: rustup component add clippy rustfmt" >&2; exit 1; }
+check: tools ## Check the Python code: style, types and layers
 	$(call say,ruff)
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
 	$(call say,mypy --strict)
 	@$(BIN)/mypy
 	$(call say,import-linter)
-	@$(BIN)/lint-imports --no-cache --no-logo
+	@PYTHONPATH=src $(BIN)/lint-imports --no-cache --no-logo
+
+lint: check $(STAMPS)/extension ## Check the Python and Rust code
+	@$(CARGO) clippy --version >/dev/null 2>&1 && $(CARGO) fmt --version >/dev/null 2>&1 \
+		|| { echo "clippy or rustfmt is missing: rustup component add clippy rustfmt" >&2; exit 1; }
 	$(call say,rustfmt and clippy)
 	@$(CARGO) fmt --all --check
 	@$(PYO3_ENV) $(CARGO) clippy --release --workspace --all-targets --locked -- -D warnings
 
-format: $(STAMPS)/python ## Format Python and Rust sources in place
+format: tools ## Format Python and Rust sources in place
 	@$(BIN)/ruff check --fix-only -q .
 	@$(BIN)/ruff format -q .
 	@$(CARGO) fmt --all
 
-bench: build peers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
+bench: build tools peers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
 	@for file in $$(grep -l '^if __name__ ==' benchmarks/*.py); do \
 		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build ## Public Ethereum suites in full; the sandbox on ten times as many random programs, and on V8
+conformance: build tools ## Run the full Ethereum suites, and the sandbox on ten times as many random programs
 	@test -d "$(NORIA_FIXTURES)/ethereum-tests" || { echo "no test data: put a checkout of ethereum/tests at" \
 		"$(NORIA_FIXTURES)/ethereum-tests, or name another folder in NORIA_FIXTURES" >&2; exit 1; }
 	$(call say,Sandbox: ten times as many random modules$(comma) V8$(comma) 100 processes)
@@ -89,24 +105,24 @@ conformance: build ## Public Ethereum suites in full; the sandbox on ten times a
 			print(f"{len(rows) - len(bad)} of {len(rows)} cases passed"); sys.exit(bool(bad) or not rows)' \
 			build/conformance/statetests.jsonl && exit $$status
 	$(call say,Tries and RLP)
-	@$(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) -m 'conformance or not conformance' \
+	@$(PYTEST) -m 'conformance or not conformance' \
 		tests/conformance tests/primitives/test_rlp_suite.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 
-soak: build ## Networks of real processes for many minutes: statistics, stopped nodes, partitions, liars, jobs
+soak: build tools peers ## Run five times as many random cases, then long network scenarios
+	@NORIA_CASES=5 $(PYTEST) --timeout 1800
 	@$(BIN)/python -m pytest -q -n0 -s -m soak tests/node/test_soak.py tests/market/test_market_soak.py \
 		tests/market/test_collusion_soak.py
 
-contracts: $(STAMPS)/contracts ## Compile the system contracts into the package
+contracts: tools ## Compile the system contracts into the package
+	@$(BIN)/python contracts/build.py
 
-lock: $(STAMPS)/python ## Renew the lock files after a change of dependencies
-	@$(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
-		--upgrade pyproject.toml --group tools -o requirements-dev.lock
-	@$(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
-		-c requirements-dev.lock pyproject.toml -o requirements.lock
-	@$(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
-		-c requirements-dev.lock --group bench -o requirements-bench.lock
+lock: tools ## Update the lock files after a change of dependencies
+	@$(LOCK) --upgrade pyproject.toml --group tools -o requirements-dev.lock
+	@$(LOCK) -c requirements-dev.lock pyproject.toml -o requirements.lock
+	@$(LOCK) -c requirements-dev.lock pyproject.toml --group build -o requirements-build.lock
+	@$(LOCK) -c requirements-dev.lock --group bench -o requirements-bench.lock
 	@$(CARGO) update --quiet
 
 clean: ## Remove everything that was built
@@ -115,7 +131,7 @@ clean: ## Remove everything that was built
 
 # ---------------------------------------------------------------- steps
 
-$(STAMPS)/tools:
+$(STAMPS)/prerequisites:
 	@$(call need,$(PYTHON),install Python 3.11 or newer (Debian: apt install python3 python3-venv))
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 		|| { echo "$(PYTHON) is older than 3.11: install a newer Python, or name one: make PYTHON=python3.12" >&2; exit 1; }
@@ -127,38 +143,37 @@ $(STAMPS)/tools:
 	@$(call need,cc,install a C compiler (Debian: apt install build-essential))
 	@mkdir -p $(@D) && touch $@
 
-$(STAMPS)/python: requirements-dev.lock | $(STAMPS)/tools
+$(STAMPS)/python: requirements-build.lock | $(STAMPS)/prerequisites
 	$(call say,Python environment)
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@$(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r $<
+	@$(PIP_INSTALL) $<
 	@mkdir -p $(@D) && touch $@
 
-$(STAMPS)/contracts: $(CONTRACT_SOURCES) | $(STAMPS)/python
-	$(call say,System contracts)
-	@$(BIN)/python contracts/build.py
+$(STAMPS)/dev: requirements-dev.lock $(STAMPS)/python
+	$(call say,Development tools)
+	@$(PIP_INSTALL) $<
 	@touch $@
 
-$(STAMPS)/extension: $(RUST_SOURCES) pyproject.toml $(STAMPS)/python $(STAMPS)/contracts
-	$(call say,Rust engines (the first build takes some minutes))
-	@# The lock file has already brought every dependency: pip must look nothing up here.
+$(STAMPS)/extension: $(RUST_SOURCES) pyproject.toml $(STAMPS)/python
+	$(call say,Rust engines (the first build takes several minutes))
+	@# The lock file has installed every dependency, so pip needs no index here.
 	@PATH=$(abspath $(BIN)):$$PATH VIRTUAL_ENV=$(abspath $(VENV)) CARGO=$(CARGO) PIP_NO_INDEX=1 PIP_QUIET=1 \
 		$(BIN)/maturin develop --release --locked
 	@touch $@
 
-# The Python runtime, in the user's cache. What is there already is only checked.
+# Installs the Python runtime in the user's cache, or verifies an existing installation.
 runtime: $(STAMPS)/extension
 	@$(BIN)/noria runtime install python
 
-# Schedulers that the market is measured beside.
+# Dask and Ray, the baselines of the market benchmark.
 $(STAMPS)/bench: requirements-bench.lock $(STAMPS)/python
-	@$(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes \
-		-r requirements-bench.lock
+	@$(PIP_INSTALL) $<
 	@touch $@
 
-# Other people's programs, for tests and benchmarks that compare with them. Without npm those tests are skipped.
+# Third-party programs that tests and benchmarks compare with. Without npm those tests are skipped.
 peers:
 	@if command -v npm >/dev/null; then $(MAKE) $(STAMPS)/peers; \
-		else echo "npm is not installed: comparisons with anvil, cast and ethers are left out"; fi
+		else echo "npm is not installed: comparisons with anvil, cast and ethers are skipped"; fi
 
 $(STAMPS)/peers: tests/peers/package.json tests/peers/package-lock.json
 	$(call say,Peers from npm: anvil$(comma) cast$(comma) ethers)

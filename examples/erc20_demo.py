@@ -3,8 +3,8 @@
 The demo starts ``noria dev`` and uses it like any Ethereum node. With web3.py it deploys a contract, mints,
 transfers, approves, reads events, triggers a revert and fetches a trace. It checks every response.
 
-Run it with ``.venv/bin/python examples/erc20_demo.py``. It exits with 0 if all checks pass, and otherwise
-with 1 and a one-line error.
+After ``make build tools``, run ``.venv/bin/python examples/erc20_demo.py``. It exits with 0 if all checks
+pass, and otherwise with 1 and a one-line error.
 """
 
 import json
