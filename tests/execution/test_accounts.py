@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from eth_account import Account
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -152,6 +153,19 @@ def test_geth_test_vector_opens() -> None:
     assert decrypt_key_file(json.dumps(VECTOR).encode(), "testpassword").hex() == VECTOR_KEY
 
 
+@pytest.mark.parametrize("password", [PASSWORD, "pässwörd ☃"])
+def test_eth_account_opens_our_key_files(keystore: Keystore, password: str) -> None:
+    assert Account.decrypt(keystore.import_key(KEY, password).path.read_text(), password) == KEY
+
+
+@pytest.mark.parametrize("kdf", ["scrypt", "pbkdf2"])
+def test_key_files_of_eth_account_open(kdf: Any) -> None:
+    data = json.dumps(Account.encrypt(KEY, "pässwörd ☃", kdf=kdf, iterations=4)).encode()
+    assert decrypt_key_file(data, "pässwörd ☃") == KEY
+    with pytest.raises(WrongPassword):
+        decrypt_key_file(data, PASSWORD)
+
+
 def _change(*path: str, value: object) -> Callable[[dict[str, Any]], None]:
     def apply(content: dict[str, Any]) -> None:
         for key in path[:-1]:
@@ -185,6 +199,9 @@ def _change(*path: str, value: object) -> Callable[[dict[str, Any]], None]:
         (_change("crypto", "ciphertext", value="zz"), "is damaged"),
         (_change("crypto", "ciphertext", value=None), "is damaged"),
         (_change("crypto", "mac", value=None), "is damaged"),
+        (_change("crypto", "mac", value=12), "is damaged"),
+        (_change("crypto", "cipherparams", value=7), "is damaged"),
+        (_change("crypto", "cipherparams", "iv", value="ff" * 17), "is damaged"),
         (_change("address", value="0x12"), "not a version 3 key file"),
     ],
 )
@@ -232,6 +249,10 @@ def test_dev_accounts_are_the_known_ones() -> None:
     assert accounts[0].private_key.hex() == "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"
 
 
+def test_the_listed_dev_keys_match_their_derivation() -> None:
+    assert dev_accounts(11)[:10] == dev_accounts(10)
+
+
 def test_dev_accounts_do_not_show_their_keys() -> None:
     [account] = dev_accounts(1)
     assert repr(account) == "DevAccount(0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266)"
@@ -261,7 +282,7 @@ def test_dev_account_count_is_bounded(count: int) -> None:
 
 def test_the_recursion_limit_stays_as_it_was() -> None:
     shown = "import sys; print(sys.getrecursionlimit())"
-    used = "from noria.execution.accounts import dev_accounts; dev_accounts(1)"
+    used = "from noria.execution.accounts import dev_accounts; dev_accounts(11)"
     assert _output(f"{used}; {shown}") == _output(shown)
 
 

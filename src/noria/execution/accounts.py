@@ -10,21 +10,20 @@ import re
 import secrets
 import sys
 import tempfile
+import uuid
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from noria._core import InvalidKey, private_key_address
+from noria.execution import secret_storage
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.folder_sync import sync_folder
 from noria.primitives.types import Address
-
-if TYPE_CHECKING:
-    from eth_account import Account
 
 DEV_MNEMONIC: Final = "test test test test test test test test test test test junk"
 """This mnemonic is public. Money sent to its accounts on a public network is lost."""
@@ -32,6 +31,19 @@ DEV_ACCOUNTS: Final = 10
 MAX_DEV_ACCOUNTS: Final = 1000
 DERIVATION_PATH: Final = "m/44'/60'/0'/0/{index}"
 """The BIP-44 path that wallets use for Ethereum accounts."""
+_DEV_KEYS: Final = (
+    "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80",
+    "59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d",
+    "5de4111afa1a4b94908f83103eb1f1706367c2e68ca870fc3fb9a804cdab365a",
+    "7c852118294e51e653712a81e05800f419141751be58f605c371e15141b007a6",
+    "47e179ec197488593b187f80a00eb0da91f1b9d0b13f8733639f19c30a34926a",
+    "8b3a350cf5c34c9194ca85829a2df0ec3153be0318b5e2d3348e872092edffba",
+    "92db14e403b83dfe3df233f83dfa3a0d7096f21ca9b0d6d6b8d88b2b4ec1564e",
+    "4bbbf85ce3377467afe5d46f804f221813b2bb87f24d81f60f1fcdbf7cbf4356",
+    "dbda1821b80551c9d65939329250298aa3472ba22feea921c0cf5d620ea67b97",
+    "2a871d0798f97d79848a013d4936a73bf4cc922c825d33c1cf7073dff6d409c6",
+)
+"""The first keys of `DEV_MNEMONIC`. Importing the library that derives them takes over a second."""
 
 SCRYPT_N: Final = 262_144
 """Work factor of new key files: 256 MiB of memory for about a second."""
@@ -168,8 +180,8 @@ class Keystore:
         if any(account.address == address for account in self.list()):
             raise DuplicateAccount(f"account {checksum_address(address)} is already in {self._directory}")
 
-        content = _eth_account().encrypt(private_key, password, kdf="scrypt", iterations=self._scrypt_n)
-        content["address"] = address.hex()
+        crypto = secret_storage.encrypt(private_key, password, self._scrypt_n)
+        content = {"address": address.hex(), "crypto": crypto, "id": str(uuid.uuid4()), "version": 3}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f000Z")
         path = self._directory / f"UTC--{now}--{address.hex()}"
         self._write(path, json.dumps(content).encode())
@@ -245,14 +257,12 @@ def decrypt_key_file(data: bytes, password: str, *, name: str = "the key file") 
     """
     _check_key_file(data, name)
     try:
-        return bytes(_eth_account().decrypt(json.loads(data), password))
-    except ValueError as error:
-        if "MAC mismatch" in str(error):
-            raise WrongPassword(f"wrong password for {name}") from error
+        private_key = secret_storage.decrypt(json.loads(data)["crypto"], password)
+    except (KeyError, TypeError, ValueError, RecursionError) as error:
         raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
-    except Exception as error:
-        # For a damaged file, eth_account passes on arbitrary exceptions from its dependencies.
-        raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
+    if private_key is None:
+        raise WrongPassword(f"wrong password for {name}")
+    return private_key
 
 
 def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> list[DevAccount]:
@@ -267,30 +277,28 @@ def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> lis
     """
     if not 0 <= count <= MAX_DEV_ACCOUNTS:
         raise ValueError(f"cannot derive {count} accounts: choose 0 to {MAX_DEV_ACCOUNTS}")
-    _eth_account()
-    from eth_account.hdaccount import key_from_seed, seed_from_mnemonic
+    if mnemonic == DEV_MNEMONIC and count <= len(_DEV_KEYS):
+        keys = [bytes.fromhex(key) for key in _DEV_KEYS[:count]]
+    else:
+        keys = _derive_keys(count, mnemonic)
+    return [DevAccount(key_address(key), key) for key in keys]
+
+
+def _derive_keys(count: int, mnemonic: str) -> list[bytes]:
+    # The import raises the process's recursion limit a hundredfold. Deeply nested untrusted input would then
+    # crash the process instead of raising `RecursionError`, so restore the limit.
+    limit = sys.getrecursionlimit()
+    try:
+        from eth_account.hdaccount import key_from_seed, seed_from_mnemonic
+    finally:
+        sys.setrecursionlimit(limit)
     from eth_utils.exceptions import ValidationError
 
     try:
         seed = seed_from_mnemonic(mnemonic, "")
     except (ValidationError, ValueError) as error:
         raise InvalidMnemonic("invalid BIP-39 mnemonic: check its words and their order") from error
-    keys = [bytes(key_from_seed(seed, DERIVATION_PATH.format(index=index))) for index in range(count)]
-    return [DevAccount(key_address(key), key) for key in keys]
-
-
-def _eth_account() -> "type[Account]":
-    """Import eth_account lazily, because the import takes almost a second.
-
-    One of its dependencies raises the process's recursion limit a hundredfold. Deeply nested untrusted input
-    would then crash the process instead of raising `RecursionError`, so this function restores the limit.
-    """
-    limit = sys.getrecursionlimit()
-    try:
-        from eth_account import Account
-    finally:
-        sys.setrecursionlimit(limit)
-    return Account
+    return [bytes(key_from_seed(seed, DERIVATION_PATH.format(index=index))) for index in range(count)]
 
 
 # ---------------------------------------------------------------- untrusted key files
