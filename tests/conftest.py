@@ -1,6 +1,7 @@
 """Fixtures that the tests of several packages share."""
 
 import decimal
+import gc
 import importlib
 import os
 import signal
@@ -35,6 +36,12 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # Two busy cores say nothing about the code under test. In CI the examples are the same on every run.
 settings.register_profile("noria", deadline=None, derandomize=bool(os.environ.get("CI")))
 settings.load_profile("noria")
+
+
+def pytest_collection_finish() -> None:
+    """Exempt the imported modules from garbage collection, whose full passes would stall running tests."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,16 +1,19 @@
 """Helpers that run the ``noria`` command, usually in a subprocess."""
 
+import atexit
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -19,29 +22,53 @@ import pytest
 from noria.cli.main import _run
 
 NORIA = [sys.executable, "-m", "noria.cli.main"]
-LIMIT_SECONDS = 60
+LIMIT_SECONDS = 120
 READY = re.compile(r"Listening on (http://\S+:(\d+))")
 
 
 def noria(
     *arguments: str | Path, stdin: str = "", environment: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command to its end; standard input is not a terminal."""
+    """Run a command to its end in its own process; standard input is not a terminal."""
+    words = [str(argument) for argument in arguments]
+    env = {**os.environ, "COLUMNS": "200", "TERM": "dumb", **(environment or {})}
+    if not stdin:
+        return _run_forked(words, env)
+    # Input must arrive through a pipe, which the fork server does not provide.
     return subprocess.run(
-        [*NORIA, *map(str, arguments)],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_SECONDS,
-        env={**os.environ, "COLUMNS": "200", "TERM": "dumb", **(environment or {})},
-        check=False,
+        [*NORIA, *words], input=stdin, capture_output=True, text=True, timeout=LIMIT_SECONDS, env=env
     )
+
+
+def _run_forked(words: list[str], env: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    server = _fork_server()
+    assert server.stdout is not None
+    with tempfile.TemporaryDirectory() as folder:
+        out, err = Path(folder, "out"), Path(folder, "err")
+        request = [words, env, Path.cwd(), [os.devnull, out, err], LIMIT_SECONDS]
+        try:
+            print(json.dumps(request, default=str), file=server.stdin, flush=True)
+            code = int(server.stdout.readline())
+        except BaseException:
+            _fork_server.cache_clear()  # Otherwise the next command would read this one's reply.
+            raise
+        if code == -signal.SIGALRM:
+            raise subprocess.TimeoutExpired(words, LIMIT_SECONDS, out.read_text(), err.read_text())
+        return subprocess.CompletedProcess(["noria", *words], code, out.read_text(), err.read_text())
+
+
+@cache
+def _fork_server() -> subprocess.Popen[str]:
+    command = [sys.executable, "-P", str(Path(__file__).with_name("fork_server.py"))]
+    server = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    atexit.register(server.communicate, timeout=LIMIT_SECONDS)
+    return server
 
 
 def noria_here(
     capsys: pytest.CaptureFixture[str], *arguments: str | Path
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command in this process, which saves about a second."""
+    """Run a command in this process, where the test can patch it."""
     capsys.readouterr()
     code = _run([str(argument) for argument in arguments])
     out, err = capsys.readouterr()

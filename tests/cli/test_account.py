@@ -22,6 +22,7 @@ def password_file(tmp_path: Path) -> Path:
     return file_with(tmp_path / "password.txt", "correct horse\n")
 
 
+@pytest.mark.slow
 def test_a_new_account_is_listed_and_opens_with_its_password(keystore: Path, password_file: Path) -> None:
     made = noria("account", "new", "--keystore", keystore, "--password-file", password_file)
     assert made.returncode == 0, made
@@ -33,6 +34,7 @@ def test_a_new_account_is_listed_and_opens_with_its_password(keystore: Path, pas
     assert len(Keystore(keystore).unlock(stored.address, "correct horse")) == 32
 
 
+@pytest.mark.slow
 def test_an_imported_key_keeps_its_address_and_value(
     keystore: Path, password_file: Path, tmp_path: Path
 ) -> None:
@@ -45,6 +47,7 @@ def test_an_imported_key_keeps_its_address_and_value(
     assert_one_line_error(again, 1, ADDRESS, "already")
 
 
+@pytest.mark.slow
 def test_a_key_file_of_a_wallet_is_imported_with_its_own_password(
     keystore: Path, password_file: Path, tmp_path: Path
 ) -> None:
@@ -68,7 +71,7 @@ def test_a_key_file_of_a_wallet_is_imported_with_its_own_password(
         ("00" * 32, ["private key"]),
         ("ff" * 32, ["private key"]),
         (json.dumps({"version": 1}), ["key file"]),
-        ("{" * 70_000, ["larger"]),
+        ("{" * 70_000, ["too large", "65536 bytes"]),
     ],
 )
 def test_an_invalid_key_is_refused(

@@ -13,6 +13,8 @@ from noria.work.runtimes import DownloadFailed, installed, local, pinned
 from tests.cli.command import assert_one_line_error, noria
 from tests.client.runtime import python_runtime
 
+pytestmark = pytest.mark.slow
+
 FACTS: Any = SimpleNamespace(programs={"python": pinned("python").program_id})
 
 

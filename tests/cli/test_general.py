@@ -4,6 +4,8 @@ import pytest
 
 from tests.cli.command import assert_one_line_error, noria
 
+pytestmark = pytest.mark.usefixtures("no_node")
+
 COMMANDS = [
     [],
     ["dev"],
@@ -36,6 +38,7 @@ def test_version_is_that_of_the_package() -> None:
     assert (outcome.returncode, outcome.stdout) == (0, f"noria {version('noria')}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "word"),
     [

@@ -205,6 +205,7 @@ def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run
     assert "nothing was spent" in summary(view(state="closed", places=(), units=1, done=0))
 
 
+@pytest.mark.slow
 def test_a_job_is_cancelled_by_the_process_that_works_on_it(journal: JobJournal, path: Path) -> None:
     row = add(journal, 5, "running", view(), pid=os.getpid())
     environment = {**os.environ, "NORIA_JOBS": str(path), "NORIA_NODE": UNREACHABLE}
@@ -250,6 +251,7 @@ def signed(index: int, unit: bytes, *, signer: PrivateKey = MINER) -> SignedRece
     return SignedReceipt(receipt, signer.sign(receipt.leaf().hash), ZERO_HASH, None, 5, Wei(10**12))
 
 
+@pytest.mark.slow
 def test_receipts_and_logs(journal: JobJournal, run: Run) -> None:
     row = add(journal, 5, "closed", view(state="closed"))
     claims = [signed(0, b"\x01"), signed(1, b"\x02"), signed(2, b"\x02")]

@@ -342,6 +342,7 @@ def test_a_column_is_named_like_the_argument_if_that_is_known(
     assert rows(tmp_path, "Learning Rate\n0.5\n", source=source) == [(2, {wanted: 0.5})]
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(
@@ -377,6 +378,7 @@ def test_json_lines_of_a_pipe_are_read_as_they_come(monkeypatch: pytest.MonkeyPa
                 writer.write(b"%d\n" % (number + 1))
 
 
+@pytest.mark.slow
 def test_a_table_may_come_through_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     reading, writing = os.pipe()
     table = "x,name\n" + "".join(f"{n},é\n" for n in range(50_000)) + "1,01\n"

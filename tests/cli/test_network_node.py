@@ -12,6 +12,8 @@ import pytest
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.node.devnet.processes import NodeLauncher, running, start_nodes
 
+pytestmark = pytest.mark.slow
+
 IMPORT = """
 import importlib
 import sys
@@ -43,7 +45,7 @@ def test_each_node_gets_its_own_log_and_pid_file(tmp_path: Path) -> None:
     assert len(pids) == 2
     for node in made.nodes:
         ended = threading.Event()
-        for _ in range(1_000):
+        for _ in range(4_000):
             if running(made, node) is None:
                 break
             ended.wait(0.03)

@@ -63,6 +63,7 @@ def password(tmp_path: Path) -> Path:
 # ---------------------------------------------------------------- keys
 
 
+@pytest.mark.slow
 def test_a_miners_key_is_made_in_an_encrypted_file(run: Run, tmp_path: Path, password: Path) -> None:
     file = tmp_path / "miner.key.json"
     made = run("miner", "key", file, "--password-file", password)

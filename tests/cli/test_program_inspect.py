@@ -69,6 +69,7 @@ FOREIGN = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "kind", "words"),
     [

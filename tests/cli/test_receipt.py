@@ -60,8 +60,9 @@ def receipt(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.usefixtures("no_node")
 def test_a_valid_receipt_is_described(receipt: Path) -> None:
-    done = noria("receipt", "verify", receipt, environment={"NORIA_NODE": "http://127.0.0.1:1"})
+    done = noria("receipt", "verify", receipt)
     assert (done.returncode, done.stderr) == (0, "")
     lines = done.stdout.splitlines()
     assert lines[0] == f"{receipt}: valid"
@@ -84,6 +85,7 @@ def test_for_programs(receipt: Path) -> None:
     assert first["miners"][0]["price_wei"] == "1000"
 
 
+@pytest.mark.slow
 def test_tampering_is_detected(receipt: Path) -> None:
     true = json.loads(receipt.read_text())
     first, second = true["replicas"]
@@ -106,6 +108,7 @@ def test_an_invalid_receipt(tmp_path: Path, content: str) -> None:
     assert "\x1b" not in done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_a_file_that_is_not_there_and_none_at_all(tmp_path: Path) -> None:
     assert_one_line_error(noria("receipt", "verify", tmp_path / "none"), 1, "cannot be read", "No such file")
     assert_one_line_error(noria("receipt", "verify", tmp_path), 1, "cannot be read", "directory")

@@ -1,6 +1,7 @@
 """``noria run script.py``: sandboxed execution and one-line errors."""
 
 import json
+import socket
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ def script(folder: Path, text: str) -> Path:
     return file_with(folder / "script.py", text)
 
 
+@pytest.mark.slow
 def test_the_result_is_output_and_what_it_prints_is_the_log(tmp_path: Path) -> None:
     path = script(tmp_path, "def main():\n    print('working')\n    return {'answer': [42, 'ü']}\n")
     done = noria("run", path)
@@ -37,6 +39,7 @@ def test_output_goes_to_a_file(tmp_path: Path) -> None:
     assert (tmp_path / "out").read_text() == "[1]\n"
 
 
+@pytest.mark.slow
 def test_json_has_a_full_report(tmp_path: Path) -> None:
     path = script(tmp_path, "def main():\n    print('log')\n    return None\n")
     report = json.loads(noria("run", path, "--json").stdout)
@@ -58,7 +61,7 @@ def attempt(action):
 
 def connect():
     import socket
-    return socket.create_connection(("127.0.0.1", 80))
+    return socket.create_connection(ADDRESS)
 
 def main():
     return [
@@ -71,10 +74,13 @@ def main():
 """
 
 
+@pytest.mark.slow
 def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
     secret = file_with(tmp_path / "secret", "mine")
-    path = script(tmp_path, REACHING.replace("SECRET", repr(str(secret))))
-    outcomes = [json.loads(noria("run", path).stdout) for _ in range(2)]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        text = REACHING.replace("SECRET", repr(str(secret))).replace("ADDRESS", repr(listener.getsockname()))
+        path = script(tmp_path, text)
+        outcomes = [json.loads(noria("run", path).stdout) for _ in range(2)]
     assert outcomes[0] == outcomes[1]
     opened, listed, connected, variables, now = outcomes[0]
     assert "mine" not in opened
@@ -85,6 +91,7 @@ def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
     assert 0 < now - 1_767_225_600 < 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "arguments", "code", "words"),
     [
@@ -122,12 +129,14 @@ def test_failures_are_reported_in_one_line(
     assert "exec(" not in done.stderr
 
 
+@pytest.mark.slow
 def test_the_log_is_bounded(tmp_path: Path) -> None:
     done = noria("run", script(tmp_path, "def main():\n    for _ in range(100_000): print('x' * 99)\n"))
     assert done.returncode == 0
     assert 60_000 < len(done.stderr) < 70_000
 
 
+@pytest.mark.slow
 def test_a_script_that_cannot_be_read_is_reported(tmp_path: Path) -> None:
     assert_one_line_error(noria("run", tmp_path / "missing.py"), 1, "missing.py", "No such file")
     (tmp_path / "folder.py").mkdir()

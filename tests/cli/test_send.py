@@ -1,7 +1,6 @@
 """``noria send`` against a real node: the three key sources, and one-line errors."""
 
 import json
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +9,8 @@ import pytest
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.primitives.addresses import checksum_address
 from tests.cli.command import DevProcess, assert_one_line_error, file_with, noria, noria_dev, rpc
+
+pytestmark = pytest.mark.usefixtures("no_node")
 
 RECEIVER = "0x" + "42" * 20
 NOBODY = "0x" + "77" * 20
@@ -82,6 +83,7 @@ def test_a_call_may_need_more_gas_than_was_estimated_and_a_payment_may_not(
     assert limit >= used + used // 4 > 21_000
 
 
+@pytest.mark.slow
 def test_signed_with_a_key_from_the_keystore(node: DevProcess, tmp_path: Path) -> None:
     store = tmp_path / "keys"
     Keystore(store, scrypt_n=2).import_key(dev_accounts(3)[2].private_key, "correct horse")
@@ -110,9 +112,7 @@ def test_signed_with_a_key_from_the_keystore(node: DevProcess, tmp_path: Path) -
     ],
 )
 def test_a_bad_amount_is_refused_before_anything_is_sent(value: str, word: str) -> None:
-    outcome = noria(
-        "send", "--to", RECEIVER, "--value", value, "--from", address(0), "--rpc", "http://127.0.0.1:1"
-    )
+    outcome = noria("send", "--to", RECEIVER, "--value", value, "--from", address(0))
     assert_one_line_error(outcome, 2, word)
 
 
@@ -141,22 +141,21 @@ def test_a_refused_transaction_is_reported(node: DevProcess, key_file: Path) -> 
     assert_one_line_error(outcome, 1, "insufficient funds")
 
 
-def test_a_node_that_is_not_there(key_file: Path) -> None:
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))  # bound and not listening: connections are refused
-        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
-        outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
-        assert_one_line_error(outcome, 1, url, "refused")
+def test_a_node_that_is_not_there(key_file: Path, no_node: str) -> None:
+    url = f"http://{no_node}"
+    outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
+    assert_one_line_error(outcome, 1, url, "refused")
 
 
-@pytest.mark.parametrize(
-    "url", ["ftp://127.0.0.1", "127.0.0.1:8545", "http://", "http://[", "http://a:99999"]
-)
-def test_an_invalid_url_is_refused(key_file: Path, url: str) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("url", ["ftp://{}", "{}", "http://", "http://[", "http://127.0.0.1:99999"])
+def test_an_invalid_url_is_refused(key_file: Path, url: str, no_node: str) -> None:
+    url = url.format(no_node)
     outcome = noria("send", "--to", RECEIVER, "--private-key-file", key_file, "--rpc", url)
     assert_one_line_error(outcome, 2, "--rpc")
 
 
+@pytest.mark.slow
 def test_it_stops_waiting_and_says_so(key_file: Path) -> None:
     with noria_dev("--quiet", "--block-time", "3600") as slow:
         outcome = noria(

@@ -62,6 +62,7 @@ def test_a_wrong_expectation_fails(example: Path, tmp_path: Path, field: str) ->
     assert row["error"]
 
 
+@pytest.mark.slow
 def test_a_folder_is_searched_and_one_failure_decides(example: Path, tmp_path: Path) -> None:
     (tmp_path / "below" / "deeper").mkdir(parents=True)
     (tmp_path / ".hidden").mkdir()
@@ -80,6 +81,7 @@ def test_a_folder_is_searched_and_one_failure_decides(example: Path, tmp_path: P
     assert "1 failed" in outcome.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b"\xff\xfe", b'{"a": {"env": 1}}', b"[" * 200_000])
 def test_a_malformed_file_is_one_failed_line(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "malformed.json"
@@ -94,6 +96,7 @@ def test_a_malformed_file_is_one_failed_line(tmp_path: Path, content: bytes) -> 
     assert "Traceback" not in outcome.stderr
 
 
+@pytest.mark.slow
 def test_a_missing_file_does_not_stop_the_others(example: Path, tmp_path: Path) -> None:
     missing = tmp_path / "missing.json"
     outcome = noria("evm", "statetest", missing, example)
@@ -104,6 +107,7 @@ def test_a_missing_file_does_not_stop_the_others(example: Path, tmp_path: Path) 
     ]
 
 
+@pytest.mark.slow
 def test_a_fork_can_be_chosen_and_must_exist(example: Path) -> None:
     assert noria("evm", "statetest", example, "--fork", "Cancun").returncode == 0
     assert_one_line_error(noria("evm", "statetest", example, "--fork", "Nonsense"), 1, "Nonsense")
@@ -119,6 +123,7 @@ def workers_of(pid: int) -> list[int]:
     return [int(child) for child in children if b"spawn_main" in Path(f"/proc/{child}/cmdline").read_bytes()]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds the workers through /proc")
 def test_a_worker_that_dies_loses_no_file() -> None:
     folder = require_fixture("ethereum-tests/GeneralStateTests/stRandom")

@@ -88,10 +88,12 @@ def printed(program: str, folder: Path, environment: dict[str, str] | None = Non
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_a_program_with_the_local_executor(tmp_path: Path) -> None:
     assert printed(LOCAL, tmp_path) == ["124", "111 True 64", "True", "out of fuel", "[1024]", "0"]
 
 
+@pytest.mark.slow
 def test_a_script_that_is_run_and_mapped(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT)
     (tmp_path / "inputs.jsonl").write_text('3\n[4, 3]\n{"number": 5}\n')

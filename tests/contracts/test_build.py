@@ -1,26 +1,41 @@
 """The committed artefacts match the pinned compiler's output for the sources."""
 
+import io
 import json
+import runpy
 import shutil
 import subprocess
-import sys
+from contextlib import redirect_stderr
 from pathlib import Path
+from typing import Any
 
 import pytest
+from vyper.compiler.input_bundle import FileInput
+from vyper.exceptions import SyntaxException
 
 from noria.execution.system_contracts import artifact
+from tests.contracts.compiler import compiled
+
+pytestmark = pytest.mark.slow
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 SOURCES = sorted((REPOSITORY / "contracts").glob("*.vy"))
 
 
 def build(root: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run(
-        [sys.executable, root / "contracts" / "build.py", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=60,
-    )
+    """Run the build script in this process, so that the tests compile each source only once."""
+
+    def compile_once(source: FileInput, output_formats: list[str]) -> dict[str, Any]:
+        output = compiled(source.resolved_path, source.contents)
+        return {name: output[name] for name in output_formats}
+
+    command = [str(root / "contracts" / "build.py"), *arguments]
+    with pytest.MonkeyPatch.context() as patch, redirect_stderr(io.StringIO()) as errors:
+        patch.setattr("vyper.compiler.compile_from_file_input", compile_once)
+        patch.setattr("sys.argv", command)
+        with pytest.raises(SystemExit) as ended:
+            runpy.run_path(command[0], run_name="__main__")
+    return subprocess.CompletedProcess(command, ended.value.code, stderr=errors.getvalue())
 
 
 @pytest.fixture
@@ -71,5 +86,6 @@ def test_a_contract_that_does_not_compile_changes_nothing(copy: Path) -> None:
     (copy / "contracts" / "Consensus.vy").write_text("nonsense(")
     target = copy / "src" / "noria" / "execution" / "artifacts" / "Consensus.json"
     before = target.read_text()
-    assert build(copy).returncode != 0
+    with pytest.raises(SyntaxException):
+        build(copy)
     assert target.read_text() == before

@@ -67,6 +67,7 @@ def test_a_prev_randao_of_zero_is_an_answer(chain: SystemCallChain) -> None:
     assert chain.prev_randao(1) == bytes(32)
 
 
+@pytest.mark.slow
 def test_the_ring_wraps_around_at_8192(chain: SystemCallChain) -> None:
     chain.grow_to(PREV_RANDAO_HISTORY - 1)
     assert chain.prev_randao(0) == NO_HISTORY
@@ -81,6 +82,7 @@ def test_the_ring_wraps_around_at_8192(chain: SystemCallChain) -> None:
     assert chain.prev_randao(PREV_RANDAO_HISTORY + 1) == randao(PREV_RANDAO_HISTORY + 1)
 
 
+@pytest.mark.slow
 @given(number=st.integers(0, PREV_RANDAO_HISTORY + 200) | st.integers(0, 2**256 - 1))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=300)
 def test_exactly_the_last_8192_blocks_are_answered(long_chain: SystemCallChain, number: int) -> None:

@@ -7,8 +7,6 @@ from typing import Any
 
 import pytest
 from eth_abi.abi import encode
-from vyper.compiler import compile_from_file_input
-from vyper.compiler.input_bundle import FileInput
 
 from noria._core import Engine
 from noria.execution.genesis import GenesisMiner, GenesisWork
@@ -25,6 +23,7 @@ from noria.execution.system_contracts import (
     genesis_contracts,
 )
 from noria.primitives.types import Hash32, Wei
+from tests.contracts.compiler import compiled
 from tests.contracts.conftest import Start
 from tests.contracts.network import (
     GENESIS_SECONDS,
@@ -171,6 +170,7 @@ def test_a_vault_is_stored_and_there(start: Start) -> None:
     assert network.pool() == 0
 
 
+@pytest.mark.slow
 def test_the_code_at_genesis_is_what_a_deployment_leaves(tmp_path: Path) -> None:
     parameters = SMALL
     values = {
@@ -206,8 +206,7 @@ def test_the_code_at_genesis_is_what_a_deployment_leaves(tmp_path: Path) -> None
     try:
         for contract in genesis_contracts(parameters, GENESIS_SECONDS)[: len(NORIA_CONTRACTS)]:
             path = REPOSITORY / "contracts" / f"{contract.name}.vy"
-            source = FileInput(0, Path(path.name), path, path.read_text())
-            creation = compile_from_file_input(source, output_formats=["bytecode"])["bytecode"]
+            creation = compiled(Path(path.name), path.read_text())["bytecode"]
             arguments = values[contract.name]
             data = creation + encode(["uint256"] * len(arguments), arguments).hex()
             request = {"from": "0x" + "11" * 20, "data": data}

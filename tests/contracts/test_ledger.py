@@ -122,6 +122,7 @@ def test_voided_genesis_work_keeps_its_entry(start: Start) -> None:
 # ---------------------------------------------------------------- views
 
 
+@pytest.mark.slow
 @given(
     steps=st.lists(
         st.tuples(st.integers(0, 2), st.integers(0, 1), st.lists(st.integers(0, 50), min_size=1, max_size=5)),

@@ -468,6 +468,7 @@ CHANGES = st.dictionaries(st.integers(0, 4), st.integers(0, 100), max_size=5)
 """New capacities of an epoch, by miner."""
 
 
+@pytest.mark.slow
 @given(epochs=st.lists(CHANGES, min_size=1, max_size=4))
 @settings(max_examples=8)
 def test_draws_go_by_the_capacities_with_which_the_epoch_began(

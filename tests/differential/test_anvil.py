@@ -12,6 +12,8 @@ from tests.differential.assembly import assemble, deployment, word
 from tests.differential.scenarios import SCENARIOS, SUPPLY, build_story, selector
 from tests.differential.story import Story
 
+pytestmark = pytest.mark.slow
+
 FIRST_BASE_FEE = 875_000_000
 """Base fee of block 1 on our development chain, the child of an empty block at 1 gwei."""
 GAS_LIMIT = "36000000"

@@ -59,6 +59,7 @@ def assert_same_blocks(fork: str, story: Story, path: Path) -> None:
         engine.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fork", FORKS)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_same_as_the_specification(name: str, fork: str, engine_path: Path) -> None:
@@ -108,6 +109,7 @@ def random_precompile_input(chooser: random.Random, number: int) -> bytes:
     return bytes(size) if chooser.random() < 0.4 else chooser.randbytes(size)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fork", ["prague", "osaka"])
 def test_precompiles_take_any_input_as_specified(fork: str, engine_path: Path) -> None:
     chooser = random.Random(fork)

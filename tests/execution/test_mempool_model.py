@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -11,6 +12,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from noria._core import Transaction
 from noria.execution.mempool import Mempool, MempoolLimits, RejectedTransaction
 from tests.execution.pool_transactions import CHAIN_ID, account, transaction
+
+pytestmark = pytest.mark.slow
 
 SENDERS = 4
 GAS = 100_000

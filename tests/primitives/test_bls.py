@@ -31,6 +31,7 @@ def test_keys_and_signatures_are_those_of_an_independent_library(seed: bytes, me
     assert bls_verify(key.public_key, message, key.sign(message))
 
 
+@pytest.mark.slow
 def test_an_independent_library_verifies_our_signatures() -> None:
     signature = KEY.sign(b"Noria")
     assert Oracle.Verify(KEY.public_key, b"Noria", signature)

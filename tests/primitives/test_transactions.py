@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from eth_account import Account
 from hypothesis import given
 from hypothesis import strategies as st
@@ -30,6 +31,7 @@ BY_TYPE = [
 ]
 
 
+@pytest.mark.slow
 @given(st.one_of([st.fixed_dictionaries(COMMON | fields) for fields in BY_TYPE]))
 def test_signing_matches_eth_account(fields: dict[str, Any]) -> None:
     theirs = dict(fields)

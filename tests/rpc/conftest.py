@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
@@ -168,7 +169,9 @@ async def server(serve: Serve) -> AsyncIterator[RpcServer]:
 @pytest.fixture
 async def http() -> AsyncIterator[httpx.AsyncClient]:
     """An HTTP client."""
-    async with httpx.AsyncClient(timeout=WAIT_SECONDS, trust_env=False) as client:
+    # The default context would load every root certificate for each test.
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    async with httpx.AsyncClient(timeout=WAIT_SECONDS, trust_env=False, verify=tls) as client:
         yield client
 
 

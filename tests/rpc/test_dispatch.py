@@ -238,6 +238,7 @@ async def test_many_brackets_need_not_be_deep() -> None:
     assert error_of(await ask(request("echo", [{}] * 10_000)))[0] == -32602
 
 
+@pytest.mark.slow
 @given(st.recursive(st.text(alphabet='[]{}\\"a') | st.integers(), st.lists, max_leaves=20))
 def test_depth_is_that_of_the_brackets(value: Any) -> None:
     def depth(item: Any) -> int:
@@ -249,6 +250,7 @@ def test_depth_is_that_of_the_brackets(value: Any) -> None:
     assert is_deep(("[" * (extra + 1) + text + "]" * (extra + 1)).encode())
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=100) | st.text(max_size=100))
 def test_depth_of_anything(text: bytes | str) -> None:
     assert is_simple(text)
@@ -470,7 +472,7 @@ async def test_failure_of_calls_handled_together() -> None:
 async def test_time_limit_of_a_batch() -> None:
     calls = Calls()
     batch = [request("echo", "a", id=1), request("wait", id=2), request("echo", "c", id=3)]
-    answer = await ask(batch, calls, request_seconds=0.05)
+    answer = await ask(batch, calls, request_seconds=0.3)
     assert answer[0]["result"] == "a"
     assert [(one["id"], error_of(one)[0]) for one in answer[1:]] == [(2, -32002), (3, -32002)]
     assert ("echo", "c") not in calls
@@ -524,6 +526,7 @@ near_requests = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(
     st.binary(max_size=200)

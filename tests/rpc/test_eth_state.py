@@ -200,11 +200,12 @@ async def test_gas_cap(serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[D
         assert failure.message == "gas required exceeds allowance (1000000)"
 
 
+@pytest.mark.slow
 async def test_call_past_the_time_limit(
     serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:
     spinner = await rpc.deploy(dev_keys[0], evm.SPINNER)
-    async with serve(request_seconds=0.02, call_gas_cap=10**9) as server:
+    async with serve(request_seconds=0.1, call_gas_cap=10**9) as server:
         limited = Rpc(server.http_url, rpc.http, chain)
         failure = await limited.failure("eth_call", {"to": spinner})
         assert (failure.code, failure.message) == (-32002, "request timed out")

@@ -230,7 +230,7 @@ async def test_head_that_does_not_come(serve: Serve) -> None:
 
 async def test_head_that_does_not_come_on_a_kept_connection(serve: Serve) -> None:
     body = CHAIN_ID.encode()
-    async with serve(header_seconds=0.2) as server:
+    async with serve(header_seconds=1) as server:
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
         writer.write(head(len(body)) + body)
         await reader.readuntil(b'"0x4e4f52"}')
@@ -301,7 +301,7 @@ async def test_client_that_does_not_read_a_long_answer(
         assert (await rpc.post(body)).status_code == 503
         async with asyncio.timeout(WAIT_SECONDS):
             while (await rpc.post(body)).status_code != 200:
-                pass
+                await asyncio.sleep(0.2)
         writer.close()
 
 

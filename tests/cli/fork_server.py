@@ -1,0 +1,47 @@
+"""Runs each ``noria`` command in a forked process, so that the imports are paid for once.
+
+Each input line is a JSON request: arguments, environment, working directory, the paths of the three standard
+streams, and a time limit in seconds. The reply is a line with the exit code.
+"""
+
+import gc
+import importlib
+import json
+import os
+import signal
+import sys
+
+from noria.cli.main import main
+
+PRELOADED = ("pydantic.main", "pydantic.type_adapter", "pydantic.types", "rich.markdown", "structlog")
+"""Slow libraries only: a command still performs its own lazy imports of Noria's modules."""
+
+
+def serve() -> None:
+    """Answer requests until standard input closes."""
+    for name in PRELOADED:
+        importlib.import_module(name)
+    gc.freeze()
+    for line in sys.stdin:
+        if child := os.fork():
+            print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=True)
+        else:
+            _run(*json.loads(line))
+
+
+def _run(arguments: list[str], environment: dict[str, str], cwd: str, streams: list[str], limit: int) -> None:
+    """Run one command and exit."""
+    signal.alarm(limit)
+    for number, path in enumerate(streams):
+        opened = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+        os.dup2(opened, number)
+        os.close(opened)
+    os.chdir(cwd)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.argv[1:] = arguments
+    main()
+
+
+if __name__ == "__main__":
+    serve()
