@@ -23,7 +23,7 @@ class Finished:
     log: str
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass
 class Guest:
     """A folder with the guest package, and the interpreter that runs it."""
 

@@ -1,5 +1,6 @@
 """Small modules of every kind give the same results in the sandbox as natively."""
 
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import ModuleType
@@ -24,6 +25,7 @@ from tests.work.comparison import (
     indirect_state,
     library_errors,
     lookups,
+    named_tuples,
     sharing,
     subclasses,
 )
@@ -43,6 +45,7 @@ GROUPS: Final = (
     indirect_state,
     library_errors,
     lookups,
+    named_tuples,
     sharing,
     subclasses,
     exceptions,
@@ -59,15 +62,15 @@ Call: TypeAlias = Callable[..., Any]
 
 
 @pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GuestServer]:
-    with GuestServer(tmp_path_factory.mktemp("guest")) as guest:
-        yield guest
-
-
-@pytest.fixture(scope="module")
 def executor() -> Iterator[LocalExecutor]:
     with LocalExecutor(1, runtime=python_runtime(), progress=False) as executor:
         yield executor
+
+
+@pytest.fixture(autouse=True)
+def default_excepthook(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Remove the hook that Typer installs in other tests: a `Thread` refers to it, and it cannot be sent."""
+    monkeypatch.setattr(sys, "excepthook", sys.__excepthook__)
 
 
 def check(case: Case, module: ModuleType, away: Call) -> None:
@@ -93,12 +96,14 @@ def test_a_module_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -
 
 
 @EACH
+@pytest.mark.slow
 def test_cells_of_a_notebook_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -> None:
     with importable(tmp_path, case.others):
         check(case, load_cells(case.name, case.source), guest.call)
 
 
 @pytest.mark.parametrize("case", [*CASES, *OBJECTS], ids=lambda case: case.name.removeprefix("case_"))
+@pytest.mark.slow
 def test_a_module_in_the_sandbox(case: Case, executor: LocalExecutor, tmp_path: Path) -> None:
     def call(function: Call, *given: object, **named: object) -> object:
         return executor.submit(function, *given, **named).result()

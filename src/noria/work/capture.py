@@ -26,7 +26,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.work import extend_guest, recipes
+from noria.work import extend_guest, recipes, tuple_guest
 from noria.work.aliases import Aliases
 from noria.work.capture_classes import add_class_metadata, visit_class
 from noria.work.capture_functions import PLAIN_MODULES, add_function_metadata, bind, visit_function
@@ -60,12 +60,13 @@ APPEND_ONLY: Final = (
         "registered",
         "namespaces",
     ),
-    *("module_values", "locations", "unsent", "deferred", "by_value"),
+    *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports"),
 )
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
+KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
 ABSENT: Final = """class Absent:
     def __init__(self, why):
         self.__dict__["why"] = why
@@ -121,6 +122,10 @@ class FunctionCapture:
         self.registered: dict[tuple[int, int], None] = {}
         self.needs_extended_results = False
         """Whether a result may need `results_guest`, because the runtime's codec cannot encode it."""
+        self.has_tuple_attributes = False
+        """Whether a named tuple class allows attributes in addition to its fields."""
+        self.skipped_imports: dict[tuple[str, str], None] = {}
+        """Guarded imports that succeed locally but are not sent, as (module, code that imports it)."""
         self.uses_errno = False
         self.namespaces: dict[str, dict[str, Any]] = {}
         """The globals behind each module name in the archive."""
@@ -168,9 +173,9 @@ class FunctionCapture:
             {**self.hints.shared, **self.seen.again}, self.hints.introspection | self.introspection
         )
 
-    def fork(self, hints: WalkHints) -> FunctionCapture:
+    def fork(self, guest: GuestModules, hints: WalkHints) -> FunctionCapture:
         """Return a capture that continues from this one with its own list of steps."""
-        graph = FunctionCapture(self.guest, hints)
+        graph = FunctionCapture(guest, hints)
         graph.first = self.first + len(self.steps)
         graph.numbers, graph.kept = dict(self.numbers), list(self.kept)
         graph.module_steps, graph.bound = dict(self.module_steps), dict(self.bound)
@@ -224,6 +229,9 @@ class FunctionCapture:
         for name, error in self.unsent:
             if name in self.used_names:
                 raise error
+        if self.has_tuple_attributes and id(KEEP_ATTRIBUTES) not in self.numbers:
+            self.needs_extended_results = True
+            self.add_call("results", "", KEEP_ATTRIBUTES)
         if self.needs_extended_results and id(EXTEND) not in self.numbers:
             self.add_call("results", "", EXTEND, results_text(), self.uses_errno)
         for kind in self.abstract:

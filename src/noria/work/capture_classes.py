@@ -61,8 +61,9 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
             )
             for sibling in known[: known.index(kind)] if kind in known else []:
                 graph.visit(sibling, needed_by)
+    # Reserve the name before visiting the bases, which may share it: `class P(namedtuple("P", …))`.
     unique_name, count = name, 1
-    while f"{module}:{unique_name}" in graph.classes:
+    while graph.classes.setdefault(f"{module}:{unique_name}", kind) is not kind:
         # A redefined class shares its qualified name with the earlier one, and data must distinguish them.
         count += 1
         unique_name = f"{name} {count}"
@@ -87,6 +88,9 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     recipe = class_recipe(kind, unique_name, notes)
     number = graph.add((container.CALL, graph.call_data(recipe, f"class {name}", label)), kind)
     graph.needs_extended_results |= not codec_supports(kind)
+    graph.has_tuple_attributes |= (
+        issubclass(kind, tuple) and hasattr(kind, "_fields") and kind.__dictoffset__ != 0
+    )
     graph.by_value.append((kind, label))
     if isinstance(kind, abc.ABCMeta):
         graph.abstract.append(kind)
@@ -97,7 +101,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
         # `namedtuple` registered the class under its short name, which may have displaced another class.
         graph.add_call(name, label, type.__setattr__, kind, "__qualname__", unique_name)
         for one in (kind, graph.classes.get(f"{module}:{kind.__name__}", kind)):
-            graph.add_call(name, label, operator.getitem, [one], 0)
+            if id(one) in graph.numbers:
+                graph.add_call(name, label, operator.getitem, [one], 0)
     if unique_name != name:
         graph.add_call(name, label, type.__setattr__, kind, "__qualname__", name)
     for callee, *arguments in recipe.after:

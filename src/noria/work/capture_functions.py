@@ -246,7 +246,7 @@ def _bind_dependencies(
         if isinstance(value, ModuleType):
             _follow_attributes(graph, value, name, extract, needed_by)
     for statement in extract.uses.imports:
-        if not statement.optional or _imports_project_module(graph, statement, names):
+        if not statement.optional or _check_guarded_import(graph, statement, names, needed_by):
             # An omitted import raises its own `ImportError` in the sandbox.
             with graph.omit_if_lenient():
                 _body_import(graph, statement, names, extract, needed_by)
@@ -261,15 +261,23 @@ def _computed_lookup(module: str, needed_by: str) -> CannotTravel:
     )
 
 
-def _imports_project_module(graph: FunctionCapture, statement: BodyImport, names: dict[str, Any]) -> bool:
-    """Whether an optional import finds one of the user's modules, and so must succeed in the sandbox too."""
+def _check_guarded_import(
+    graph: FunctionCapture, statement: BodyImport, names: dict[str, Any], needed_by: str
+) -> bool:
+    """Return whether to send a guarded import, and record it if it would succeed only locally.
+
+    Only the user's modules are sent: an optional package often cannot be, and the code works without it.
+    """
     if graph.lenient:
         return False
     try:
         module = importlib.import_module("." * statement.level + statement.module, names.get("__package__"))
     except Exception:
         return False
-    return origin_of(module.__name__, graph.guest) is Origin.PROJECT
+    origin = origin_of(module.__name__, graph.guest)
+    if origin not in (Origin.PROJECT, Origin.RUNTIME):
+        graph.skipped_imports[module.__name__, needed_by] = None
+    return origin is Origin.PROJECT
 
 
 def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, needed_by: str) -> None:

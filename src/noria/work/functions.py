@@ -12,8 +12,9 @@ A function is sent as source text and copied data, never as pickled code::
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from noria.primitives.hashes import blake3
@@ -23,7 +24,7 @@ from noria.work.capture import FunctionCapture, WalkHints
 from noria.work.data_writer import CyclicValue, shared_within
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.origins import CannotTravel, GuestModules
+from noria.work.origins import CannotTravel, GuestModules, ImportNotSent, target_packages
 from noria.work.results import MalformedResult, RemoteError, RemoteTraceback, decode_result
 
 __all__ = [
@@ -31,6 +32,7 @@ __all__ = [
     "CannotTravel",
     "CapturedFunction",
     "GuestModules",
+    "ImportNotSent",
     "MalformedResult",
     "RemoteError",
     "RemoteTraceback",
@@ -92,15 +94,17 @@ class CapturedFunction:
         """
         needed_by = f"the arguments of {self.name}"
 
-        def walk(hints: WalkHints) -> tuple[FunctionCapture, bytes]:
-            graph = self._graph.fork(hints)
+        def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
+            graph = self._graph.fork(guest, hints)
             graph.expect_globals()
             data = graph.encode_raw((tuple(positional), dict(named or {})), "", needed_by)
             graph.finish()
             return graph, data
 
         try:
-            graph, data = _walk_until_stable(walk, WalkHints(introspection=self._graph.hints.introspection))
+            graph, data = _walk_until_stable(
+                walk, self._graph.guest, WalkHints(introspection=self._graph.hints.introspection)
+            )
         except UnencodableValue as error:
             if error.path.startswith(("[0][", "[1][")):
                 error.path = "arguments" + error.path[3:]
@@ -140,7 +144,7 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
     name = str(getattr(function, "__qualname__", None) or type(function).__qualname__)
 
-    def walk(hints: WalkHints) -> tuple[FunctionCapture, bytes]:
+    def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
         graph = FunctionCapture(guest, hints)
         graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
@@ -149,7 +153,7 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
         return graph, entry
 
     try:
-        graph, entry = _walk_until_stable(walk, WalkHints())
+        graph, entry = _walk_until_stable(walk, guest, WalkHints())
     except RecursionError:
         raise CannotTravel(
             name, "its dependencies are nested too deeply", "flatten its closures", ""
@@ -159,16 +163,33 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
 
 
 def _walk_until_stable(
-    walk: Callable[[WalkHints], tuple[FunctionCapture, bytes]], hints: WalkHints
+    walk: Callable[[GuestModules, WalkHints], tuple[FunctionCapture, bytes]],
+    guest: GuestModules,
+    hints: WalkHints,
 ) -> tuple[FunctionCapture, bytes]:
     """Repeat the walk until it discovers no further shared objects or introspection."""
     while True:
         try:
-            graph, data = walk(hints)
+            graph, data = walk(guest, hints)
         except CyclicValue as cycle:
             hints = WalkHints({**hints.shared, **shared_within(cycle.args[0])}, hints.introspection)
             continue
+        except (CannotTravel, RecursionError):
+            # Packages from `pip install --target` first count as the user's code, which is sent in full.
+            installed = target_packages()
+            if installed <= guest.installed:
+                raise
+            guest = replace(guest, installed=guest.installed | installed)
+            continue
         next_hints = graph.next_hints()
         if next_hints is None:
+            for module, needed_by in graph.skipped_imports:
+                warnings.warn(
+                    f"{module} is not sent because it is imported inside `try`, so the call may run the "
+                    "`except` branch and give a different result; import it outside `try` to require it, "
+                    f"or use only the fallback [needed by {needed_by}]",
+                    ImportNotSent,
+                    stacklevel=1,
+                )
             return graph, data
         hints = next_hints

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import importlib
 import os
+import re
 import site
 import sys
 import sysconfig
 import types
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
@@ -72,6 +74,10 @@ class CannotTravel(UnencodableValue):
         return f"{self.what} cannot be sent{place}: {self.reason}; {self.remedy}{needed}"
 
 
+class ImportNotSent(UserWarning):
+    """An import inside ``try`` succeeds locally, but its module is not sent."""
+
+
 class Origin(Enum):
     """Where a module comes from."""
 
@@ -94,10 +100,13 @@ class GuestModules:
         Top-level packages in addition to the standard library, such as ``numpy``.
     missing
         Standard library modules that are unavailable, with their submodules.
+    installed
+        Top-level packages outside ``site-packages`` that are sent by the rules for installed packages.
     """
 
     packages: frozenset[str] = frozenset()
     missing: frozenset[str] = MISSING
+    installed: frozenset[str] = frozenset()
 
     def lacks(self, name: str) -> bool:
         """Whether a module of the standard library is missing."""
@@ -117,13 +126,35 @@ def origin_of(name: str, guest: GuestModules) -> Origin:
         return Origin.MISSING if guest.lacks(name) else Origin.RUNTIME
     if file is not None and file.endswith(tuple(EXTENSION_SUFFIXES)):
         return Origin.EXTENSION
-    if file is not None and _within(file, _installed_folders()):
+    if file is not None and (root in guest.installed or _within(file, _installed_folders())):
         return Origin.PARTLY_COMPILED if _has_compiled_parts(root, len(sys.modules)) else Origin.INSTALLED
     if file is None and name != "__main__" and getattr(sys.modules.get(name), "__spec__", None) is not None:
         spec = sys.modules[name].__spec__
         if spec is not None and spec.origin in ("built-in", "frozen"):
             return Origin.EXTENSION
     return Origin.PROJECT
+
+
+def target_packages() -> frozenset[str]:
+    """Return the loaded top-level packages that ``pip install --target`` put on the import path."""
+    found = set()
+    for entry in sys.path:
+        folder = str(Path(entry).resolve()) + os.sep
+        if not _within(folder, _installed_folders()):
+            for name in _recorded_packages(folder) & sys.modules.keys():
+                if (_file_of(sys.modules[name]) or "").startswith(folder + name):
+                    found.add(name)
+    return frozenset(found)
+
+
+@lru_cache(maxsize=64)
+def _recorded_packages(folder: str) -> frozenset[str]:
+    """Return the top-level names that the installation records in a folder list."""
+    names = set()
+    with suppress(OSError):
+        for record in Path(folder).glob("*.dist-info/RECORD"):
+            names.update(re.findall(r"^(\w+)(?:/|\.py,)", record.read_text("utf-8", "replace"), re.MULTILINE))
+    return frozenset(names)
 
 
 def is_sent_as_source(name: str, guest: GuestModules) -> bool:

@@ -2,18 +2,17 @@
 
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Final, Self
 
-from noria.work.functions import capture, decode_result
-from tests.work.guest_process import install
+from tests.work.guest_process import Finished, Guest, install
 
 SERVE: Final = """
 import os, sys
 sys.path.insert(0, sys.argv[1])
 from noria_guest.harness import main
+import dataclasses, enum, traceback  # Many calls need them, and they are slow to import.
 for line in sys.stdin:
     child = os.fork()
     if not child:
@@ -25,25 +24,25 @@ for line in sys.stdin:
 """
 
 
-class GuestServer:
+class GuestServer(Guest):
     """Runs captured functions one after the other, each in a fresh copy of the interpreter."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = install(folder).folder
+        super().__init__(install(folder).folder)
         command = [sys.executable, "-I", "-S", "-E", "-c", SERVE, str(folder)]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def call(self, function: Callable[..., Any], *positional: Any, **named: Any) -> Any:
-        """Capture, run and decode."""
-        call = capture(function).call(positional, named)
-        (self.folder / "input").write_bytes(call.archive)
+    def run(self, archive: bytes) -> Finished:
+        """Run one archive to its end."""
+        (self.folder / "input").write_bytes(archive)
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.write("\n")
         self.process.stdin.flush()
-        status = self.process.stdout.readline()
-        assert status == "0\n", (self.folder / "log").read_text()
-        return decode_result((self.folder / "output").read_bytes(), call.classes)
+        status = int(self.process.stdout.readline())
+        return Finished(
+            status, (self.folder / "output").read_bytes(), (self.folder / "log").read_bytes().decode()
+        )
 
     def __enter__(self) -> Self:
         return self
