@@ -18,6 +18,7 @@ from concurrent.futures import (
     wait,
 )
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -154,10 +155,11 @@ def test_an_item_that_cannot_be_sent_raises_where_its_result_would_be(executor: 
         next(results)
 
 
-def test_map_times_out_and_stops_the_remaining_calls(own: LocalExecutor) -> None:
+def test_map_times_out_and_stops_the_remaining_calls(own: LocalExecutor, map_clock: Mock) -> None:
     list(own.map(tasks.spin, range(4)))
-    results = own.map(tasks.spin, [10, 10, 10**12, 10**12, 10**12], timeout=3.0)
+    results = own.map(tasks.spin, [10, 10, 10**12, 10**12, 10**12], timeout=PATIENCE)
     assert [next(results), next(results)] == [13, 13]
+    map_clock.return_value = PATIENCE - 0.2
     with pytest.raises(TimeoutError):
         next(results)
     assert own.submit(tasks.multiply, 2, 3).result(PATIENCE) == 6
@@ -178,10 +180,12 @@ def test_map_holds_no_results(executor: LocalExecutor) -> None:
         for result in executor.map(tasks.make_big, range(6), chunksize=size):
             watch = weakref.ref(result)
             del result
-            gc.collect()
+            if watch() is not None:
+                gc.collect()
             assert watch() is None
 
 
+@pytest.mark.slow
 def test_few_calls_of_a_large_map_wait(own: LocalExecutor) -> None:
     results = own.map(tasks.spin, [1000] * 200)
     most = 0
@@ -322,6 +326,7 @@ def test_nothing_is_taken_after_shutdown(own: LocalExecutor) -> None:
     own.shutdown()
 
 
+@pytest.mark.slow
 def test_shutdown_waits_for_calls_and_for_unread_maps() -> None:
     with LocalExecutor(2, runtime=python_runtime()) as executor:
         futures = [executor.submit(tasks.spin, 1000) for _ in range(20)]
@@ -332,12 +337,14 @@ def test_shutdown_waits_for_calls_and_for_unread_maps() -> None:
     assert executor.stats().processes == 2
 
 
+@pytest.mark.slow
 def test_shutdown_without_waiting_finishes_everything(own: LocalExecutor) -> None:
     results = own.map(tasks.spin, range(50))
     own.shutdown(wait=False)
     assert list(results) == [tasks.spin(number) for number in range(50)]
 
 
+@pytest.mark.slow
 def test_shutdown_may_cancel_queued_calls(own: LocalExecutor) -> None:
     futures = [own.submit(tasks.spin, SHORT) for _ in range(50)]
     results = own.map(tasks.spin, range(1000))

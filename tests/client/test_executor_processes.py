@@ -44,6 +44,7 @@ def test_killed_programs_leave_nothing(started: list[Program]) -> None:
         assert_gone(worker)
 
 
+@pytest.mark.slow
 def test_the_interpreter_ends_after_the_last_call_and_prints_nothing_of_its_own(
     started: list[Program],
 ) -> None:

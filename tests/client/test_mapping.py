@@ -45,6 +45,7 @@ class Calls:
 
 
 @given(st.integers(0, 30), st.integers(1, 5), st.booleans(), st.lists(st.integers(0, 9), max_size=60))
+@pytest.mark.slow
 def test_results_come_in_order_and_few_calls_wait(
     count: int, window: int, is_lazy: bool, choices: list[int]
 ) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import CancelledError, Future, InvalidStateError, as_completed, wait
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -108,6 +109,7 @@ def test_an_item_that_cannot_be_sent_raises_where_its_result_would_be(shared: Ex
         shared.map(pow, [1], [1], buffersize=2.0)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_short_calls_are_joined(own: World) -> None:
     with executor() as made:
         assert list(made.map(tasks.multiply, range(1_000), [2] * 1_000)) == list(range(0, 2_000, 2))
@@ -138,11 +140,12 @@ def test_a_callback_may_submit(shared: Executor) -> None:
     assert second.result(PATIENCE) == 24
 
 
-def test_map_times_out_and_stops_the_remaining_calls(own: World) -> None:
+def test_map_times_out_and_stops_the_remaining_calls(own: World, map_clock: Mock) -> None:
     with executor(fuel_limit=10**12) as made:
         assert list(made.map(tasks.spin, [10], chunksize=1)) == [13]
-        results = made.map(tasks.spin, [10, 10, 10**12, 10**12], timeout=4.0, chunksize=1)
+        results = made.map(tasks.spin, [10, 10, 10**12, 10**12], timeout=PATIENCE, chunksize=1)
         assert [next(results), next(results)] == [13, 13]
+        map_clock.return_value = PATIENCE - 0.2
         with pytest.raises(TimeoutError):
             next(results)
         assert made.submit(tasks.multiply, 2, 3).result(PATIENCE) == 6
@@ -179,6 +182,7 @@ def test_a_call_is_cancelled_before_any_miner_has_it(own: World) -> None:
         assert [future.cancelled() for future in futures] == [False, False, False, True, False]
 
 
+@pytest.mark.slow
 def test_nothing_is_taken_after_shutdown_and_all_is_finished(own: World) -> None:
     made = executor()
     futures = [made.submit(tasks.spin, 1000) for _ in range(10)]
@@ -194,6 +198,7 @@ def test_nothing_is_taken_after_shutdown_and_all_is_finished(own: World) -> None
     assert made.job.state == "closing"
 
 
+@pytest.mark.slow
 def test_an_interrupt_stops_everything_and_ends_the_job(own: World) -> None:
     futures = []
 
@@ -230,6 +235,7 @@ def test_an_interrupt_while_no_block_opens_the_job(own: World, monkeypatch: pyte
     assert (left.number, left.state) == (None, "opening")
 
 
+@pytest.mark.slow
 def test_results_outlive_a_garbage_collected_executor(own: World) -> None:
     made = executor()
     results = made.map(abs, range(-5, 5))
@@ -293,6 +299,7 @@ def test_the_job_is_noted_and_explains_itself(own: World, tmp_path: Path) -> Non
     journal.close()
 
 
+@pytest.mark.slow
 def test_liars_are_banned_and_remembered(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     behaviour = [Behaviour(workers=1), Behaviour(workers=1, lie=flip_a_bit), Behaviour(workers=1)]
     with world(monkeypatch, tmp_path, behaviour) as made:
@@ -308,6 +315,7 @@ def test_liars_are_banned_and_remembered(monkeypatch: pytest.MonkeyPatch, tmp_pa
         journal.close()
 
 
+@pytest.mark.slow
 def test_a_call_that_needs_more_than_carries_weight_gets_it(own: World) -> None:
     with executor() as made:
         with warnings.catch_warnings(record=True) as told:
@@ -320,6 +328,7 @@ def test_a_call_that_needs_more_than_carries_weight_gets_it(own: World) -> None:
         assert future.cost == 2 * future.fuel * 1_000_000
 
 
+@pytest.mark.slow
 def test_a_fuel_limit_of_one_s_own_is_kept(own: World) -> None:
     with executor(fuel_limit=50_000_000) as made:
         future = made.submit(tasks.endless)
@@ -328,6 +337,7 @@ def test_a_fuel_limit_of_one_s_own_is_kept(own: World) -> None:
         assert future.fuel == 50_000_000
 
 
+@pytest.mark.slow
 def test_the_budget_ends_by_name_and_can_be_topped_up(own: World) -> None:
     # About 7·10^12 wei a call and miner.
     with executor(budget=120 * 10**12) as made, warnings.catch_warnings():

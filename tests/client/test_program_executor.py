@@ -138,6 +138,7 @@ def test_a_miner_that_has_lost_the_program_is_brought_it_again(opened: Opened) -
         assert [assignment.state for assignment in program.stats().places] == ["ready", "ready"]
 
 
+@pytest.mark.slow
 def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
     # This miner expects a different program, so it rejects every upload.
     with opened(ECHO, behaviour=[Behaviour(workers=1), Behaviour(workers=1), Behaviour(workers=1)]) as made:
@@ -258,9 +259,13 @@ def test_an_estimate_has_the_royalty(opened: Opened) -> None:
 
 def test_leaving_a_map_stops_the_remaining_calls(opened: Opened) -> None:
     with opened(ENDLESS) as made, executor(ENDLESS, fuel_limit=10**12) as program:
-        with pytest.raises(TimeoutError):
-            next(program.map_inputs([b""] * 5, timeout=2.0))
+        results = program.map_inputs([b""] * 5, timeout=0.2)
         deadline = time.monotonic() + PATIENCE
+        while not made.units():
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        with pytest.raises(TimeoutError):
+            next(results)
         while made.units():
             assert time.monotonic() < deadline
             time.sleep(0.01)

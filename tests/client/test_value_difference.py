@@ -141,6 +141,7 @@ VALUES = st.recursive(
 
 
 @given(VALUES, VALUES)
+@pytest.mark.slow
 def test_only_equal_values_are_equal(first: object, second: object) -> None:
     assert first_mismatch(first, first) is None
     assert first_mismatch([first, [first]], [first, [first]]) is None

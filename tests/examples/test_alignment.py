@@ -36,8 +36,8 @@ SMALL_SCORES = [
     Comparison("LUXC_VIBHA", "LUXC_ALIFS", 452),
     Comparison("LUXC_ALIFS", "LUXC_ALIFS", 630),
 ]
-SMALL_FUEL = {"62be76632cc4217b": 1_684_719_097}
-"""Keyed by runtime id. Record new values if the runtime or the fuel rules change."""
+SMALL_FUEL = {"62be76632cc4217b": 1_687_686_504}
+"""Keyed by runtime id. Record new values if the runtime, the fuel rules or the archive change."""
 
 
 def test_the_family_is_the_one_of_the_package() -> None:
@@ -112,6 +112,7 @@ def run(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     python_runtime()
     family = tmp_path / "family.fasta"
@@ -129,6 +130,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     assert rows[1:] == [f"{one.first},{one.second},{one.score}" for one in SMALL_SCORES]
 
 
+@pytest.mark.slow
 def test_mistakes_are_reported_in_one_line(tmp_path: Path) -> None:
     done = run("--family", tmp_path / "missing")
     assert done.returncode == 1

@@ -139,6 +139,7 @@ def script(*arguments: str | int | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     python_runtime()
     (tmp_path / "scene.json").write_text(json.dumps(ONE))
@@ -158,6 +159,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
         (["--scene", "/nowhere/scene.json"], "No such file"),
     ],
 )
+@pytest.mark.slow
 def test_mistakes_are_reported_in_one_line(arguments: list[str], words: str) -> None:
     done = script(*arguments)
     assert done.returncode != 0

@@ -155,6 +155,7 @@ def script(*arguments: str | int | Path, folder: Path) -> subprocess.CompletedPr
     )
 
 
+@pytest.mark.slow
 def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     done = script(
         "--width", 48, "--height", 27, "--samples", 1, "--output", tmp_path / "small.png", folder=tmp_path
@@ -172,6 +173,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
         (["--output", "/nowhere/noria.png"], "/noria.png must be a file"),
     ],
 )
+@pytest.mark.slow
 def test_mistakes_are_reported_in_one_line(tmp_path: Path, arguments: list[str], words: str) -> None:
     done = script("--height", 9, "--samples", 1, *arguments, folder=tmp_path)
     assert done.returncode != 0

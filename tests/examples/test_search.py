@@ -118,6 +118,7 @@ def script(*arguments: str | int | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     python_runtime()
     (tmp_path / "table.csv").write_text(HEAD + ROWS)
@@ -138,6 +139,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
         (["--data", str(WINES.with_name("network.py"))], "must contain only numbers"),
     ],
 )
+@pytest.mark.slow
 def test_mistakes_are_reported_in_one_line(arguments: list[str], words: str) -> None:
     done = script(*arguments)
     assert done.returncode != 0

@@ -44,10 +44,11 @@ def test_every_engine_gives_the_same_outcomes(tmp_path: Path, engine: str) -> No
     sandbox = _core.Sandbox(tmp_path / "cache", engine)
     assert sandbox.engine == engine
     for module, status in [(NOTHING, 0), (UNREACHABLE, 1), (ENDLESS, 2), (RECURSION, 4)]:
-        outcome = sandbox.load(module).run(b"input", 10_000_000)
+        fuel_limit = 200_000 if module is ENDLESS else 10_000_000
+        outcome = sandbox.load(module).run(b"input", fuel_limit)
         assert outcome.status == status
         assert (outcome.output, outcome.log) == (b"", b"")
-        assert outcome.fuel == (10_000_000 if status == 2 else outcome.fuel)
+        assert outcome.fuel == (fuel_limit if status == 2 else outcome.fuel)
     assert sandbox.progress()[0] == "idle"
 
 

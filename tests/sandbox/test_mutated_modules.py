@@ -48,6 +48,7 @@ def changed(module: bytes, source: random.Random) -> bytes:
 
 
 @given(st.integers(0, 2**64))
+@pytest.mark.slow
 def test_the_instrumenter_refuses_by_name(seed: int) -> None:
     source = random.Random(seed)
     for _ in range(10):

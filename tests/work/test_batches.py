@@ -51,6 +51,7 @@ from noria.work.batches import (
     verify_draw,
 )
 from noria.work.receipts import ReceiptError, Status, WrongWeight
+from tests.cases import CASES
 from tests.work.claims import claims, first_indices, fuel_lists, receipt, word
 
 REFUSED = (ReceiptError, BatchError, SumTreeError)
@@ -84,6 +85,7 @@ def test_every_receipt_proves_itself(fuels: list[tuple[int, bool]], first_index:
 
 
 @given(fuel_lists, st.data())
+@pytest.mark.slow
 def test_a_weight_offset_names_the_receipt_that_a_linear_scan_finds(
     fuels: list[tuple[int, bool]], data: st.DataObject
 ) -> None:
@@ -204,7 +206,7 @@ def test_a_proof_holds_elsewhere_only_where_the_shape_is_the_same(
 
 
 @given(st.integers(1, 20), st.data())
-@settings(max_examples=400)
+@settings(max_examples=150 * CASES)
 def test_a_proof_with_any_byte_changed_is_refused(count: int, data: st.DataObject) -> None:
     batch = batch_of(count)
     encoding = bytearray(batch.proof(data.draw(st.integers(0, count - 1))).encode())
@@ -420,7 +422,7 @@ def test_nodes_that_do_not_fit_are_refused() -> None:
         with pytest.raises(InvalidNode, match=f"has 32 bytes, not {size}"):
             SumNode(Hash32(bytes(size)), 0, 0)
     for fuel, weight in ((-1, 0), (2**64, 0), (0, -1), (0, 2**64)):
-        with pytest.raises(InvalidNode, match=f"unlike fuel {fuel}, weight {weight}"):
+        with pytest.raises(InvalidNode, match=f"must fit 64 bits: fuel {fuel}, weight {weight}"):
             SumNode(word(), fuel, weight)
 
 

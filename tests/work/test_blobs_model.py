@@ -13,6 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from noria.work.blob_errors import BlobCorrupt, BlobMissing, BlobPinned, QuotaExceeded
 from noria.work.blobs import BLOCK_BYTES, BlobStore, BlobUsage
 from noria.work.ids import BlobId, blob_id
+from tests.cases import CASES
 
 QUOTA_BLOCKS = 6
 DATA = {blob_id(data): data for data in (bytes([n]) * (n * 1500) for n in range(8))}
@@ -195,5 +196,5 @@ class StoreMachine(RuleBasedStateMachine):
             assert not list((self.folder / "store" / "partial").iterdir())
 
 
-TestStore = StoreMachine.TestCase
-TestStore.settings = settings(max_examples=40, stateful_step_count=40)
+TestStore = pytest.mark.slow(StoreMachine.TestCase)
+TestStore.settings = settings(max_examples=20 * CASES, stateful_step_count=40)

@@ -64,6 +64,7 @@ def check(folder: Path) -> None:
         assert not list((folder / "quarantine").iterdir())
 
 
+@pytest.mark.slow
 def test_killed_writers_leave_whatever_they_acknowledged_and_no_half_blob(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     acknowledged: list[str] = []
@@ -129,6 +130,7 @@ def test_processes_that_put_the_same_blobs_store_them_once(tmp_path: Path) -> No
     check(folder)
 
 
+@pytest.mark.slow
 def test_processes_that_fight_for_space_keep_to_the_quota(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     with ExitStack() as stack:

@@ -9,18 +9,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from noria import LocalExecutor
+from tests.cases import CASES
 from tests.client.runtime import python_runtime
 from tests.work.comparison.case import load, load_cells, outcome_of
 from tests.work.comparison.generated import Module, modules
 from tests.work.comparison.guest_server import GuestServer
 
 NUMBERS = itertools.count()
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GuestServer]:
-    with GuestServer(tmp_path_factory.mktemp("guest")) as guest:
-        yield guest
 
 
 @pytest.fixture(scope="module")
@@ -45,13 +40,19 @@ def check(module: Module, away: GuestServer | LocalExecutor, folder: Path) -> No
         assert there.frames == here.frames
 
 
-@settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=50 * CASES, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
+)
 @given(modules())
+@pytest.mark.slow
 def test_random_modules_in_a_process(guest: GuestServer, tmp_path: Path, module: Module) -> None:
     check(module, guest, tmp_path)
 
 
-@settings(max_examples=50, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=25 * CASES, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
+)
 @given(modules())
+@pytest.mark.slow
 def test_random_modules_in_the_sandbox(executor: LocalExecutor, tmp_path: Path, module: Module) -> None:
     check(module, executor, tmp_path)

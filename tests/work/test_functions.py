@@ -30,7 +30,7 @@ from tests.work.functions_project import shapes, units
 from tests.work.functions_project.pkg import deep
 from tests.work.functions_project.shapes import Colour, Pair, Point, Size, Stack
 from tests.work.functions_project.units import is_even
-from tests.work.guest_process import Guest, install
+from tests.work.guest_process import Guest
 
 LIMIT = 3
 OPERATIONS = {"add": operator.add, "twice": lambda x: 2 * x, "neg": operator.neg, "mine": units.scaled}
@@ -41,11 +41,6 @@ FIRST = operator.itemgetter(0)
 BOUND = ", ".join
 ALIAS = units.scaled
 counter = 0
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
-    return install(tmp_path_factory.mktemp("guest"))
 
 
 def plain(a: int, b: int = 2, *rest: int, c: int, d: int = 4, **more: int) -> tuple[object, ...]:

@@ -8,7 +8,7 @@ import pytest
 from noria.work import aliases
 from noria.work.functions import CannotTravel, capture
 from tests.work.comparison.case import load
-from tests.work.guest_process import Guest, install
+from tests.work.guest_process import Guest
 
 NODES = """
 class Node:
@@ -18,11 +18,6 @@ WALLS = set(NODES)
 def find(node): return node.n, node in NODES
 def is_wall(node): return node in WALLS
 """
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
-    return install(tmp_path_factory.mktemp("guest"))
 
 
 def test_an_aliased_argument_survives_changes_after_the_capture(guest: Guest, tmp_path: Path) -> None:

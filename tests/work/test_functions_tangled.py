@@ -14,14 +14,9 @@ from noria.work.functions import RemoteError, RemoteTraceback, capture, decode_r
 from noria.work.guest.container import Raised, pack_raised
 from noria.work.values import encode
 from tests.work.functions_project import tangled
-from tests.work.guest_process import Guest, install
+from tests.work.guest_process import Guest
 
 ROOT = Path(__file__).resolve().parents[2]
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
-    return install(tmp_path_factory.mktemp("guest"))
 
 
 @pytest.mark.parametrize("function", [tangled.all_of_it, tangled.from_the_end, tangled.made_of_first])
@@ -30,6 +25,7 @@ def test_classes_arrive_in_an_order_that_works(guest: Guest, function: Any) -> N
 
 
 @given(st.permutations(["First", "Second", "Third", "Last", "Square", "Suit", "Shape", "WithMeta"]))
+@pytest.mark.slow
 def test_classes_are_sent_whichever_is_met_first(order: list[str]) -> None:
     kinds = [getattr(tangled, name) for name in order]
     captured = capture(lambda: kinds)

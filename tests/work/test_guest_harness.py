@@ -291,6 +291,7 @@ def test_any_output_is_a_value_an_exception_or_refused(data: bytes) -> None:
 
 
 @given(st.data())
+@pytest.mark.slow
 def test_damaged_archives_are_refused_or_still_archives(data: Any) -> None:
     whole = bytearray(capture(mixture.everything).call((1,)).archive)
     for _ in range(data.draw(st.integers(1, 3))):

@@ -17,7 +17,7 @@ from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
 from noria.work.result_parts import EXTENDED, decode_any
 from noria.work.results_text import SOURCE, results_text, stripped
-from tests.work.guest_process import Guest, install
+from tests.work.guest_process import Guest
 
 BERLIN = zoneinfo.ZoneInfo("Europe/Berlin")
 
@@ -45,11 +45,6 @@ class Guarded:
 
     def __setattr__(self, name: str, value: object) -> None:
         raise AssertionError("no code of the user's runs when a result is read")
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
-    return install(tmp_path_factory.mktemp("guest"))
 
 
 def test_the_packed_text_is_that_of_the_file() -> None:

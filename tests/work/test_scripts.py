@@ -12,12 +12,7 @@ from hypothesis import strategies as st
 
 from noria.work.functions import RemoteError, RemoteTraceback, decode_result
 from noria.work.scripts import MODULES_MAX, SOURCE_BYTES_MAX, ScriptError, read_script
-from tests.work.guest_process import Guest, install
-
-
-@pytest.fixture(scope="module")
-def guest(tmp_path_factory: pytest.TempPathFactory) -> Guest:
-    return install(tmp_path_factory.mktemp("guest"))
+from tests.work.guest_process import Guest
 
 
 def call(guest: Guest, script: Path, function: str = "main", *positional: Any, **named: Any) -> Any:

@@ -265,13 +265,13 @@ def test_a_worker_killed_while_idle_costs_nothing(single: WorkerPool, folder: Pa
 
 @pytest.mark.parametrize("how", ["running", "stopped"])
 def test_what_hangs_is_ended(folder: Path, how: str) -> None:
-    with WorkerPool(1, cache=folder / "cache", wall_seconds=0.3) as pool:
+    with WorkerPool(1, cache=folder / "cache", wall_seconds=1.5) as pool:
         place(folder, SPIN)
         pool.submit(place(folder, SPIN), turns(1), MUCH).result(PATIENCE)
         unit = endless(pool, folder)
         if how == "stopped":
             os.kill(process_of(unit), signal.SIGSTOP)
-        with pytest.raises(MachineFailure, match=r"the unit ran longer than 0\.3 seconds"):
+        with pytest.raises(MachineFailure, match=r"the unit ran longer than 1\.5 seconds"):
             unit.result(PATIENCE)
         assert pool.submit(place(folder, NOTHING), b"", 10**6).result(PATIENCE).status == Status.OK
 

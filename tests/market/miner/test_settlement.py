@@ -264,6 +264,7 @@ STEPS = ("ordered", "released", "taken", "offered", "approved", "sent", "committ
 
 
 @pytest.mark.parametrize("step", STEPS)
+@pytest.mark.slow
 async def test_a_restart_after_any_step_loses_nothing_that_was_released(
     miner: Miner, echo: ProgramId, step: str
 ) -> None:

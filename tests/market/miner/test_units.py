@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from noria.market.messages import INLINE_BYTES_MAX, PIECE_BYTES_MAX, BlobPart
-from noria.market.miner import upload_store
+from noria.market.miner import request_handler, upload_store
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.market.typed_data import result_commitment
 from noria.work.ids import ProgramId, blob_id, program_id
@@ -70,7 +70,11 @@ async def test_results_are_resent_until_acknowledged(miner: Miner, echo: Program
     assert (await requester.hello()).known == []
 
 
-async def test_unacknowledged_results_are_resent_soon(miner: Miner, echo: ProgramId) -> None:
+async def test_unacknowledged_results_are_resent_soon(
+    miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert request_handler.RESEND_SECONDS < 5
+    monkeypatch.setattr(request_handler, "RESEND_SECONDS", 0.1)
     requester = await working(miner, echo)
     await requester.order(requester.unit(1, b"x"), voucher=ENOUGH)
     while not requester.results:

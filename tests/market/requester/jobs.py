@@ -117,6 +117,7 @@ async def running_job(
         local_runs=local_runs,
         journal=journal,
         estimates=estimates,
+        clock=asyncio.get_running_loop().time,
         warn_machine=(warned if warned is not None else []).append,
         warn_waiting=(told if told is not None else []).append,
     )

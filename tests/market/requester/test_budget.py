@@ -199,4 +199,4 @@ class Jobs(RuleBasedStateMachine):
             assert assignment.verified <= assignment.received <= assignment.allowed <= assignment.cap
 
 
-TestJobs = Jobs.TestCase
+TestJobs = pytest.mark.slow(Jobs.TestCase)

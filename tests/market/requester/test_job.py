@@ -673,6 +673,9 @@ async def test_a_reorganisation_takes_the_job_away_for_a_while() -> None:
 async def test_a_reorganisation_takes_the_job_and_its_money_away() -> None:
     async with running_job([FakeMiner(0), FakeMiner(1)]) as job:
         await job.results(job.order(*inputs(4)))
+        # The units must outlast the next block, which reveals the reorganisation.
+        for miner in job.miners:
+            miner.behaviour.delay_seconds = 1.0
         job.chain.stored, job.chain.money = None, 5
         job.chain.refuses.add("close")
         wanted = job.order(*inputs(200, "later"))

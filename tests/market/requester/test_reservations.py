@@ -61,6 +61,7 @@ async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> N
         assert "executor.top_up" in error
 
 
+@pytest.mark.slow
 async def test_without_a_local_run_one_attempt_sets_the_limit_for_all() -> None:
     async with running_job(miners(), budget=100 * HEAVY * PRICE) as job:
         wanted = heavy(job, 12)

@@ -22,6 +22,7 @@ from noria.work.blob_errors import (
 )
 from noria.work.blobs import BLOCK_BYTES, BlobStore, BlobUsage
 from noria.work.ids import blob_id
+from tests.cases import CASES
 from tests.work.blob_store.filling import Clock, file_of, files, fill
 
 # ---------------------------------------------------------------- failures
@@ -175,7 +176,7 @@ def test_files_removed_externally_are_not_counted_for_long(
 def test_a_fresh_store_opened_by_several_at_once(tmp_path: Path) -> None:
     openers = 4
     with ThreadPoolExecutor(openers) as pool:
-        for attempt in range(60):
+        for attempt in range(20 * CASES):
             together = threading.Barrier(openers)
 
             def open_it(

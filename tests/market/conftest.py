@@ -1,0 +1,14 @@
+"""Run tests without real processes in virtual time, so that the machine's speed cannot trigger a timeout."""
+
+import asyncio
+from collections.abc import Callable
+
+import pytest
+
+from tests.virtual_time import VirtualLoop
+
+
+def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    if item.path.parent.name == "requester" or item.path.name == "test_sending.py":
+        return {"virtual": VirtualLoop}
+    return {"real": asyncio.new_event_loop}
