@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from eth_account import Account
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -152,19 +151,6 @@ def test_a_full_disk_leaves_nothing_behind(keystore: Keystore, monkeypatch: pyte
 @pytest.mark.slow
 def test_geth_test_vector_opens() -> None:
     assert decrypt_key_file(json.dumps(VECTOR).encode(), "testpassword").hex() == VECTOR_KEY
-
-
-@pytest.mark.parametrize("password", [PASSWORD, "pässwörd ☃"])
-def test_eth_account_opens_our_key_files(keystore: Keystore, password: str) -> None:
-    assert Account.decrypt(keystore.import_key(KEY, password).path.read_text(), password) == KEY
-
-
-@pytest.mark.parametrize("kdf", ["scrypt", "pbkdf2"])
-def test_key_files_of_eth_account_open(kdf: Any) -> None:
-    data = json.dumps(Account.encrypt(KEY, "pässwörd ☃", kdf=kdf, iterations=4)).encode()
-    assert decrypt_key_file(data, "pässwörd ☃") == KEY
-    with pytest.raises(WrongPassword):
-        decrypt_key_file(data, PASSWORD)
 
 
 def _change(*path: str, value: object) -> Callable[[dict[str, Any]], None]:

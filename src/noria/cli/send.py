@@ -134,14 +134,12 @@ def _send_unlocked(node: Endpoint, sender: bytes, transaction: dict[str, Any]) -
 
 def send_signed(node: Endpoint, private_key: bytes, transaction: dict[str, Any]) -> str:
     """Fill in nonce, gas and fees, sign and send; return the transaction's hash."""
+    from noria.execution.accounts import key_address
     from noria.market.sending import with_margin
     from noria.primitives.hexes import parse_data
-    from noria.primitives.keys import PrivateKey
-    from noria.primitives.transactions import sign_transaction
 
-    key = PrivateKey(private_key)
     data = parse_data(transaction.get("data", "0x"))
-    account = "0x" + key.address.hex()
+    account = "0x" + key_address(private_key).hex()
     block = node.call("eth_getBlockByNumber", "latest", False)
     base_fee = parse_quantity(
         block.get("baseFeePerGas") if isinstance(block, dict) else None, "baseFeePerGas"
@@ -151,9 +149,7 @@ def send_signed(node: Endpoint, private_key: bytes, transaction: dict[str, Any])
         "eth_estimateGas", {**transaction, "from": account, "value": hex(transaction["value"])}
     )
     filled = {
-        "to": parse_data(transaction["to"]),
-        "value": transaction["value"],
-        "data": data,
+        **transaction,
         "chainId": node.quantity("eth_chainId"),
         "nonce": node.quantity("eth_getTransactionCount", account, "pending"),
         # A payment's gas is fixed. A call's gas depends on state that may change before inclusion.
@@ -163,7 +159,11 @@ def send_signed(node: Endpoint, private_key: bytes, transaction: dict[str, Any])
         "maxPriorityFeePerGas": tip,
         "type": 2,
     }
-    return _hash_of(node.call("eth_sendRawTransaction", "0x" + sign_transaction(filled, key).hex()))
+    # Imported lazily: this import takes longer than the rest of the command.
+    from eth_account import Account
+
+    signed = Account.sign_transaction(filled, private_key)
+    return _hash_of(node.call("eth_sendRawTransaction", "0x" + bytes(signed.raw_transaction).hex()))
 
 
 def _hash_of(answer: object) -> str:

@@ -10,20 +10,21 @@ import re
 import secrets
 import sys
 import tempfile
-import uuid
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from noria._core import InvalidKey, private_key_address
-from noria.execution import secret_storage
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.folder_sync import sync_folder
 from noria.primitives.types import Address
+
+if TYPE_CHECKING:
+    from eth_account import Account
 
 DEV_MNEMONIC: Final = "test test test test test test test test test test test junk"
 """This mnemonic is public. Money sent to its accounts on a public network is lost."""
@@ -180,8 +181,8 @@ class Keystore:
         if any(account.address == address for account in self.list()):
             raise DuplicateAccount(f"account {checksum_address(address)} is already in {self._directory}")
 
-        crypto = secret_storage.encrypt(private_key, password, self._scrypt_n)
-        content = {"address": address.hex(), "crypto": crypto, "id": str(uuid.uuid4()), "version": 3}
+        content = _eth_account().encrypt(private_key, password, kdf="scrypt", iterations=self._scrypt_n)
+        content["address"] = address.hex()
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f000Z")
         path = self._directory / f"UTC--{now}--{address.hex()}"
         self._write(path, json.dumps(content).encode())
@@ -257,12 +258,14 @@ def decrypt_key_file(data: bytes, password: str, *, name: str = "the key file") 
     """
     _check_key_file(data, name)
     try:
-        private_key = secret_storage.decrypt(json.loads(data)["crypto"], password)
-    except (KeyError, TypeError, ValueError, RecursionError) as error:
+        return bytes(_eth_account().decrypt(json.loads(data), password))
+    except ValueError as error:
+        if "MAC mismatch" in str(error):
+            raise WrongPassword(f"wrong password for {name}") from error
         raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
-    if private_key is None:
-        raise WrongPassword(f"wrong password for {name}")
-    return private_key
+    except Exception as error:
+        # For a damaged file, eth_account passes on arbitrary exceptions from its dependencies.
+        raise CorruptKeyFile(f"{name} is damaged: {_one_line(error)}") from error
 
 
 def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> list[DevAccount]:
@@ -278,27 +281,31 @@ def dev_accounts(count: int = DEV_ACCOUNTS, mnemonic: str = DEV_MNEMONIC) -> lis
     if not 0 <= count <= MAX_DEV_ACCOUNTS:
         raise ValueError(f"cannot derive {count} accounts: choose 0 to {MAX_DEV_ACCOUNTS}")
     if mnemonic == DEV_MNEMONIC and count <= len(_DEV_KEYS):
-        keys = [bytes.fromhex(key) for key in _DEV_KEYS[:count]]
-    else:
-        keys = _derive_keys(count, mnemonic)
-    return [DevAccount(key_address(key), key) for key in keys]
-
-
-def _derive_keys(count: int, mnemonic: str) -> list[bytes]:
-    # The import raises the process's recursion limit a hundredfold. Deeply nested untrusted input would then
-    # crash the process instead of raising `RecursionError`, so restore the limit.
-    limit = sys.getrecursionlimit()
-    try:
-        from eth_account.hdaccount import key_from_seed, seed_from_mnemonic
-    finally:
-        sys.setrecursionlimit(limit)
+        return [DevAccount(key_address(key), key) for key in map(bytes.fromhex, _DEV_KEYS[:count])]
+    _eth_account()
+    from eth_account.hdaccount import key_from_seed, seed_from_mnemonic
     from eth_utils.exceptions import ValidationError
 
     try:
         seed = seed_from_mnemonic(mnemonic, "")
     except (ValidationError, ValueError) as error:
         raise InvalidMnemonic("invalid BIP-39 mnemonic: check its words and their order") from error
-    return [bytes(key_from_seed(seed, DERIVATION_PATH.format(index=index))) for index in range(count)]
+    keys = [bytes(key_from_seed(seed, DERIVATION_PATH.format(index=index))) for index in range(count)]
+    return [DevAccount(key_address(key), key) for key in keys]
+
+
+def _eth_account() -> "type[Account]":
+    """Import eth_account lazily, because the import takes almost a second.
+
+    One of its dependencies raises the process's recursion limit a hundredfold. Deeply nested untrusted input
+    would then crash the process instead of raising `RecursionError`, so this function restores the limit.
+    """
+    limit = sys.getrecursionlimit()
+    try:
+        from eth_account import Account
+    finally:
+        sys.setrecursionlimit(limit)
+    return Account
 
 
 # ---------------------------------------------------------------- untrusted key files

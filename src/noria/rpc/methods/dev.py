@@ -9,12 +9,10 @@ from msgspec import Raw
 
 from noria._core import decode_transaction
 from noria.execution.dev_chain import DevChain
-from noria.primitives.keys import PrivateKey
-from noria.primitives.transactions import sign_transaction
 from noria.rpc.context import Context, DevState
 from noria.rpc.errors import ParamError, invalid_params, limit_exceeded, server_error
 from noria.rpc.methods.eth import submit_one
-from noria.rpc.methods.signing import complete, read_request, sign_message, sign_typed_data
+from noria.rpc.methods.signing import complete, read_request, sign_message, sign_transaction, sign_typed_data
 from noria.rpc.params import (
     ADDRESS,
     BOOLEAN,
@@ -111,7 +109,7 @@ async def _signed(context: Context, transaction: bytes | None) -> bytes:
     sender, fields = await complete(context, request, transaction)
     key = _key(context, sender)
     try:
-        return await context.node.workers.run(sign_transaction, fields, PrivateKey(key))
+        return await context.node.workers.run(sign_transaction, fields, key)
     except (TypeError, ValueError) as error:
         raise server_error(f"the transaction cannot be signed: {str(error)[:200]}") from error
 

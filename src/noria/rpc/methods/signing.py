@@ -110,12 +110,17 @@ def _given_fields(request: TransactionRequest) -> dict[str, Any]:
     if request.accessList is not None:
         fields["accessList"] = [
             {
-                "address": address(entry.address),
-                "storageKeys": [hash32(key) for key in entry.storageKeys],
+                "address": _text(address(entry.address)),
+                "storageKeys": [_text(hash32(key)) for key in entry.storageKeys],
             }
             for entry in request.accessList
         ]
     return fields
+
+
+def _text(value: bytes) -> str:
+    # The signing library accepts bytes everywhere except in access lists.
+    return "0x" + value.hex()
 
 
 async def _set_fees(context: Context, fields: dict[str, Any]) -> None:
@@ -134,6 +139,11 @@ async def _set_fees(context: Context, fields: dict[str, Any]) -> None:
     cap = fields.setdefault("maxFeePerGas", tip + 2 * context.node.chain.head.next_base_fee())
     if cap < tip:
         raise server_error(f"maxFeePerGas ({cap}) < maxPriorityFeePerGas ({tip})")
+
+
+def sign_transaction(fields: dict[str, Any], private_key: bytes) -> bytes:
+    """Return the network encoding of a signed transaction."""
+    return bytes(_account().sign_transaction(fields, private_key).raw_transaction)
 
 
 def sign_message(message: bytes, private_key: bytes) -> bytes:
