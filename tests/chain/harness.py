@@ -7,7 +7,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from noria._core import Engine, Sandbox
 from noria.chain.consensus_chain import ConsensusChain
@@ -37,8 +37,10 @@ from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.receipts import Receipt, status_of
 from noria.work.workers import Outcome
 from tests.consensus.world import FAKE
+from tests.genesis_variant import chain_name
 from tests.work.modules import SPIN, turns
 
+NAME = chain_name("drawn")
 GENESIS_SECONDS = 1_800_000_000
 PROGRAM = program_id(SPIN)
 PARAMETERS = dataclasses.replace(DEVNET, bond_per_weight_wei=4_000 * NOR // 10**9)
@@ -51,12 +53,19 @@ def key(number: int) -> BlsSecretKey:
 
 
 @functools.cache
+def addresses() -> tuple[Address, ...]:
+    return tuple(account.address for account in dev_accounts())
+
+
 def address(number: int) -> Address:
-    return Address(dev_accounts()[number].address)
+    return addresses()[number]
 
 
 class Machine:
     """Runs units in this process. Engines listed in `broken` return wrong results."""
+
+    _outcomes: ClassVar[dict[tuple[str, bytes, int], Outcome]] = {}
+    """Units are deterministic, so each engine runs a unit only once per process."""
 
     def __init__(self, cache: Path) -> None:
         self._sandboxes = {engine: Sandbox(cache, engine) for engine in ("wasmtime", "pulley")}
@@ -65,9 +74,16 @@ class Machine:
 
     def at_once(self, input: bytes, fuel_limit: int, engine: str = "wasmtime") -> Outcome:
         self.runs.append((engine, input))
-        found = self._sandboxes[engine].load(SPIN).run(input, fuel_limit)
-        output = found.output + (b"?" if engine in self.broken else b"")
-        return Outcome(status_of(found.status), output, found.log, found.fuel, 0.001)
+        unit = engine, input, fuel_limit
+        if unit not in self._outcomes:
+            found = self._sandboxes[engine].load(SPIN).run(input, fuel_limit)
+            self._outcomes[unit] = Outcome(
+                status_of(found.status), found.output, found.log, found.fuel, 0.001
+            )
+        outcome = self._outcomes[unit]
+        return (
+            dataclasses.replace(outcome, output=outcome.output + b"?") if engine in self.broken else outcome
+        )
 
     async def run(self, program: ProgramId, input: bytes, fuel_limit: int, *, priority: int = 0) -> Outcome:
         assert program == PROGRAM
@@ -131,14 +147,14 @@ class Network:
     ) -> None:
         self.folder, self.scheme, self.signer, self.genesis_seconds = folder, scheme, signer, genesis_seconds
         self.machine = Machine(folder / "compiled")
-        base = dev_spec([account.address for account in dev_accounts()], genesis_seconds)
-        origin = origin_root("drawn", base.chain_id, base.timestamp)
+        base = dev_spec(addresses(), genesis_seconds)
+        origin = origin_root(NAME, base.chain_id, base.timestamp)
         self.batches = [
             genesis_batch(self.machine, number, origin, (liars or {}).get(number)) for number in range(miners)
         ]
         self.spec: ChainSpec = dataclasses.replace(
             base,
-            name="drawn",
+            name=NAME,
             parameters=parameters,
             programs=(PROGRAM,),
             miners=tuple(

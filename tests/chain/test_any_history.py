@@ -41,6 +41,7 @@ from noria.node.data_dir import save_spec
 from noria.node.verify import Verified, verify_chain
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, Address, Hash32
+from tests.cases import CASES
 from tests.chain.any_transactions import KINDS, RECORDED_SLOTS, RECORDER, Writer, with_contracts
 from tests.chain.harness import (
     PARAMETERS,
@@ -497,7 +498,7 @@ TestHistories = pytest.mark.timeout(600)(pytest.mark.slow(Histories.TestCase))
 # No shrinking: a failure prints its steps, and each run takes seconds.
 TestHistories.settings = settings(
     phases=[Phase.generate],
-    max_examples=6,
+    max_examples=3 * CASES,
     stateful_step_count=18,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

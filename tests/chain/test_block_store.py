@@ -78,6 +78,17 @@ def test_what_becomes_final_or_is_dropped_meanwhile_does_not_come(store: BlockSt
     assert [*first[:3], *blocks] == [*TRUNK[:3], *TRUNK[6:]]
 
 
+@pytest.fixture
+def frozen_heap() -> Iterator[None]:
+    """Hide all older objects from `blocks_in_memory`, which would otherwise scan millions of them."""
+    was_frozen = gc.get_freeze_count() > 0
+    gc.freeze()
+    yield
+    if not was_frozen:
+        gc.unfreeze()
+
+
+@pytest.mark.usefixtures("frozen_heap")
 @pytest.mark.parametrize("lost", [False, True])
 def test_a_node_that_starts_has_few_blocks_in_memory_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: bool

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,13 +11,13 @@ import pytest
 from noria.chain.certificates import CheckState
 from noria.chain.unit_runner import PoolRunner
 from noria.work.workers import WorkerPool
-from tests.chain.harness import GENESIS_SECONDS, PROGRAM, Network, agree, chain_of, running
+from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, PROGRAM, Network, agree, chain_of, running
 from tests.work.modules import SPIN, place
 
 
 @pytest.mark.slow
 async def test_miners_on_threads_make_one_chain_and_check_it_in_workers(tmp_path: Path) -> None:
-    network = Network(tmp_path, 2)
+    network = Network(tmp_path, 2, parameters=replace(PARAMETERS, epoch_slots=8))
     source = place(tmp_path, SPIN)
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -24,18 +25,20 @@ async def test_miners_on_threads_make_one_chain_and_check_it_in_workers(tmp_path
     with WorkerPool(1, cache=tmp_path / "compiled") as pool:
         network.machine = PoolRunner(pool, {PROGRAM: source.path}, cache=tmp_path / "compiled")  # type: ignore[assignment]
         await running(network)
-        async with asyncio.timeout(60):
-            async with network.nodes[0].chain.events.subscribe_finality() as finality:
+        node = network.nodes[0]
+
+        def states() -> list[CheckState | None]:
+            root = node.chain.rules.genesis_root
+            return [node.chain.certificate_state(block.root(root)) for block in chain_of(node)]
+
+        async with asyncio.timeout(120):
+            async with node.chain.events.subscribe_finality() as finality:
                 # The first epoch with votes is justified soon after a quarter of it.
                 while (await finality.get()).justified.epoch < 1:
                     pass
-        await asyncio.sleep(1)
+            # The lottery decides when there are enough blocks and one has a certificate.
+            while len(states()) <= 5 or CheckState.RIGHT not in states():
+                await asyncio.sleep(0.2)
         assert agree(network)
-        roots = [
-            block.root(network.nodes[0].chain.rules.genesis_root) for block in chain_of(network.nodes[0])
-        ]
-        assert len(roots) > 5
-        states = [network.nodes[0].chain.certificate_state(root) for root in roots]
-        assert CheckState.RIGHT in states
-        assert set(states) <= {CheckState.RIGHT, CheckState.EMPTY, CheckState.WAITING, CheckState.CHECKING}
+        assert set(states()) <= {CheckState.RIGHT, CheckState.EMPTY, CheckState.WAITING, CheckState.CHECKING}
         await network.stop()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
@@ -56,7 +56,7 @@ from noria.consensus.voting import (
 )
 from noria.primitives.types import Address, Hash32
 from tests.consensus.byzantine import HONEST, Behaviour
-from tests.consensus.world import FAKE, Link, address, bls_key, check_by_running, sent
+from tests.consensus.world import FAKE, Link, address, bls_key, check_by_running
 
 if TYPE_CHECKING:
     from tests.consensus.simulation import Simulation
@@ -415,7 +415,7 @@ class Node:
     def _note_header(self, signed: SignedHeader) -> None:
         key = (signed.header.proposer, signed.header.slot)
         other = self.headers.setdefault(key, signed)
-        if double_proposal(self.world.genesis_root, other, signed):
+        if other != signed and double_proposal(self.world.genesis_root, other, signed):
             self._keep_evidence(ProposalEvidence(other, signed), spread=True)
 
     def _note_votes(self, block: Block, link: Link) -> None:
@@ -484,7 +484,7 @@ class Node:
         if theirs not in self.links:
             self._ask(theirs, peer)
         elif self.links[theirs].block.height <= self.links[self.head].block.height:
-            self._send_chain(self.head, {link.block.root for link in self.chain(theirs)}, peer)
+            self._send_chain(self.head, self.links[theirs].lineage, peer)
 
     def _serve(self, data: bytes, peer: int) -> None:
         """Send a peer the blocks from one that it knows to one that it wants."""
@@ -498,11 +498,10 @@ class Node:
             yield link
             link = link.parent
 
-    def _send_chain(self, root: Hash32, known: set[Hash32], peer: int) -> None:
+    def _send_chain(self, root: Hash32, known: Container[Hash32], peer: int) -> None:
         missing = list(takewhile(lambda link: link.block.root not in known, self.chain(root)))
         for link in missing[::-1][:RANGE_MAX]:
-            assert link.envelope is not None
-            self.simulation.send(self.number, peer, BLOCK + sent(link.envelope), reliable=True)
+            self.simulation.send(self.number, peer, BLOCK + link.message, reliable=True)
 
 
 def _attributed(vote: SignedVote) -> AttributedVote:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache, cached_property
 from typing import Final
 
 from noria.consensus.blocks import Block, encode_block, make_block, signed
@@ -38,6 +39,7 @@ from noria.work.batches import Batch, BatchCommitment, build_batch
 from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.receipts import Receipt, Status
 from tests.consensus.contract_rules import slashed
+from tests.genesis_variant import chain_name
 
 GENESIS_SECONDS: Final = 1_700_000_000
 PROGRAM: Final = program_id(b"a pinned program")
@@ -79,10 +81,12 @@ FAKE: Final = FakeScheme()
 _CHECK: SignatureScheme = FAKE  # mypy: it fits the seam
 
 
+@cache
 def address(number: int) -> Address:
     return Address(blake3(b"miner %d" % number)[:20])
 
 
+@cache
 def bls_key(number: int) -> BlsPublicKey:
     return BlsPublicKey(hashlib.shake_256(b"key %d" % number).digest(48))
 
@@ -273,7 +277,22 @@ class Link:
         assert snapshot is not None
         return snapshot
 
-    @property
+    @cached_property
+    def message(self) -> bytes:
+        """The block's network message."""
+        assert self.envelope is not None
+        return sent(self.envelope)
+
+    @cached_property
+    def lineage(self) -> frozenset[Hash32]:
+        """The roots of the block and its ancestors, without genesis."""
+        roots, link = [], self
+        while link.parent is not None:
+            roots.append(link.block.root)
+            link = link.parent
+        return frozenset(roots)
+
+    @cached_property
     def node(self) -> BlockNode:
         """The block's fork-choice node."""
         block = self.block
@@ -316,7 +335,7 @@ class World:
         ]
         self.numbers = {address(number): number for number in range(miners)}
         draft = ChainDraft(
-            name=name,
+            name=chain_name(name),
             chain_id=1,
             genesis_seconds=GENESIS_SECONDS,
             parameters=parameters,

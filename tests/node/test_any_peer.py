@@ -40,6 +40,7 @@ from noria.network.peers import PeerEventKind
 from noria.network.transport import Verdict
 from noria.node import sync
 from noria.primitives.background import cancel_all
+from tests.cases import CASES
 from tests.chain.harness import agree
 from tests.node.any_peer import (
     GOSSIP,
@@ -381,7 +382,7 @@ TestAnyPeer = pytest.mark.timeout(300)(AnyPeer.TestCase)
 # No shrinking: a failure prints its steps.
 TestAnyPeer.settings = settings(
     phases=[Phase.generate],
-    max_examples=8,
+    max_examples=5 * CASES,
     stateful_step_count=36,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

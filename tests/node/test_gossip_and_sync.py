@@ -146,6 +146,7 @@ class Liar:
 
     def __init__(self, transport: MemoryTransport, root: Hash32, blocks: list[bytes], kind: str) -> None:
         self.kind, self.blocks, self.asked = kind, blocks, 0
+        self.askers: set[PeerId] = set()
         self.status = PeerStatus(root, 0, root, 10**6, 10**6, Hash32(b"\x55" * 32))
         transport.serve(TOPICS.status, self.tell)
         transport.serve(TOPICS.range, self.send)
@@ -160,6 +161,7 @@ class Liar:
 
     async def send(self, request: Request) -> bytes:
         self.asked += 1
+        self.askers.add(request.peer)
         wanted = decode_range(request.data)
         part = self.blocks[wanted.first_height - 1 :][: wanted.count]
         if self.kind == "nothing":
@@ -187,6 +189,8 @@ class Liar:
         return encode_blocks(part)
 
     async def send_other(self, request: Request) -> bytes:
+        if self.kind == "silence":
+            await asyncio.sleep(100)
         return encode_blocks(self.blocks[:1])
 
 
@@ -204,12 +208,16 @@ def test_a_lying_peer_costs_time_and_nothing_else(tmp_path: Path, kind: str) -> 
         await network.run_to(60)
         first = network.speakers[0]
         root = first.chain.rules.genesis_root
-        Liar(network.memory.connect("liar"), root, blocks_of(first), kind)
+        liar = Liar(network.memory.connect("liar"), root, blocks_of(first), kind)
         late = await network.join(0, mines=False, name="late")
         await network.run_to(100)
         assert late.chain.tree.final == first.chain.tree.final
         assert agree(network)
-        if kind != "unlinked":
+        if kind == "silence":
+            # Load alone can cause a timeout, so the node backs off without a penalty.
+            assert late.peer in liar.askers
+            assert not blamed(late, PeerId("liar"))
+        elif kind != "unlinked":
             assert any(score < 0 for score, _ in blamed(late, PeerId("liar")))
         honest = [PeerId(f"node{number}") for number in range(4)]
         assert not any(blamed(late, peer) for peer in honest)

@@ -121,6 +121,8 @@ def unviable(
     pending
         Blocks that still wait for a local result, such as a verdict.
     """
+    if not refuted and not pending:
+        return frozenset()
     finalised = {node.root for node in ancestors(blocks, final.root)}
     found: set[Hash32] = set()
     for node in sorted(blocks.values(), key=lambda node: node.height):
@@ -220,10 +222,15 @@ def choose_head(
     newest = max(known, default=0)
     reach: dict[Hash32, tuple[int, int]] = {}
     for node in reversed(above):
-        own = min(node.justified.epoch, newest), node.height
-        reach[node.root] = max([own, *(reach[child.root] for child in children[node.root])])
+        most = min(node.justified.epoch, newest), node.height
+        for child in children[node.root]:
+            most = max(most, reach[child.root])
+        reach[node.root] = most
     head = highest_justified(blocks, final, excluded).root
     while candidates := children.get(head):
+        if len(candidates) == 1:
+            head = candidates[0].root
+            continue
         most = max(reach[node.root] for node in candidates)
         tied = [node for node in candidates if reach[node.root] == most]
         head = min(tied, key=lambda node: (node.tie, node.root)).root
