@@ -25,6 +25,7 @@ from tests.consensus.world import FAKE
 from tests.virtual_time import run_virtually
 
 BLOCKS = 45
+SLOTS_MAX = 200
 
 
 class Counting:
@@ -93,18 +94,30 @@ def test_only_so_many_are_remembered() -> None:
     assert counting.alone == 1
 
 
-async def prepared(folder: Path) -> tuple[Node, list[bytes], Counting, BatchVerifier, ConsensusChain]:
-    """A chain of some length, and a node that knows none of it and counts signatures."""
-    network = await running(fast_network(folder))
-    first = network.nodes[0]
-    await network.run_until(lambda: first.chain.head.node.height >= BLOCKS)
-    blocks = [sent(first, block.root(first.chain.rules.genesis_root)) for block in chain_of(first)][:BLOCKS]
-    network.partition([0, 1, 2, 3], [9])
+@pytest.fixture(scope="module")
+def blocks(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
+    """The first `BLOCKS` blocks of a chain, in their wire encoding."""
+
+    async def story() -> list[bytes]:
+        network = await running(fast_network(tmp_path_factory.mktemp("chain")))
+        first = network.nodes[0]
+        await network.run_until(lambda: first.chain.head.node.height >= BLOCKS, SLOTS_MAX)
+        found = [sent(first, block.root(first.chain.rules.genesis_root)) for block in chain_of(first)]
+        await network.stop()
+        return found[:BLOCKS]
+
+    return run_virtually(story())
+
+
+async def prepared(folder: Path) -> tuple[Node, Counting, BatchVerifier, ConsensusChain]:
+    """A node that starts after the last of `blocks`, knows none of them and counts signatures."""
+    network = fast_network(folder)
+    await network.run_to(SLOTS_MAX)
     late = Node(network, 9, mines=False, name="late")
     counting = Counting()
     network.scheme = counting
     await late.start()
-    return late, blocks, counting, late.chain.batch_verifier(), late.chain
+    return late, counting, late.chain.batch_verifier(), late.chain
 
 
 def received_blocks(chain: ConsensusChain, blocks: list[bytes]) -> list[ReceivedBlock]:
@@ -122,9 +135,9 @@ async def taken(chain: ConsensusChain, verifier: BatchVerifier, line: list[Recei
     return findings
 
 
-def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path) -> None:
+def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path, blocks: list[bytes]) -> None:
     async def story() -> None:
-        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        late, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
         line = received_blocks(chain, blocks)
         verifier.add(line[:20])
@@ -136,14 +149,15 @@ def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path) -> Non
         assert counting.alone <= 4
         checking.cancel()
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())
 
 
-def test_one_wrong_signature_of_many_is_found_and_the_others_count(tmp_path: Path) -> None:
+def test_one_wrong_signature_of_many_is_found_and_the_others_count(
+    tmp_path: Path, blocks: list[bytes]
+) -> None:
     async def story() -> None:
-        late, blocks, _, verifier, chain = await prepared(tmp_path)
+        late, _, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
         line = received_blocks(chain, blocks)
         wrong = decode_block(line[10].data)
@@ -158,14 +172,13 @@ def test_one_wrong_signature_of_many_is_found_and_the_others_count(tmp_path: Pat
         assert await taken(chain, verifier, line[10:]) == [Accepted()] * (BLOCKS - 10)
         checking.cancel()
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())
 
 
-def test_unlinked_blocks_are_left_to_block_validation(tmp_path: Path) -> None:
+def test_unlinked_blocks_are_left_to_block_validation(tmp_path: Path, blocks: list[bytes]) -> None:
     async def story() -> None:
-        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        late, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
         line = received_blocks(chain, blocks)
         verifier.add([line[5], line[3], line[40]])
@@ -174,15 +187,14 @@ def test_unlinked_blocks_are_left_to_block_validation(tmp_path: Path) -> None:
         assert await taken(chain, verifier, line[:8]) == [Accepted()] * 8
         checking.cancel()
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())
 
 
 @pytest.mark.parametrize("how", ["fails", "is cancelled"])
-def test_a_stopped_verifier_releases_its_waiters(tmp_path: Path, how: str) -> None:
+def test_a_stopped_verifier_releases_its_waiters(tmp_path: Path, blocks: list[bytes], how: str) -> None:
     async def story() -> None:
-        late, blocks, _, _, chain = await prepared(tmp_path)
+        late, _, _, chain = await prepared(tmp_path)
         begun, goes_on = asyncio.Event(), asyncio.Event()
 
         async def threads(check: Callable[[], int]) -> int:
@@ -207,14 +219,13 @@ def test_a_stopped_verifier_releases_its_waiters(tmp_path: Path, how: str) -> No
             await verifier.wait_for(line[-1].root)
         await asyncio.gather(checking, return_exceptions=True)
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())
 
 
-def test_a_segment_is_imported_up_to_its_first_invalid_block(tmp_path: Path) -> None:
+def test_a_segment_is_imported_up_to_its_first_invalid_block(tmp_path: Path, blocks: list[bytes]) -> None:
     async def story() -> None:
-        late, blocks, counting, verifier, chain = await prepared(tmp_path)
+        late, counting, verifier, chain = await prepared(tmp_path)
         checking = chain.spawn(verifier.run())
         line = received_blocks(chain, blocks)
         verifier.add(line)
@@ -241,16 +252,15 @@ def test_a_segment_is_imported_up_to_its_first_invalid_block(tmp_path: Path) -> 
         assert chain.head.root == line[-1].root
         checking.cancel()
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())
 
 
 def test_a_segment_that_cannot_be_stored_is_discarded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, blocks: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story() -> None:
-        late, blocks, _, _, chain = await prepared(tmp_path)
+        late, _, _, chain = await prepared(tmp_path)
         line = received_blocks(chain, blocks)
         put = chain.store.put
 
@@ -266,6 +276,5 @@ def test_a_segment_that_cannot_be_stored_is_discarded(
         assert await chain.import_segment(line[:8]) == 8
         assert chain.head.root == line[7].root
         await late.stop()
-        await late.network.stop()
 
     run_virtually(story())

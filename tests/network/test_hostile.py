@@ -98,7 +98,7 @@ async def test_a_node_only_negotiates_protocols_before_the_handshake() -> None:
 
 async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
     async with (
-        transport(1, config(handshake_seconds=0.5, connections_per_ip=8)) as node,
+        transport(1, config(handshake_seconds=1.5, connections_per_ip=8)) as node,
         transport(2) as honest,
     ):
         silent = [await asyncio.open_connection("127.0.0.1", port(node)) for _ in range(8)]

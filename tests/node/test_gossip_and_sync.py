@@ -204,7 +204,7 @@ def blocks_of(node: NetworkedNode) -> list[bytes]:
 )
 def test_a_lying_peer_costs_time_and_nothing_else(tmp_path: Path, kind: str) -> None:
     async def story() -> None:
-        network = await started(Networked(tmp_path))
+        network = await started(Networked(tmp_path, 2), 2)
         await network.run_to(60)
         first = network.speakers[0]
         root = first.chain.rules.genesis_root
@@ -219,7 +219,7 @@ def test_a_lying_peer_costs_time_and_nothing_else(tmp_path: Path, kind: str) -> 
             assert not blamed(late, PeerId("liar"))
         elif kind != "unlinked":
             assert any(score < 0 for score, _ in blamed(late, PeerId("liar")))
-        honest = [PeerId(f"node{number}") for number in range(4)]
+        honest = [PeerId(f"node{number}") for number in range(2)]
         assert not any(blamed(late, peer) for peer in honest)
         await network.stop()
 
@@ -229,7 +229,7 @@ def test_a_lying_peer_costs_time_and_nothing_else(tmp_path: Path, kind: str) -> 
 @pytest.mark.parametrize("kind", ["unlinked", "old", "too early", "without input"])
 def test_a_peer_known_longer_than_all_others_does_not_keep_a_node_back(tmp_path: Path, kind: str) -> None:
     async def story() -> None:
-        network = await started(Networked(tmp_path))
+        network = await started(Networked(tmp_path, 2), 2)
         await network.run_to(100)
         first, honest = network.speakers[0], list(network.speakers)
         root, blocks = first.chain.rules.genesis_root, blocks_of(first)

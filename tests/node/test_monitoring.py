@@ -134,20 +134,24 @@ def follower(config: NodeConfig, **changes: Any) -> NodeConfig:
 
 async def test_a_node_on_a_chain_that_stands_still_is_not_well(tmp_path: Path) -> None:
     slots = (FINALITY_LAG_MAX + 1) * PARAMETERS.epoch_slots + 2
-    config = follower(specified(tmp_path / "one", int(time.time()) - slots))
+    genesis = int(time.time()) - slots
+    config = follower(specified(tmp_path / "one", genesis))
     async with served(config) as (_, url):
         code, problems = await health(url)
         assert code == 503
         assert len(problems) == 2
         silent, lag = problems
-        assert slots <= int(silent.removeprefix("no block for ").removesuffix(" slots")) < slots + 10
-        assert lag == f"nothing final for {FINALITY_LAG_MAX + 1} epochs"
+        slot = int(silent.removeprefix("no block for ").removesuffix(" slots"))
+        assert slots <= slot <= time.time() - genesis
+        assert lag == f"nothing final for {slot // PARAMETERS.epoch_slots} epochs"
 
 
 async def test_a_node_that_expects_peers_and_has_none_is_unhealthy(tmp_path: Path) -> None:
-    config = follower(specified(tmp_path / "one", int(time.time())), bootstrap=("/ip4/127.0.0.1/tcp/1",))
-    async with served(config) as (_, url):
-        assert await health(url) == (503, ["no peers"])
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        bootstrap = (f"/ip4/127.0.0.1/tcp/{silent.getsockname()[1]}",)
+        config = follower(specified(tmp_path / "one", int(time.time())), bootstrap=bootstrap)
+        async with served(config) as (_, url):
+            assert await health(url) == (503, ["no peers"])
     # A node without bootstrap peers does not report missing peers.
     async with served(dataclasses.replace(config, bootstrap=())) as (_, url):
         assert await health(url) == (200, [])

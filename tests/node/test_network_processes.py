@@ -91,12 +91,12 @@ def test_a_network_lives(tmp_path: Path) -> None:
         sender = dev_accounts()[0]
         tx = call(second, "eth_sendRawTransaction", "0x" + transfer(sender, 0).hex())
         receipt = wait_for(
-            "the transaction is mined", lambda: call(third, "eth_getTransactionReceipt", tx), 60
+            "the transaction is mined", lambda: call(third, "eth_getTransactionReceipt", tx), SECONDS
         )
         assert receipt["status"] == "0x1"
 
         # Blocks contain certificates, and other nodes have re-executed them.
-        shown = wait_for("a checked certificate", lambda: checked_certificate(fourth), 60)
+        shown = wait_for("a checked certificate", lambda: checked_certificate(fourth), SECONDS)
         miners = {node.address.lower() for node in network.nodes}
         assert shown["certificate"]["receipt"]["miner"] == shown["proposer"]
         assert shown["proposer"] in miners
@@ -111,15 +111,19 @@ def test_a_network_lives(tmp_path: Path) -> None:
         at = max(row["finalized_epoch"] for row in statuses(network, others))
         wait_for_final(network, at + 1, SECONDS, others)
         start_nodes(network, [second])
-        rows = wait_for_final(network, at + 2, SECONDS)
-        assert len({row["head_height"] for row in rows}) <= 2
+        wait_for_final(network, at + 2, SECONDS)
+        wait_for(
+            "the heads are level",
+            lambda: len({row["head_height"] for row in statuses(network)}) == 1,
+            SECONDS,
+        )
         made = call(second, "noria_status")["miner"]["votes"]
-        wait_for("it votes again", lambda: call(second, "noria_status")["miner"]["votes"] > made, 60)
+        wait_for("it votes again", lambda: call(second, "noria_status")["miner"]["votes"] > made, SECONDS)
 
         with joining(network, tmp_path / "joined") as url:
             joined = url_node(url)
             goal = final_number(first)
-            wait_for("the new node is where the others are", lambda: final_number(joined) >= goal, 60)
+            wait_for("the new node is where the others are", lambda: final_number(joined) >= goal, SECONDS)
             assert call(joined, "noria_status")["miner"] is None
             assert assert_same_final_history([*network.nodes, joined]) >= goal
 
@@ -161,7 +165,7 @@ def check_watching(node: NodeEntry) -> None:
         async with websockets.connect(node.rpc_url.replace("http", "ws")) as socket:
             await socket.send('{"jsonrpc":"2.0","id":1,"method":"eth_subscribe","params":["finality"]}')
             assert "result" in json.loads(await socket.recv())
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(SECONDS):
                 return dict(json.loads(await socket.recv())["params"]["result"])
 
     reported = asyncio.run(subscribe())

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import socket
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,8 +13,9 @@ from noria.node.bls_keystore import write_keystore
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network
 from noria.primitives.keys import BlsSecretKey
+from tests.cli.command import noria
 
-LIMIT_SECONDS = 60
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
@@ -32,24 +31,9 @@ def taken() -> Iterator[int]:
         yield listener.getsockname()[1]
 
 
-def refused(network: Network, *flags: str, environment: dict[str, str] | None = None) -> str:
+def refused(network: Network, *flags: str) -> str:
     """Start a node that cannot start; return its only line of error."""
-    command = [
-        sys.executable,
-        "-m",
-        "noria.cli.main",
-        "node",
-        "--config",
-        str(network.config(network.nodes[0])),
-    ]
-    found = subprocess.run(
-        [*command, *flags],
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_SECONDS,
-        check=False,
-        env=environment,
-    )
+    found = noria("node", "--config", network.config(network.nodes[0]), *flags)
     assert found.returncode in (1, 2), found.stderr
     lines = [line for line in found.stderr.splitlines() if not line.startswith("{")]
     assert len(lines) == 1, found.stderr
@@ -104,8 +88,8 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     assert "is not on this machine" in refused(network, *flags)
 
 
-def test_addresses_and_settings(network: Network) -> None:
-    assert "/ip4/" in refused(network, "--bootstrap", "example.org:30400")
+def test_addresses_and_settings(network: Network, taken: int) -> None:
+    assert "/ip4/" in refused(network, "--bootstrap", f"localhost:{taken}")
     assert "rpc_port" in refused(network, "--rpc-port", "70000")
     assert "log_level" in refused(network, "--log-level", "loud")
     assert "listen: " in refused(network, "--listen", "/ip4/not-an-address/tcp/1")

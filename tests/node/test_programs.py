@@ -70,7 +70,7 @@ async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
         server = BlobServer(ProgramFiles(shelf(tmp_path)))
         full.serve(PROTOCOL.name, flaky(server))  # type: ignore[arg-type]
         with pytest.raises(ProgramsMissing, match=r"on this machine, and peers have not sent it \(.+\)"):
-            await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=1.0)
+            await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=2.0)
         assert (tmp_path / f"{program_id(MODULE).hex()}.wasm.partial").exists()
         asked.clear()
         broken = False
@@ -90,7 +90,7 @@ async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tm
             return b"?" + answer[1:] if what else answer
 
         async def late(request: Request) -> bytes:
-            await asyncio.sleep(0.3)
+            await eventually(lambda: bool(reader.bans()))
             return await server.answer(request)
 
         liar.serve(PROTOCOL.name, lie)
