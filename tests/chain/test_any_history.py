@@ -462,6 +462,7 @@ class Histories(NetworkMachine):
         assert found[-1].stored.height == node.chain.head.node.height
 
 
+@pytest.mark.slow
 def test_an_unbonded_miner_is_in_no_voting_set_when_its_index_is_free(tmp_path: Path) -> None:
     """A restarted node reads votes by registry index, so the index must still belong to the voter."""
 

@@ -19,6 +19,7 @@ from tests.virtual_time import run_virtually
 MARK = "noria.unsettled"
 
 
+@pytest.mark.slow
 async def test_killed_while_it_does_not_wait_for_the_disk_an_engine_has_every_block(tmp_path: Path) -> None:
     mined: Mined = []
     data_dir = tmp_path / "chain"
@@ -39,6 +40,7 @@ async def test_killed_while_it_does_not_wait_for_the_disk_an_engine_has_every_bl
         assert not (store_path(data_dir) / MARK).exists()
 
 
+@pytest.mark.slow
 def test_after_a_power_cut_the_engine_is_made_again_from_the_blocks(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -93,6 +95,7 @@ class Watched:
         return getattr(self._engine, name)
 
 
+@pytest.mark.slow
 def test_only_a_node_that_is_far_behind_does_not_wait_for_the_disk(tmp_path: Path) -> None:
     async def story() -> None:
         network = Networked(tmp_path)

@@ -27,6 +27,7 @@ from tests.chain.harness import Node, agree, chain_of, fast_network, final_roots
 from tests.virtual_time import run_virtually
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slot", [3, 17, 21, 37, 44])
 def test_a_restarted_node_knows_what_it_knew(tmp_path: Path, slot: int) -> None:
     async def story() -> None:
@@ -51,6 +52,7 @@ def test_a_restarted_node_knows_what_it_knew(tmp_path: Path, slot: int) -> None:
     run_virtually(story())
 
 
+@pytest.mark.slow
 def test_a_node_that_was_away_catches_up_and_mines_on(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -70,6 +72,7 @@ def test_a_node_that_was_away_catches_up_and_mines_on(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["engine", "both"])
 def test_what_the_engine_has_lost_is_executed_again(tmp_path: Path, lost: str) -> None:
     async def story() -> None:
@@ -95,6 +98,7 @@ def test_what_the_engine_has_lost_is_executed_again(tmp_path: Path, lost: str) -
     run_virtually(story())
 
 
+@pytest.mark.slow
 def test_a_lost_engine_is_made_again_without_the_whole_chain_in_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -239,6 +243,7 @@ def test_killed_at_any_step_a_miner_loses_nothing_final_and_signs_nothing_twice(
     assert again.stdout.splitlines()[-1].split()[3].startswith(final)
 
 
+@pytest.mark.slow
 def test_a_new_journal_lets_an_epoch_pass_before_it_votes(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -262,6 +267,7 @@ def votes_of(node: Node) -> list[Vote]:
     return [decode_signed_vote(data).vote for kind, data in node.said if kind == "vote"]
 
 
+@pytest.mark.slow
 def test_a_miner_that_lost_all_data_votes_once_it_is_in_sync(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -294,6 +300,7 @@ def test_a_miner_that_lost_all_data_votes_once_it_is_in_sync(tmp_path: Path) -> 
     run_virtually(story())
 
 
+@pytest.mark.slow
 def test_clock_and_blocks_limit_signing_without_a_record(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -312,6 +319,7 @@ def test_clock_and_blocks_limit_signing_without_a_record(tmp_path: Path) -> None
     run_virtually(story())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", ["put", "finalise"])
 def test_a_miner_alone_goes_on_after_a_write_that_failed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, write: str

@@ -58,6 +58,7 @@ def test_a_journal_remembers_across_restarts(tmp_path: Path) -> None:
     assert journal(tmp_path).last_vote == vote(1, 2)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 6), st.integers(1, 6)), max_size=30))
 def test_no_journal_lets_anything_slashable_through(
     tmp_path_factory: pytest.TempPathFactory, steps: list[tuple[bool, int, int]]

@@ -79,6 +79,7 @@ def _other_payload() -> bytes:
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(bytes_like(SAMPLES))
 def test_any_bytes_are_a_block_or_a_named_rejection(data: bytes) -> None:

@@ -76,6 +76,7 @@ def test_a_run_is_repeated_by_its_seed() -> None:
     assert history(1)[1] != history(2)[1]
 
 
+@pytest.mark.slow
 def test_a_calm_network_finalises_every_epoch_and_shares_blocks_by_weight() -> None:
     grants = {0: GRANT, 1: GRANT, 2: 2 * GRANT, 3: 4 * GRANT}
     epochs = 60
@@ -149,6 +150,7 @@ KINDS: Mapping[str, Behaviour] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_three_of_ten_of_any_kind_change_nothing(kind: str) -> None:
     plan = Plan(
@@ -170,6 +172,7 @@ def test_three_of_ten_of_any_kind_change_nothing(kind: str) -> None:
         assert slashed == set()
 
 
+@pytest.mark.slow
 def test_each_forged_message_gets_a_named_rejection() -> None:
     simulation = run(Plan(10, 20, seed=8, byzantine=dict.fromkeys(range(3), Forger())))
     expected = {
@@ -199,6 +202,7 @@ def test_a_wrong_input_does_not_prevent_importing_the_valid_block() -> None:
         assert simulation.addresses(liars) & {block.header.proposer for block in shown}
 
 
+@pytest.mark.slow
 def test_messages_from_another_network_are_rejected() -> None:
     simulation = run(Plan(10, 14, seed=8, byzantine=dict.fromkeys(range(3), ForeignReplay())))
     assert_finalising(simulation)
@@ -239,6 +243,7 @@ def test_false_alarms_cost_one_run_per_inactivity_window() -> None:
         assert len(epochs) >= 3
 
 
+@pytest.mark.slow
 def test_false_alarms_silence_no_true_one() -> None:
     liars, alarmists = range(2), range(2, 4)
     plan = Plan(
@@ -260,6 +265,7 @@ def test_false_alarms_silence_no_true_one() -> None:
         assert simulation.addresses(alarmists) <= set(node.alarm_record.ignored)
 
 
+@pytest.mark.slow
 def test_all_kinds_at_once_on_a_bad_network() -> None:
     kinds: list[Behaviour] = [
         Equivocator(),
@@ -364,6 +370,7 @@ def two_faced(byzantine: int, seed: int, epochs: int, healed: int) -> Plan:
     return Plan(20, epochs, seed, weather, dict.fromkeys(both, TwoFaced(groups, 2 * EPOCH)))
 
 
+@pytest.mark.slow
 def test_less_than_a_third_on_both_sides_of_a_partition_finalises_nothing_twice_and_is_punished() -> None:
     simulation = run(two_faced(6, 15, 16, 9))
     assert_finalising(simulation, behind=4)
@@ -410,6 +417,7 @@ def plans(draw: st.DrawFn) -> Plan:
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=8 * CASES, suppress_health_check=[HealthCheck.too_slow])
 @given(plans())
 def test_whatever_less_than_a_third_does_the_honest_agree_and_go_on(plan: Plan) -> None:

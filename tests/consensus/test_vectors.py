@@ -147,6 +147,7 @@ def test_snapshots() -> None:
 # ---------------------------------------------------------------- lottery
 
 
+@pytest.mark.slow
 def test_lottery() -> None:
     document = FILES["lottery"]
     root = raw(document["genesis_root"])
@@ -246,6 +247,7 @@ def plain_vote(vote: dict[str, Any]) -> list[Any]:
     ]
 
 
+@pytest.mark.slow
 def test_votes() -> None:
     document = FILES["votes"]
     vote = plain_vote(document["vote"])
@@ -274,6 +276,7 @@ def test_votes() -> None:
     assert raw(document["no_votes"]["hash"]) == blake3(b"noria/votes/1\xc0")
 
 
+@pytest.mark.slow
 def test_alarms() -> None:
     document = FILES["alarms"]
     for row in document["alarms"]:

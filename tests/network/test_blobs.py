@@ -310,6 +310,7 @@ LIKE_REQUESTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(requests=st.lists(LIKE_REQUESTS, max_size=20))
 def test_any_bytes_are_a_request_or_refused(
     tmp_path_factory: pytest.TempPathFactory, requests: list[bytes]

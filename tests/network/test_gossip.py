@@ -24,6 +24,7 @@ from tests.network.settings import (
 pytestmark = pytest.mark.timeout(180)
 
 
+@pytest.mark.slow
 async def test_a_message_reaches_every_process_and_each_once() -> None:
     async with nodes(6) as running:
         for author in (running[0], running[3]):
@@ -37,6 +38,7 @@ async def test_a_message_reaches_every_process_and_each_once() -> None:
         assert not any(node.heard("from") for node in running)
 
 
+@pytest.mark.slow
 async def test_rejected_and_ignored_messages_are_not_forwarded() -> None:
     async with nodes(4) as (hub, author, *others):
         await author.publish("blocks", "bad")
@@ -53,6 +55,7 @@ async def test_rejected_and_ignored_messages_are_not_forwarded() -> None:
         assert (await hub.ask("statistics", answer="statistics"))["messages_rejected"] == 1
 
 
+@pytest.mark.slow
 async def test_repeated_invalid_messages_ban_the_sender() -> None:
     async with nodes(3) as (hub, attacker, honest):
         for number in range(20):
@@ -70,6 +73,7 @@ async def test_repeated_invalid_messages_ban_the_sender() -> None:
         assert not honest.heard("bad")
 
 
+@pytest.mark.slow
 async def test_a_stopped_process_blocks_no_peer_and_is_not_banned() -> None:
     async with nodes(4) as (hub, stopped, author, listener):
         stopped.signal(signal.SIGSTOP)
@@ -84,6 +88,7 @@ async def test_a_stopped_process_blocks_no_peer_and_is_not_banned() -> None:
         assert await hub.ask("bans", answer="bans") == []
 
 
+@pytest.mark.slow
 async def test_a_killed_process_comes_back_under_its_name() -> None:
     async with nodes(3) as (hub, killed, other):
         name = killed.peer_id
@@ -96,6 +101,7 @@ async def test_a_killed_process_comes_back_under_its_name() -> None:
         assert (await killed.next("message", "blocks"))[4] == "news"
 
 
+@pytest.mark.slow
 async def test_a_killed_hub_is_dialled_until_it_is_back() -> None:
     async with nodes(3) as (hub, *others):
         address = hub.address.rpartition("/p2p/")[0]

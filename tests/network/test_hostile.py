@@ -115,6 +115,7 @@ def resident() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_flood_takes_no_more_memory_than_declared() -> None:
     settings = config(

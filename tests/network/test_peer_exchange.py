@@ -82,6 +82,7 @@ def info(number: int, address: str, *listens: str, **changes: Any) -> PeerInfo:
         max_size=PEERS_MAX,
     )
 )
+@pytest.mark.slow
 def test_a_list_round_trips(listed: list[tuple[int, list[tuple[Any, int]]]]) -> None:
     records = [
         PeerRecord(name(number), tuple(SocketAddress(ip, port) for ip, port in addresses))
@@ -331,6 +332,7 @@ def test_dials_per_minute_are_limited() -> None:
     assert len(stub.dialled) <= DIALS_PER_MINUTE
 
 
+@pytest.mark.slow
 def test_the_dial_queue_is_bounded_across_sources() -> None:
     class Inventive(Stub):
         async def request(self, *arguments: Any, **options: Any) -> bytes:

@@ -262,6 +262,7 @@ def counted(status: MinerStatus) -> tuple[int, int, int]:
     return status.blocks, status.votes, status.lost
 
 
+@pytest.mark.slow
 async def test_a_miners_metrics_count_what_it_does(tmp_path: Path) -> None:
     # With a new signing record the miner first votes in the next epoch, so start just before it.
     slots = PARAMETERS.epoch_slots - 2
