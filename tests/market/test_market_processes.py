@@ -30,6 +30,8 @@ from tests.node.networks import network_of, wait_for
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 ROUNDS = 150_000
 """Rounds of `spin` that take a few tenths of a second."""
+PROFITABLE = HEAVY // 2
+"""Rounds for which one unit covers a commit's gas on a new chain. Miners do not commit at a loss."""
 
 
 @pytest.fixture(scope="module")
@@ -99,7 +101,7 @@ async def closes_early(who: Requester) -> None:
     """The requester closes the job after receiving results. The miner commits them in time."""
     [assignment, *_] = await who.open(NOR // 4)
     await assignment.hello()
-    await assignment.order(3, NOR // 8)
+    await assignment.order(3, NOR // 8, rounds=PROFITABLE)
     await assignment.has(2)
     await who.close(assignment.job)
 
@@ -108,7 +110,7 @@ async def signs_above_the_budget(who: Requester) -> None:
     """The session key signs vouchers above the budget and promises the same money to two miners."""
     probe, *_ = await who.open(NOR // 4)
     await probe.hello()
-    await probe.order(1, NOR // 8)
+    await probe.order(1, NOR // 8, rounds=PROFITABLE)
     await probe.has(1)
     fuel = next(iter(probe.results.values())).fuel
     # Each cap covers two and a half units.
@@ -118,7 +120,7 @@ async def signs_above_the_budget(who: Requester) -> None:
     assert len(assignments) == 2
     for assignment in assignments:
         await assignment.hello()
-        await assignment.order(12, 100 * NOR)
+        await assignment.order(12, 100 * NOR, rounds=PROFITABLE)
     for assignment in assignments:
         await assignment.has(1)
         async with asyncio.timeout(150):
@@ -127,7 +129,7 @@ async def signs_above_the_budget(who: Requester) -> None:
         # Nothing is released beyond the cap, however much was signed.
         assert 1 <= len(assignment.results) < 12
         assert assignment.received <= cap < int((await assignment.collect(0)).needed)
-        await assignment.order(1, 10**6 * NOR, first=12)
+        await assignment.order(1, 10**6 * NOR, first=12, rounds=PROFITABLE)
         await assignment.collect(300, open=list(range(12)), flush=True)
         assert assignment.received <= cap
     await who.close(assignments[0].job)

@@ -225,6 +225,7 @@ def eats_memory() -> None:
         kept.append(bytearray(1 << 24))
 
 
+@pytest.mark.slow
 def test_memory_ends_with_an_ordinary_error(runtime: Runtime) -> None:
     with pytest.raises(MemoryError):
         result(runtime, eats_memory)

@@ -214,6 +214,7 @@ def test_files_in_the_package_are_checked_one_by_one(tmp_path: Path) -> None:
         build(replace(pin(wrong), module_sha256=of_x, library_sha256=of_y), wrong)
 
 
+@pytest.mark.slow
 def test_a_package_that_cannot_be_fetched_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
@@ -335,6 +336,7 @@ def test_a_second_process_waits_and_builds_only_if_the_first_is_interrupted(
 
 
 @pytest.mark.parametrize("is_listening", [False, True], ids=["refused", "silent"])
+@pytest.mark.slow
 def test_an_unreachable_registry_fails_after_one_retry(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_listening: bool
 ) -> None:
@@ -354,12 +356,14 @@ def test_an_unreachable_registry_fails_after_one_retry(
     assert [path.name for path in folder.iterdir()] == ["python.lock"]
 
 
+@pytest.mark.slow
 def test_an_optional_installation_warns_on_failure(capsys: pytest.CaptureFixture[str]) -> None:
     assert install_or_warn("checks are off") is None
     assert "warning: without the python runtime, checks are off: pip cannot fetch" in capsys.readouterr().err
 
 
 @pytest.mark.skipif(bundled_pip() is None, reason="this Python bundles no pip")
+@pytest.mark.slow
 def test_an_environment_without_pip_uses_the_bundled_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

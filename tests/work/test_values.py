@@ -120,6 +120,7 @@ anything = st.recursive(
 
 
 @given(anything)
+@pytest.mark.slow
 def test_every_value_comes_back_as_it_was(value: Any) -> None:
     data = encode(value, classes=CLASSES)
     back = decode(data, classes=CLASSES)
@@ -128,6 +129,7 @@ def test_every_value_comes_back_as_it_was(value: Any) -> None:
 
 
 @given(st.sets(hashable), st.randoms())
+@pytest.mark.slow
 def test_the_order_in_which_a_set_was_filled_does_not_show(value: set[Any], order: Any) -> None:
     shuffled = list(value)
     order.shuffle(shuffled)
@@ -333,6 +335,7 @@ def test_a_class_that_is_not_sent_is_named() -> None:
         encode(Point(1))
 
 
+@pytest.mark.slow
 def test_long_values_are_refused_before_they_are_built_whole() -> None:
     with pytest.raises(UnencodableValue, match="longer than 1000 bytes"):
         encode(b"x" * 1001, limit=1000)
@@ -371,7 +374,7 @@ def test_what_is_decoded_is_bounded_by_its_length() -> None:
         (b"\x01S\x02Ti\x01\x01", "a set that names an element twice"),
         (b"\x01" + b"l\x01" * 300 + b"N", "nested deeper than 200 levels"),
         (b"\x01x\x02no\x00", "no type 'no'"),
-        (b"\x01e\x03a:bs\x01x", "no class 'a:b' was sent with this function"),
+        (b"\x01e\x03a:bs\x01x", "no class 'a:b' travels with this function"),
         (b"\x01R\x05", "no object 5"),
     ],
 )  # fmt: skip
@@ -452,6 +455,7 @@ def test_damaged_encodings_decode_canonically_or_are_refused(value: Any, draw: A
     assert encode(back, classes=CLASSES) == data
 
 
+@pytest.mark.slow
 def test_colliding_keys_cost_no_more_than_others() -> None:
     prime = 2**61 - 1
 
@@ -473,6 +477,7 @@ def test_colliding_keys_cost_no_more_than_others() -> None:
     assert max(seconds.values()) < 20 * seconds["others"], seconds
 
 
+@pytest.mark.slow
 def test_few_bytes_never_become_many() -> None:
     nested = b"\x01l\x80\x80\x80\x01" + b"S\x00" * (1 << 21)
     gc.collect()

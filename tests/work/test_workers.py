@@ -107,6 +107,7 @@ def test_units_end_with_their_status(
     assert stats.busy_seconds >= outcome.seconds > 0
 
 
+@pytest.mark.slow
 def test_a_unit_that_needs_all_its_memory_gets_it(pool: WorkerPool, folder: Path) -> None:
     assert pool.submit(place(folder, BOMB), b"", MUCH).result(PATIENCE).status == Status.OK
 
@@ -264,6 +265,7 @@ def test_a_worker_killed_while_idle_costs_nothing(single: WorkerPool, folder: Pa
 
 
 @pytest.mark.parametrize("how", ["running", "stopped"])
+@pytest.mark.slow
 def test_what_hangs_is_ended(folder: Path, how: str) -> None:
     with WorkerPool(1, cache=folder / "cache", wall_seconds=1.5) as pool:
         place(folder, SPIN)
