@@ -23,7 +23,7 @@ Packages import only from lower layers (see ``docs/architecture.md``):
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from noria.client.executor import LocalExecutor
+    from noria.client.local_executor import LocalExecutor
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
 
@@ -36,7 +36,7 @@ def __getattr__(name: str) -> Any:
 
         return Executor
     if name == "LocalExecutor":
-        from noria.client.executor import LocalExecutor
+        from noria.client.local_executor import LocalExecutor
 
         return LocalExecutor
     if name == "ProgramExecutor":

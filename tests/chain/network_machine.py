@@ -13,7 +13,7 @@ from typing import Any
 from hypothesis.stateful import RuleBasedStateMachine
 
 from noria.chain.block_tree import KnownBlock
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.consensus.blocks import Block
 from tests.chain.harness import Network, Node
 from tests.chain.mortal import NEVER, Mortal

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from noria._core import MachineFailure
-from noria.chain import certificates
-from noria.chain.certificates import CertificateChecker, CheckState
+from noria.chain import certificate_checker as certificates
+from noria.chain.certificate_checker import CertificateChecker, CheckState
 from noria.chain.verify_budget import VerifyBudget
 from noria.execution.parameters import DEVNET
 from noria.primitives.types import Hash32

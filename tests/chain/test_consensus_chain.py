@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from eth_account import Account
 
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus.validity import Accepted
 from noria.execution.accounts import dev_accounts

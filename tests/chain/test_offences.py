@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from noria._core import BlockAttributes
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.chain.system_call import finality_with, slot_start
 from noria.chain.validation_outcome import AlreadyKnown, Ignored
 from noria.consensus import slashing

@@ -12,10 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.chain import certificates, vote_pool
+from noria.chain import certificate_checker as certificates
 from noria.chain import operation_pool as operations
 from noria.chain import slasher as offences
-from noria.chain.certificates import CheckState
+from noria.chain import vote_pool
+from noria.chain.certificate_checker import CheckState
 from noria.chain.slasher import PER_MINER_MAX, EvidencePool
 from noria.chain.validation_outcome import Ignored, ValidationOutcome
 from noria.chain.vote_pool import VOTES_MAX, VotePool

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.chain.unit_runner import PoolRunner
 from noria.work.workers import WorkerPool
 from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, PROGRAM, Network, agree, chain_of, running

@@ -13,7 +13,7 @@ import pytest
 
 from noria.chain.block_store import BlockStore, BlockStoreError, BlockStoreForeign
 from noria.chain.block_tree import BlockTree, KnownBlock
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.validator_duties import NOT_SYNCED, first_unsigned
 from noria.consensus.blocks import Block, decode_block

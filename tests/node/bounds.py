@@ -14,7 +14,7 @@ from noria.chain import (
     batch_verification,
     block_intake,
     block_tree,
-    certificates,
+    certificate_checker,
     import_queue,
     operation_pool,
     recovery,
@@ -94,9 +94,9 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "BlockTree._snapshots": of(block_tree, "SNAPSHOTS_MAX"),
     "BlockTree._grants": at_most(MINERS),
     "SignatureCache._known": of(batch_verification, "KNOWN_MAX"),
-    "CertificateChecker._states": of(certificates, "STATES_MAX"),
-    "CertificateChecker._skipped": of(certificates, "WAITING_MAX"),
-    "CertificateChecker._heap": of(certificates, "WAITING_MAX"),
+    "CertificateChecker._states": of(certificate_checker, "STATES_MAX"),
+    "CertificateChecker._skipped": of(certificate_checker, "WAITING_MAX"),
+    "CertificateChecker._heap": of(certificate_checker, "WAITING_MAX"),
     "CertificateChecker._budgets": at_most(2),
     # Caches of contract reads.
     "ConsensusState._closed": of(recovery, "CLOSED_MAX", more=PARAMETERS.leak_epochs),
@@ -224,7 +224,7 @@ def sizes(target: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
         transaction_admission.WAITING_BYTES_MAX,
     )
     yield "transactions", execution.mempool.size_bytes, execution.mempool.limits.size_bytes
-    yield "inputs of certificates", target.chain.checker._skipped_bytes, certificates.INPUT_BYTES_MAX
+    yield "inputs of certificates", target.chain.checker._skipped_bytes, certificate_checker.INPUT_BYTES_MAX
     yield "blobs in memory", target.uploads._cached_bytes, upload_store.CACHE_BYTES_MAX
     for live in target.service._assignments:
         yield "inputs", live.assignment._inline_bytes, assignment.INLINE_QUEUED_MAX
@@ -299,8 +299,8 @@ SMALL: Final[Mapping[tuple[Any, str], int]] = {
     (block_tree, "VIEWS_MAX"): 8,
     (block_tree, "SNAPSHOTS_MAX"): 4,
     (batch_verification, "KNOWN_MAX"): 8,
-    (certificates, "STATES_MAX"): 24,
-    (certificates, "WAITING_MAX"): 2,
+    (certificate_checker, "STATES_MAX"): 24,
+    (certificate_checker, "WAITING_MAX"): 2,
     (vote_pool, "VOTES_MAX"): 3,
     (slasher, "PROPOSALS_MAX"): 6,
     (slasher, "VOTERS_MAX"): 2,

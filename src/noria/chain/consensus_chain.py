@@ -22,7 +22,7 @@ from noria.chain.block_import import BlockImporter
 from noria.chain.block_intake import BlockIntake
 from noria.chain.block_store import BlockBody, BlockStore
 from noria.chain.block_tree import BlockTree, KnownBlock
-from noria.chain.certificates import CertificateChecker, CheckState, receipt_id
+from noria.chain.certificate_checker import CertificateChecker, CheckState, receipt_id
 from noria.chain.events import ConsensusEvents, NewFinality, NewHead
 from noria.chain.import_queue import ReceivedBlock
 from noria.chain.slot_clock import SlotClock

@@ -15,7 +15,7 @@ import structlog
 from noria._core import BlockAttributes
 from noria.chain.block_store import BlockBody
 from noria.chain.block_tree import BlockView, KnownBlock
-from noria.chain.certificates import CheckState
+from noria.chain.certificate_checker import CheckState
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool, Signer
 from noria.chain.slashing_protection import SlashingProtection, SlashingProtectionError

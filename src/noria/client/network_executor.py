@@ -25,8 +25,8 @@ from noria.client.call_counter import CountOnDone
 from noria.client.call_kinds import kind_of
 from noria.client.calls import CALL_EACH, conclusion, encode, prepare, prepare_with
 from noria.client.chunks import CALL_SOME, Arguments, Chunk, ChunkFuture, ChunkSizer, each_result
-from noria.client.executor import LocalExecutor
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
+from noria.client.local_executor import LocalExecutor
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture

@@ -16,7 +16,7 @@ from typing import Final
 
 from noria._core import Engine
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
-from noria.chain.certificates import confirms, refutation
+from noria.chain.certificate_checker import confirms, refutation
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.recovery import open_chain
 from noria.chain.unit_runner import PoolRunner
