@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from noria._core import MachineFailure
-from noria.chain import certificate_checker as certificates
+from noria.chain import certificate_checker
 from noria.chain.certificate_checker import CertificateChecker, CheckState
 from noria.chain.verify_budget import VerifyBudget
 from noria.execution.parameters import DEVNET
@@ -91,7 +91,7 @@ def test_inputs_that_wait_have_so_many_bytes_and_the_latest_is_among_them(
     async def story() -> None:
         batch = unit_batch(address(0), [FUEL, FUEL])
         certificate, input = certificate_at(batch, 0), input_of(address(0), 0)
-        monkeypatch.setattr(certificates, "INPUT_BYTES_MAX", 3 * len(input))
+        monkeypatch.setattr(certificate_checker, "INPUT_BYTES_MAX", 3 * len(input))
         monkeypatch.setattr(VerifyBudget, "drawn", lambda *_: drawn)
         checker = CertificateChecker(
             Runner(b"", b""),

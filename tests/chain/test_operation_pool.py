@@ -12,10 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.chain import certificate_checker as certificates
+from noria.chain import certificate_checker, vote_pool
 from noria.chain import operation_pool as operations
 from noria.chain import slasher as offences
-from noria.chain import vote_pool
 from noria.chain.certificate_checker import CheckState
 from noria.chain.slasher import PER_MINER_MAX, EvidencePool
 from noria.chain.validation_outcome import Ignored, ValidationOutcome
@@ -400,7 +399,7 @@ def test_a_displaced_alarm_does_not_mute_its_signer(tmp_path: Path, monkeypatch:
         checker = node.chain.checker
         checker._budget(1)._saved = -1e9
         first, second, *_ = shown(node)
-        monkeypatch.setattr(certificates, "WAITING_MAX", 1)
+        monkeypatch.setattr(certificate_checker, "WAITING_MAX", 1)
         assert isinstance(await alarm(node, 2, first), Accepted)
         # Of two blocks with alarms, the older is checked first.
         assert isinstance(await alarm(node, 3, second), Accepted)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from noria.execution.spec import ChainSpec
+from tests.contracts.market import Market
 from tests.contracts.network import Network, network_spec
 
 Start = Callable[..., Network]
@@ -34,3 +35,10 @@ def network(start: Start) -> Network:
     network = start()
     network.extend()
     return network
+
+
+@pytest.fixture
+def market(tmp_path: Path) -> Iterator[Market]:
+    market = Market.start(tmp_path / "engine")
+    yield market
+    market.network.engine.close()

@@ -2,7 +2,6 @@
 
 import dataclasses
 import json
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -34,13 +33,6 @@ from tests.contracts.market import (
 from tests.contracts.network import Reverted, address, calldata, genesis_miner
 
 OPEN, ASSIGNED, CLOSING, ENDED = 1, 2, 3, 4
-
-
-@pytest.fixture
-def market(tmp_path: Path) -> Iterator[Market]:
-    market = Market.start(tmp_path / "engine")
-    yield market
-    market.network.engine.close()
 
 
 def start(tmp_path: Path, spec: Any) -> Market:

@@ -1,8 +1,5 @@
 """ProgramRegistry: developers and royalties."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
 from noria.execution.system_contracts import PROGRAM_REGISTRY
@@ -11,13 +8,6 @@ from noria.market.contracts import METADATA_BYTES_MAX, WEI_MAX
 from noria.primitives.types import Hash32
 from tests.contracts.market import DEVELOPER, PINNED, PROGRAM, STRANGER, Market
 from tests.contracts.network import Reverted, address
-
-
-@pytest.fixture
-def market(tmp_path: Path) -> Iterator[Market]:
-    market = Market.start(tmp_path / "engine")
-    yield market
-    market.network.engine.close()
 
 
 def program(market: Market, program_id: bytes = PROGRAM) -> tuple[str, int]:

@@ -1,7 +1,6 @@
 """Settlement: committing, paying and crediting batches."""
 
 import dataclasses
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -45,13 +44,6 @@ from tests.contracts.network import Reverted, address, genesis_miner
 ORDER = 0xFFFFFFFF_FFFFFFFF_FFFFFFFF_FFFFFFFE_BAAEDCE6_AF48A03B_BFD25E8C_D0364141
 PLENTY = 10**9
 BATCH_TYPES = "(uint256,uint256,uint256,uint256,uint256,uint256,uint256,bool,bool,bool)"
-
-
-@pytest.fixture
-def market(tmp_path: Path) -> Iterator[Market]:
-    market = Market.start(tmp_path / "engine")
-    yield market
-    market.network.engine.close()
 
 
 def batch_of(market: Market, miner: int, batch: Made) -> tuple[int, ...]:

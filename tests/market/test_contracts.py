@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -43,6 +41,7 @@ from noria.market.contracts import (
 from noria.market.typed_data import terms_hash
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32, Wei
+from tests.contracts import conftest
 from tests.contracts.market import (
     CHALLENGE,
     CLOSE,
@@ -115,11 +114,7 @@ CALLS = [
 ]
 
 
-@pytest.fixture
-def market(tmp_path: Path) -> Iterator[Market]:
-    market = Market.start(tmp_path / "engine")
-    yield market
-    market.network.engine.close()
+market = conftest.market
 
 
 @pytest.fixture
