@@ -608,3 +608,9 @@ class Network:
 
 def peer_id(seed: bytes) -> str:
     """Return the peer ID that an identity seed yields."""
+
+def peer_sign(seed: bytes, message: bytes) -> bytes:
+    """Return the 64-byte Ed25519 signature of an identity. Begin the message with a tag for its purpose."""
+
+def peer_verify(peer: str, message: bytes, signature: bytes) -> bool:
+    """Return whether a peer has signed a message. A malformed peer ID or signature yields ``False``."""

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use libp2p_core::Multiaddr;
-use libp2p_identity::{Keypair, PeerId};
+use libp2p_identity::PeerId;
 use libp2p_swarm::{StreamProtocol, Swarm, SwarmEvent};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -21,6 +21,7 @@ use crate::config::{Config, InvalidConfig, Protocol};
 use crate::dialer::{Backoff, Dialer};
 use crate::events::{EventQueue, Failure, FailureKind};
 use crate::gossip::{KnownTopics, PendingMessages, Verdict};
+use crate::identity::keypair;
 use crate::permits::Permits;
 use crate::pings::Pings;
 use crate::reputation::Reputations;
@@ -53,15 +54,6 @@ const CLOSE_TIME: Duration = Duration::from_secs(3);
 const NEGOTIATING_MAX: usize = 32;
 /// Idle connections stay open. The connection limits bound their number.
 const IDLE: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// The peer ID that an identity seed yields.
-pub fn peer_id(seed: &[u8]) -> Result<PeerId, StartError> {
-    Ok(keypair(seed)?.public().to_peer_id())
-}
-
-fn keypair(seed: &[u8]) -> Result<Keypair, StartError> {
-    Keypair::ed25519_from_bytes(seed.to_vec()).map_err(|_| StartError::Seed(seed.len()))
-}
 
 struct Running {
     runtime: Runtime,
@@ -137,6 +129,7 @@ impl Network {
             reputations: Reputations::new(config.limits.clone()),
             dialer: Dialer::new(own, &config.bootstrap, backoff),
             dials: HashMap::new(),
+            endpoints: HashMap::new(),
             pings: Pings::new(Duration::from_secs_f64(config.limits.ping_seconds)),
             closing: HashMap::new(),
             config,

@@ -33,6 +33,7 @@ impl Service {
     ) {
         let (now, address) = (Instant::now(), addresses::bare(endpoint.get_remote_address()));
         self.pings.answered(connection, now);
+        self.endpoints.insert(connection, (peer, endpoint.clone()));
         if endpoint.is_dialer() {
             self.dialer.learn(peer, &address);
         }
@@ -58,6 +59,16 @@ impl Service {
             if let Target::Ticket(ticket) = target {
                 self.events.push(Event::Outcome { ticket, result: Ok(peer.to_base58().into_bytes()) });
             }
+        }
+    }
+
+    /// Forget a closed connection. If the peer has another one, show that address: the peer may have moved.
+    pub(crate) fn forget_endpoint(&mut self, peer: PeerId, connection: ConnectionId) {
+        self.endpoints.remove(&connection);
+        let Some((_, endpoint)) = self.endpoints.values().find(|(other, _)| *other == peer) else { return };
+        if let Some(view) = self.view.lock().peers.get_mut(&peer) {
+            view.address = addresses::bare(endpoint.get_remote_address());
+            view.outbound = endpoint.is_dialer();
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use libp2p_core::Multiaddr;
+use libp2p_core::{ConnectedPoint, Multiaddr};
 use libp2p_gossipsub::{self as gossipsub, IdentTopic, MessageAcceptance, PublishError};
 use libp2p_identity::PeerId;
 use libp2p_swarm::{ConnectionId, StreamProtocol, Swarm, SwarmEvent};
@@ -67,6 +67,8 @@ pub struct Service {
     pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
+    /// The peer and the endpoint of each open connection.
+    pub endpoints: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
     pub pings: Pings,
     /// The connections that this node is closing, with the reason.
     pub closing: HashMap<ConnectionId, CloseReason>,
@@ -286,6 +288,7 @@ impl Service {
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
                 self.pings.forget(connection_id);
+                self.forget_endpoint(peer_id, connection_id);
                 let close_reason = self.closing.remove(&connection_id);
                 if num_established == 0 {
                     let cause = cause.map(|cause| cause.to_string()).unwrap_or_default();

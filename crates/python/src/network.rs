@@ -234,6 +234,16 @@ fn peer_id(seed: &[u8]) -> PyResult<String> {
     noria_network::peer_id(seed).map(|peer| peer.to_base58()).map_err(errors::start)
 }
 
+#[pyfunction]
+fn peer_sign<'py>(py: Python<'py>, seed: &[u8], message: &[u8]) -> PyResult<Bound<'py, PyBytes>> {
+    noria_network::peer_sign(seed, message).map(|signature| convert::bytes(py, signature)).map_err(errors::start)
+}
+
+#[pyfunction]
+fn peer_verify(peer: &str, message: &[u8], signature: &[u8]) -> bool {
+    addresses::parse_peer(peer).is_ok_and(|peer| noria_network::peer_verify(&peer, message, signature))
+}
+
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<NetworkMessage>()?;
     module.add_class::<NetworkRequest>()?;
@@ -241,5 +251,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<NetworkNotice>()?;
     module.add_class::<NetworkPeer>()?;
     module.add_class::<Network>()?;
+    module.add_function(wrap_pyfunction!(peer_sign, module)?)?;
+    module.add_function(wrap_pyfunction!(peer_verify, module)?)?;
     module.add_function(wrap_pyfunction!(peer_id, module)?)
 }
