@@ -96,6 +96,13 @@ def node(
     programs: Annotated[
         Path | None, typer.Option(help="Folder that contains the chain's pinned programs.")
     ] = None,
+    archive: Annotated[
+        bool | None,
+        typer.Option("--archive/--no-archive", help="Keep every state and block.", show_default="no"),
+    ] = None,
+    keep_blocks_days: Annotated[
+        int | None, typer.Option(help="Days to keep blocks, at least 10; 0 keeps all.", show_default="20")
+    ] = None,
     log_level: Annotated[
         str | None, typer.Option(help="Log level: debug, info, warning or error.", show_default="info")
     ] = None,

@@ -31,6 +31,9 @@ PEERS_MAX: Final = 256
 LIST_MAX: Final = 256
 JOB_STORAGE_MB_MIN: Final = 64
 JOB_STORAGE_MB_MAX: Final = 1 << 24
+KEEP_DAYS_MIN: Final = 10
+"""Blocks must outlast the waiting time of bonds."""
+KEEP_DAYS_MAX: Final = 36_500
 _MULTIADDRESS: Final = re.compile(
     r"/(?P<kind>ip4|ip6|dns|dns4|dns6)/(?P<host>[^/\s]{1,253})/tcp/(?P<port>\d{1,5})"
     r"(/p2p/[1-9A-HJ-NP-Za-km-z]{1,128})?"
@@ -83,6 +86,11 @@ class NodeConfig:
         Disk quota for requesters' uploads, in MiB; at least 64.
     programs
         A folder with pinned modules in addition to the bundled ones.
+    archive
+        Whether to keep every state and block.
+    keep_blocks_days
+        Days for which the node keeps blocks and receipts, at least 10. 0 keeps all blocks, while the node
+        still removes old states.
     log_level, log_json
         The lowest level logged to standard error, and whether to log JSON lines.
     """
@@ -108,6 +116,8 @@ class NodeConfig:
     job_workers: int = 0
     job_storage_mb: int = 4_096
     programs: Path | None = None
+    archive: bool = False
+    keep_blocks_days: int = 20
     log_level: str = "info"
     log_json: bool = False
 
@@ -124,6 +134,8 @@ class NodeConfig:
         _within("peers", self.peers, 0, PEERS_MAX)
         _within("job_workers", self.job_workers, 0, WORKERS_MAX)
         _within("job_storage_mb", self.job_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
+        if self.keep_blocks_days:
+            _within("keep_blocks_days", self.keep_blocks_days, KEEP_DAYS_MIN, KEEP_DAYS_MAX)
         if self.log_level not in LEVELS:
             raise InvalidConfiguration(f"log_level: {self.log_level!r} is not one of {', '.join(LEVELS)}")
         if not self.listen:

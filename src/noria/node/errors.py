@@ -1,4 +1,4 @@
-"""Errors that prevent a node from starting."""
+"""Errors that prevent a node from starting or make it stop."""
 
 from __future__ import annotations
 
@@ -13,3 +13,11 @@ class InvalidConfiguration(NodeError):
 
 class ChainMismatch(NodeError):
     """The data directory holds a different chain from the requested one."""
+
+
+class Unreachable(NodeError):
+    """Other machines cannot connect to this node. The message names the port to forward."""
+
+
+class KeyInUse(NodeError):
+    """Another node mines with this node's key. The message names its address and port."""
