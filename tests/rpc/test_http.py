@@ -87,14 +87,26 @@ async def test_connection_is_kept(rpc: Rpc) -> None:
 # ---------------------------------------------------------------- hosts and origins
 
 
-@pytest.mark.parametrize("host", ["localhost", "localhost:8545", "127.0.0.1:1", "[::1]:8545", "LOCALHOST"])
-async def test_local_hosts(rpc: Rpc, host: str) -> None:
+@pytest.mark.parametrize(
+    "host",
+    ["localhost", "localhost:8545", "127.0.0.1:1", "[::1]:8545", "LOCALHOST", "10.77.0.11:8545", "[fd00::9]"],
+)
+async def test_local_names_and_all_ip_addresses(rpc: Rpc, host: str) -> None:
     for _ in range(2):
         assert (await rpc.post(CHAIN_ID, host=host)).status_code == 200
 
 
 @pytest.mark.parametrize(
-    "host", ["evil.example", "localhost.evil.example", "127.0.0.1.evil.example:8545", "192.168.0.9"]
+    "host",
+    [
+        "evil.example",
+        "localhost.evil.example",
+        "127.0.0.1.evil.example:8545",
+        "10.0.0.256",
+        "1.2.3.4.5",
+        "[1.2.3.4]",
+        "a@10.0.0.1",
+    ],
 )
 async def test_other_hosts_are_refused(rpc: Rpc, host: str) -> None:
     for _ in range(2):

@@ -133,7 +133,7 @@ async def _serve(node_config: DevConfig, rpc_config: RpcConfig, quiet: bool) -> 
         async with RpcServer(backend, rpc_config) as server:
             if not quiet:
                 _print_banner(node, server, rpc_config.host)
-            print(f"Listening on {server.http_url}", flush=True)
+            print(f"Listening on {server.listening}", flush=True)
             watcher = None if quiet else loop.create_task(_log_blocks(node), name="block-log")
             await stop.wait()
             # Let a second Ctrl-C interrupt the graceful shutdown.

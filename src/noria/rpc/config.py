@@ -36,7 +36,7 @@ class RpcConfig:
     cors_origins: tuple[str, ...] = ()
     """Web origins whose pages may call, ``("*",)`` for all; none by default."""
     allowed_hosts: tuple[str, ...] = ()
-    """Host names accepted besides the local ones. Supports the wildcards ``*.example.org`` and ``*``."""
+    """Host names accepted besides localhost and IP addresses. Supports ``*.example.org`` and ``*``."""
 
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB

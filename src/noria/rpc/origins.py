@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
+import re
 from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlsplit
@@ -12,6 +14,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from noria.rpc.config import LOCAL_HOSTS
 
 _CACHED_HOSTS_MAX: Final = 64
+_IP_HOST: Final = re.compile(rb"(?:([0-9.]{7,15})|\[([0-9a-fA-F:.]{2,45})\])(?::[0-9]{1,5})?")
 
 
 def header(scope: Scope, name: bytes) -> bytes | None:
@@ -22,11 +25,22 @@ def header(scope: Scope, name: bytes) -> bytes | None:
     return None
 
 
+def is_ip_literal(host: bytes) -> bool:
+    """Return whether a ``Host`` header is an IP address with an optional port."""
+    if (match := _IP_HOST.fullmatch(host)) is None:
+        return False
+    try:
+        address = ipaddress.ip_address((match[1] or match[2]).decode())
+    except ValueError:
+        return False
+    return address.version == (4 if match[1] else 6)
+
+
 class HostGate:
     """Rejects requests whose ``Host`` header is not allowed.
 
-    Starlette does the check. This class caches accepted values, because nearly all requests have the same
-    one.
+    Every IP address is allowed, because DNS rebinding needs a name. Starlette checks the names. This class
+    caches accepted values, because nearly all requests have the same one.
     """
 
     def __init__(self, app: ASGIApp, allowed: Iterable[str]) -> None:
@@ -42,8 +56,11 @@ class HostGate:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass the request on, or answer 400."""
-        if header(scope, b"host") in self._accepted:
+        host = header(scope, b"host")
+        if host in self._accepted:
             await self._app(scope, receive, send)
+        elif host is not None and is_ip_literal(host):
+            await self._remember(scope, receive, send)
         else:
             await self._decide(scope, receive, send)
 

@@ -29,6 +29,7 @@ from noria.rpc.workers import Workers
 
 _BACKLOG: Final = 1_024
 _WILDCARDS: Final = ("0.0.0.0", "::", "")
+_LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 
 
 class CannotListen(OSError):
@@ -90,13 +91,21 @@ class RpcServer:
 
     @property
     def http_url(self) -> str:
-        """URL for HTTP."""
+        """URL for HTTP clients on this machine."""
         return f"http://{self._shown_host()}:{self.port}"
 
     @property
     def websocket_url(self) -> str:
         """URL for WebSocket."""
         return f"ws://{self._shown_host()}:{self.port}"
+
+    @property
+    def listening(self) -> str:
+        """The bound address for display. Unlike `http_url`, it shows that other machines can connect."""
+        host = self._config.host
+        if host not in _WILDCARDS:
+            return self.http_url
+        return f"http://{_in_url(host or _WILDCARDS[0])}:{self.port} (every address of this machine)"
 
     async def start(self) -> None:
         """Listen and serve until `stop`.
@@ -196,7 +205,7 @@ class RpcServer:
 
     def _shown_host(self) -> str:
         host = self._config.host
-        return "127.0.0.1" if host in _WILDCARDS else _in_url(host)
+        return _in_url(_LOOPBACK.get(host, host))
 
 
 def _in_url(host: str) -> str:
