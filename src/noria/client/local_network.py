@@ -17,6 +17,7 @@ HERE: Final = "noria-network"
 """Default folder of a local network."""
 POINTER: Final = "local-network"
 """File in the user's state folder that names the folder of the network that was started last."""
+MINER_POINTER: Final = "local-miner"
 FILE_BYTES_MAX: Final = 1 << 20
 
 
@@ -31,6 +32,10 @@ class _Node(msgspec.Struct):
 
 class _File(msgspec.Struct):
     nodes: list[_Node]
+
+
+class _Address(msgspec.Struct):
+    rpc: str
 
 
 def pointer_file() -> Path:
@@ -93,8 +98,35 @@ def _named(named: str) -> list[str]:
 
 def pointed_folder() -> Path | None:
     """Return the folder of the network that was started last by this user, if one is known."""
+    return _read_pointer(pointer_file())
+
+
+def miner_pointer_file() -> Path:
+    """Return the file in which `noria mine` records its folder."""
+    return pointer_file().with_name(MINER_POINTER)
+
+
+def miner_folder() -> Path | None:
+    """Return the folder of the miner that this user started last, if one is known."""
+    return _read_pointer(miner_pointer_file())
+
+
+def miner_url() -> str | None:
+    """Return the RPC URL that this user's miner records while it runs."""
+    if (folder := miner_folder()) is None:
+        return None
     try:
-        text = pointer_file().read_bytes()[: FILE_BYTES_MAX + 1].decode().strip()
+        with (folder / "node" / "address.json").open("rb") as file:
+            url = msgspec.json.decode(file.read(FILE_BYTES_MAX), type=_Address).rpc
+        socket_url(url)
+    except (OSError, ValueError):
+        return None
+    return url
+
+
+def _read_pointer(file: Path) -> Path | None:
+    try:
+        text = file.read_bytes()[: FILE_BYTES_MAX + 1].decode().strip()
     except (OSError, UnicodeDecodeError):
         return None
     return Path(text) if text else None

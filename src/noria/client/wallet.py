@@ -6,12 +6,14 @@ is unset, a generated password is stored next to the key, readable only by its o
 
 from __future__ import annotations
 
+import asyncio
 import os
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.client.saved_network import load_network
 from noria.execution.accounts import SCRYPT_N, AccountError, Keystore, dev_accounts
 from noria.market.access import ChainAccess, TransactionResult
 from noria.primitives.addresses import checksum_address
@@ -30,6 +32,10 @@ GENERATED_SCRYPT_N: Final = 4096
 FAUCET_WEI: Final = Wei(100 * NOR)
 """Default amount that the faucet sends."""
 TRANSFER_GAS: Final = 21_000
+PAYMENT_ATTEMPTS: Final = 16
+DISPLACED_SECONDS: Final = 30.0
+"""Longest wait for the two blocks that decide between payments with the same nonce."""
+JITTER_SECONDS: Final = 1.0
 
 
 class WalletError(Exception):
@@ -37,7 +43,7 @@ class WalletError(Exception):
 
 
 class NoFaucet(WalletError):
-    """The chain has no funded development account."""
+    """Neither a group's fund nor a development account can pay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,27 +135,62 @@ def new_wallet(folder: Path | None = None) -> Wallet:
     return Wallet(PrivateKey(private_key), account.path)
 
 
-async def faucet(access: ChainAccess, receiver: Address, amount: Wei = FAUCET_WEI) -> TransactionResult:
-    """Send `amount` wei to `receiver` from a development account.
+async def faucet(
+    access: ChainAccess, receiver: Address, amount: Wei = FAUCET_WEI, *, fund_key: bytes | None = None
+) -> TransactionResult:
+    """Send `amount` wei to `receiver`. Several machines may use the same fund at once.
+
+    The payer is `fund_key`, else the saved network's fund if this is its chain, else a development account.
 
     Raises
     ------
     NoFaucet
-        If no development account has enough, as on any network that is not local.
-    ChainAccessError
-        If the transaction fails.
+        If the fund or the development accounts have too little.
+    ChainAccessError, SavedNetworkError
+        If the transaction fails or the saved network is unreadable.
     """
-    from noria.market.sending import send_transaction
-
-    for account in dev_accounts():
-        # One NOR is ample for the transfer's fee.
-        if await access.balance(account.address) >= amount + NOR:
-            return await send_transaction(
-                access, PrivateKey(account.private_key), receiver, b"", value=amount, gas=TRANSFER_GAS
+    if fund_key is None and (saved := load_network()) and saved.genesis_root == access.genesis_root:
+        fund_key = saved.fund_key
+    # One NOR is ample for the transfer's fee.
+    needed = Wei(amount + NOR)
+    if fund_key is not None:
+        fund = PrivateKey(fund_key)
+        if (balance := await access.balance(fund.address)) < needed:
+            raise NoFaucet(
+                f"the group's fund has {format_amount(balance)}, too little for {format_amount(amount)} and "
+                f"the fee: ask for less, or send money to the fund, {checksum_address(fund.address)}"
             )
+        return await _pay_from_shared(access, fund, receiver, amount)
+    for account in dev_accounts():
+        if await access.balance(account.address) >= needed:
+            return await _pay_from_shared(access, PrivateKey(account.private_key), receiver, amount)
     raise NoFaucet(
         f"no development account has {format_amount(amount)} on chain {access.chain_id}: only local "
-        f"networks have a faucet; send money to {checksum_address(receiver)} from another account"
+        "networks and groups have a faucet; run `noria network use` with the group's invitation, or send "
+        f"money to {checksum_address(receiver)} from another account"
+    )
+
+
+async def _pay_from_shared(
+    access: ChainAccess, key: PrivateKey, receiver: Address, amount: Wei
+) -> TransactionResult:
+    """Pay from a shared account, and try again if another machine's payment takes the nonce."""
+    from noria.market.sending import TransactionDisplaced, send_transaction
+
+    for _ in range(PAYMENT_ATTEMPTS):
+        try:
+            return await send_transaction(access, key, receiver, b"", value=amount, gas=TRANSFER_GAS)
+        except TransactionDisplaced as displaced:
+            # Both payments may still be pending on different nodes. Let blocks decide before paying again.
+            await access.wait_head((await access.head()).number + 1, DISPLACED_SECONDS)
+            for transaction in displaced.hashes:
+                if (result := await access.result(transaction)) is not None and result.ok:
+                    return result
+            # Machines that retry at the same moment would collide again.
+            await asyncio.sleep(secrets.SystemRandom().uniform(0, JITTER_SECONDS))
+    raise WalletError(
+        f"other machines' payments from {checksum_address(key.address)} displaced this one "
+        f"{PAYMENT_ATTEMPTS} times: try again"
     )
 
 

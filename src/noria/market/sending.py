@@ -76,6 +76,20 @@ class TransactionOverdue(ChainAccessError):
     """A transaction was not included in time. It may still be, so check before repeating the call."""
 
 
+class TransactionDisplaced(TransactionRefused):
+    """The node accepted a transaction but now refuses it, usually because another one has its nonce.
+
+    Attributes
+    ----------
+    hashes
+        All versions of the transaction. Another node may still hold one and include it.
+    """
+
+    def __init__(self, message: str, hashes: tuple[Hash32, ...]) -> None:
+        super().__init__(message)
+        self.hashes = hashes
+
+
 @dataclass(slots=True)
 class _Pending:
     """A transaction in flight, with the hashes of all its replacements."""
@@ -271,7 +285,7 @@ class TransactionSender:
                 if head.number >= result.block_number + self._confirmations:
                     return result
             elif pending.lost is not None:
-                raise TransactionRefused(pending.lost)
+                raise TransactionDisplaced(pending.lost, tuple(pending.hashes))
             else:
                 await self._resend_or_bump(pending, head, deadline)
             head = await self._next_head(head, pending, deadline)
