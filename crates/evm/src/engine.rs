@@ -112,7 +112,7 @@ impl Engine {
     /// Reads several accounts from one snapshot.
     pub fn accounts(&self, hash: B256, addresses: &[Address]) -> Result<Vec<TrieAccount>, RequestError> {
         let reader = self.store.reader()?;
-        let state = sealed(&reader, hash)?.state;
+        let state = with_state(&reader, hash)?.state;
         addresses
             .iter()
             .map(|address| Ok(read_account(&reader, state, address)?.map_or_else(TrieAccount::default, |a| a.account)))
@@ -122,7 +122,7 @@ impl Engine {
     /// Contract code after this block.
     pub fn code(&self, hash: B256, address: Address) -> Result<Vec<u8>, RequestError> {
         let reader = self.store.reader()?;
-        let state = sealed(&reader, hash)?.state;
+        let state = with_state(&reader, hash)?.state;
         match read_account(&reader, state, &address)? {
             Some(StoredAccount { account, .. }) if account.code_hash != alloy_primitives::KECCAK256_EMPTY => {
                 Ok(reader.code(account.code_hash)?.map(<[u8]>::to_vec).unwrap_or_default())
@@ -134,7 +134,7 @@ impl Engine {
     /// A storage slot after this block.
     pub fn storage(&self, hash: B256, address: Address, slot: U256) -> Result<U256, RequestError> {
         let reader = self.store.reader()?;
-        let state = sealed(&reader, hash)?.state;
+        let state = with_state(&reader, hash)?.state;
         match read_account(&reader, state, &address)? {
             Some(account) => Ok(read_slot(&reader, account.storage, &slot)?),
             None => Ok(U256::ZERO),
@@ -144,7 +144,7 @@ impl Engine {
     /// `eth_getProof`.
     pub fn proof_json(&self, hash: B256, address: Address, slots: &[B256]) -> Result<Vec<u8>, RequestError> {
         let reader = self.store.reader()?;
-        let state = sealed(&reader, hash)?.state;
+        let state = with_state(&reader, hash)?.state;
         let stored = read_account(&reader, state, &address)?;
         let account = stored.map_or_else(TrieAccount::default, |stored| stored.account);
         let storage = stored.map_or(Root::EMPTY, |stored| stored.storage);
@@ -178,7 +178,7 @@ impl Engine {
         f: impl FnOnce(CallContext<'_, Snapshot>) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let reader = self.snapshot()?;
-        let block = sealed(&reader, hash)?;
+        let block = with_state(&reader, hash)?;
         f(CallContext { spec: &self.spec, source: reader, header: &block.header, state: block.state })
     }
 
@@ -187,6 +187,7 @@ impl Engine {
         let config = crate::call::parse(config, "tracer configuration")?;
         let reader = self.snapshot()?;
         let block = sealed(&reader, hash)?;
+        reader.require_state(block.header.number.saturating_sub(1))?;
         let parent = sealed(&reader, block.header.parent_hash)?;
         let calls = reader.system_calls(hash)?.and_then(decode_system_calls);
         let calls = calls.ok_or_else(|| StoreError::Damaged(format!("system calls of block {hash}")))?;
@@ -324,8 +325,15 @@ pub(crate) fn sealed(reader: &Reader, hash: B256) -> Result<Sealed, RequestError
     Ok(Sealed { header, hash, state: stored.state_root })
 }
 
+/// Like [`sealed`], for callers that read the block's state.
+fn with_state(reader: &Reader, hash: B256) -> Result<Sealed, RequestError> {
+    let block = sealed(reader, hash)?;
+    reader.require_state(block.header.number)?;
+    Ok(block)
+}
+
 fn known_parent(reader: &Reader, hash: B256) -> Result<Sealed, BlockError> {
-    sealed(reader, hash).map_err(|error| match error {
+    with_state(reader, hash).map_err(|error| match error {
         RequestError::Store(store) => BlockError::Store(store),
         _ => BlockError::UnknownParent(hash),
     })

@@ -138,7 +138,10 @@ impl Engine {
         let reader = self.store.reader()?;
         let mut found = Vec::new();
         for number in first..=last {
-            let Some(hash) = reader.canonical(number)? else { break };
+            let Some(hash) = reader.canonical(number)? else {
+                reader.require_block(number)?;
+                break;
+            };
             block_logs(&reader, hash, filter, limit, &mut found)?;
         }
         Ok(to_json(&found))
@@ -154,13 +157,14 @@ impl Engine {
         let reader = self.store.reader()?;
         let mut history = Vec::new();
         let mut next = newest;
+        let first_block = reader.horizon()?.first_block;
         for _ in 0..count {
             let block = sealed(&reader, next)?;
             let tips = tips(&reader, &block, percentiles)?;
             next = block.header.parent_hash;
-            let genesis = block.header.number == 0;
+            let oldest = block.header.number == 0 || (first_block > 1 && block.header.number == first_block);
             history.push((block, tips));
-            if genesis {
+            if oldest {
                 break;
             }
         }

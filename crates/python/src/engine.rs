@@ -11,7 +11,7 @@ use noria_evm::engine::{Engine as Chain, to_json};
 use noria_evm::errors::RequestError;
 use noria_evm::history::LogFilter;
 use noria_evm::{statetest, trace};
-use noria_state::Options;
+use noria_state::{Horizon, Options, Reader, Store, StoreError};
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use pyo3::types::{PyBytes, PyDict, PyInt, PyList};
@@ -36,6 +36,16 @@ impl Engine {
     fn read<T: Send>(&self, py: Python<'_>, f: impl FnOnce(&Chain) -> Result<T, RequestError> + Send) -> PyResult<T> {
         let chain = self.chain()?;
         py.detach(|| f(&chain)).map_err(errors::request)
+    }
+
+    /// Run a slow operation of the store with the GIL released.
+    fn store<T: Send>(&self, py: Python<'_>, f: impl FnOnce(&Store) -> Result<T, StoreError> + Send) -> PyResult<T> {
+        self.read(py, |chain| Ok(f(chain.store())?))
+    }
+
+    /// Run a quick read on a snapshot of the store.
+    fn peek<T>(&self, f: impl FnOnce(&Reader) -> Result<T, StoreError>) -> PyResult<T> {
+        self.chain()?.store().reader().and_then(|reader| f(&reader)).map_err(errors::store)
     }
 
     /// Like `read`, but return `None` for an unknown block.
@@ -393,6 +403,55 @@ impl Engine {
         let list = |hashes: Vec<_>| hashes.into_iter().map(|hash| convert::bytes(py, hash)).collect();
         Ok((list(change.removed), list(change.added)))
     }
+
+    // ---------------------------------------------------------------- pruning
+
+    #[getter]
+    fn prunable(&self) -> PyResult<bool> {
+        self.peek(Reader::prunable)
+    }
+
+    #[getter]
+    fn first_state(&self) -> PyResult<u64> {
+        Ok(self.peek(Reader::horizon)?.first_state)
+    }
+
+    #[getter]
+    fn first_block(&self) -> PyResult<u64> {
+        Ok(self.peek(Reader::horizon)?.first_block)
+    }
+
+    fn require_block(&self, number: u64) -> PyResult<()> {
+        self.peek(|reader| reader.require_block(number))
+    }
+
+    fn enable_pruning(&self, py: Python<'_>) -> PyResult<()> {
+        self.store(py, Store::enable_pruning)
+    }
+
+    fn prune(&self, py: Python<'_>, first_state: u64, first_block: u64, limit: usize) -> PyResult<bool> {
+        self.store(py, |store| store.prune(Horizon { first_state, first_block }, limit))
+    }
+
+    fn used_bytes(&self, py: Python<'_>) -> PyResult<u64> {
+        self.store(py, Store::used_bytes)
+    }
+
+    fn count_nodes(&self, py: Python<'_>) -> PyResult<(u64, u64)> {
+        self.store(py, Store::count_nodes)
+    }
+}
+
+#[pyfunction]
+fn compact_store(py: Python<'_>, path: PathBuf, progress: Py<PyAny>) -> PyResult<()> {
+    let mut reported = Ok(());
+    let mut report = |copied: u64, total: u64| {
+        if reported.is_ok() {
+            reported = Python::attach(|py| progress.call1(py, (copied, total)).map(drop));
+        }
+    };
+    py.detach(|| noria_state::compact(&path, &mut report)).map_err(errors::store)?;
+    reported
 }
 
 #[pyfunction]
@@ -421,5 +480,6 @@ fn run_state_test<'py>(
 /// Add the class and the functions to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;
+    module.add_function(wrap_pyfunction!(compact_store, module)?)?;
     module.add_function(wrap_pyfunction!(run_state_test, module)?)
 }

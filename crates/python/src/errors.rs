@@ -15,6 +15,7 @@ create_exception!(_core, InvalidKey, NoriaError, "A key or signature that is not
 create_exception!(_core, InvalidTransaction, NoriaError, "A transaction that cannot be accepted: (kind, message).");
 create_exception!(_core, InvalidBlock, NoriaError, "A block that breaks a rule: (kind, message).");
 create_exception!(_core, UnknownBlock, NoriaError, "A block that the store does not hold.");
+create_exception!(_core, HistoryRemoved, UnknownBlock, "Pruning has deleted the requested block or state.");
 create_exception!(_core, InvalidRequest, NoriaError, "A malformed request or specification.");
 create_exception!(_core, StoreError, NoriaError, "The store cannot be opened, read or written.");
 create_exception!(_core, StoreLocked, StoreError, "Another process holds this data directory.");
@@ -37,6 +38,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("InvalidTransaction", py.get_type::<InvalidTransaction>())?;
     module.add("InvalidBlock", py.get_type::<InvalidBlock>())?;
     module.add("UnknownBlock", py.get_type::<UnknownBlock>())?;
+    module.add("HistoryRemoved", py.get_type::<HistoryRemoved>())?;
     module.add("InvalidRequest", py.get_type::<InvalidRequest>())?;
     module.add("StoreError", py.get_type::<StoreError>())?;
     module.add("StoreLocked", py.get_type::<StoreLocked>())?;
@@ -62,6 +64,7 @@ pub fn store(error: Store) -> PyErr {
         Store::Unsettled(_) => StoreUnsettled::new_err(message),
         Store::Full(_) => StoreFull::new_err(message),
         Store::UnknownParent { .. } | Store::UnknownBlock(_) => UnknownBlock::new_err(message),
+        Store::StateRemoved { .. } | Store::BlockRemoved { .. } => HistoryRemoved::new_err(message),
         _ => StoreError::new_err(message),
     }
 }

@@ -7,7 +7,7 @@ use crate::block::{HeadChange, NewBlock, StoredHeader};
 use crate::errors::StoreError;
 use crate::items::Items;
 use crate::node::{LOCAL, Root, push_resolved, resolved};
-use crate::schema::{HeaderRecord, MAX_EXTRA_KEY_BYTES, Part, Tables, damaged, encode_location, hashes_of};
+use crate::schema::{HeaderRecord, MAX_EXTRA_KEY_BYTES, Part, Tables, damaged, encode_location, fork_key, hashes_of};
 use crate::store::{Failure, Store};
 
 impl Store {
@@ -36,8 +36,8 @@ impl Store {
 
     /// Stores a block in one atomic transaction, which also makes it the canonical head if `make_head` is set.
     ///
-    /// A known block is not rewritten, but can still become the head. The block's nodes may refer to any node that was
-    /// stored when it was built. Once this returns, the block survives a process crash, and with
+    /// A known block is not rewritten, but can still become the head. The block's nodes may refer only to nodes of its
+    /// parent's state. Once this returns, the block survives a process crash, and with
     /// [`crate::Options::sync`] a power loss. On error, the store is unchanged and remains usable.
     pub fn commit(&self, block: &NewBlock, make_head: bool) -> Result<HeadChange, StoreError> {
         block.check()?;
@@ -52,7 +52,11 @@ impl Store {
                     let NewBlock { hash, parent_hash, number, .. } = *block;
                     return Err(StoreError::UnknownParent { block: hash, parent: parent_hash, number }.into());
                 }
+                tables.require_state(txn, block.number - 1)?;
                 tables.write_block(txn, block)?;
+                if !make_head {
+                    tables.forks.put(txn, &fork_key(block.parent_hash, block.hash), &[])?;
+                }
             }
             if make_head { tables.move_head(txn, block.hash) } else { Ok(HeadChange::default()) }
         })
@@ -144,16 +148,19 @@ impl Tables {
 
     /// Sets the head and switches the number and transaction indices to its branch.
     fn move_head(&self, txn: &mut RwTxn<'_>, hash: B256) -> Result<HeadChange, Failure> {
+        self.require_state(txn, self.stored(txn, hash)?.0)?;
         let change = self.head_change(txn, hash)?;
         for &removed in &change.removed {
-            let number = self.stored(txn, removed)?.0;
+            let (number, parent) = self.stored(txn, removed)?;
+            self.forks.put(txn, &fork_key(parent, removed), &[])?;
             self.canonical.delete(txn, &number)?;
             for transaction in self.hashes_in(txn, removed)? {
                 self.transactions.delete(txn, transaction.as_slice())?;
             }
         }
         for &added in &change.added {
-            let number = self.stored(txn, added)?.0;
+            let (number, parent) = self.stored(txn, added)?;
+            self.forks.delete(txn, &fork_key(parent, added))?;
             self.canonical.put(txn, &number, added.as_slice())?;
             for (index, transaction) in (0u32..).zip(self.hashes_in(txn, added)?) {
                 self.transactions.put(txn, transaction.as_slice(), &encode_location(number, index))?;
@@ -191,12 +198,13 @@ impl Tables {
     }
 
     /// Number and parent of a stored block.
-    fn stored(&self, txn: &RoTxn<'_>, hash: B256) -> Result<(u64, B256), StoreError> {
+    pub(crate) fn stored(&self, txn: &RoTxn<'_>, hash: B256) -> Result<(u64, B256), StoreError> {
         let header = self.header(txn, hash)?.ok_or(StoreError::UnknownBlock(hash))?;
         Ok((header.number, header.parent_hash))
     }
 
-    fn hashes_in(&self, txn: &RoTxn<'_>, hash: B256) -> Result<Vec<B256>, StoreError> {
+    /// Hashes of a stored block's transactions.
+    pub(crate) fn hashes_in(&self, txn: &RoTxn<'_>, hash: B256) -> Result<Vec<B256>, StoreError> {
         hashes_of(self.body(txn, hash, Part::Hashes)?.ok_or_else(|| damaged("body"))?)
     }
 }

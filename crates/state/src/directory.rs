@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use crate::errors::StoreError;
@@ -12,6 +13,8 @@ const LOCK: &str = "noria.lock";
 const MARK: &str = "noria.store";
 const MARK_TEXT: &[u8] = b"This directory holds a Noria chain store. Do not edit, move or copy single files of it.\n";
 const DATA: &str = "data.mdb";
+/// Subdirectory in which compaction builds the new data file.
+const COPY: &str = "compacting";
 /// Exists while syncing is deferred, and contains the boot id.
 const DEFERRED_SYNC: &str = "noria.unsettled";
 /// Source of the boot id. Without it, the store cannot detect a power loss.
@@ -54,6 +57,35 @@ impl Directory {
     /// Path of the data file.
     pub(crate) fn data_file(&self) -> PathBuf {
         self.path.join(DATA)
+    }
+
+    /// Directory for the copy that compaction writes.
+    pub(crate) fn copy_path(&self) -> PathBuf {
+        self.path.join(COPY)
+    }
+
+    /// Atomically and durably replaces the data file with that of the copy.
+    pub(crate) fn adopt_copy(&self) -> Result<(), StoreError> {
+        let replace = || {
+            let (copy, old) = (self.copy_path().join(DATA), fs::metadata(self.data_file())?);
+            // An administrator may compact the store of a service account.
+            chown(&copy, Some(old.uid()), None)?;
+            fs::set_permissions(&copy, old.permissions())?;
+            File::open(&copy)?.sync_all()?;
+            fs::rename(&copy, self.data_file())?;
+            File::open(&self.path)?.sync_all()
+        };
+        replace().map_err(|error| StoreError::io("cannot replace the data file", &error))
+    }
+
+    /// Removes the directory of the copy, if it exists.
+    pub(crate) fn remove_copy(&self) -> Result<(), StoreError> {
+        match fs::remove_dir_all(self.copy_path()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(StoreError::io("cannot remove the copy of an earlier compaction", &error))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Durably records that the store is initialised.

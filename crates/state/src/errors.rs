@@ -92,6 +92,25 @@ pub enum StoreError {
     /// The requested head is not stored.
     #[error("block {0} is not stored; import it first")]
     UnknownBlock(B256),
+    /// Pruning has deleted the requested state.
+    #[error("the state of block {number} was removed; this node keeps states from block {first}: ask an archive node")]
+    StateRemoved {
+        /// Number of the requested block.
+        number: u64,
+        /// Number of the oldest block with a state.
+        first: u64,
+    },
+    /// Pruning has deleted the requested block.
+    #[error("block {number} was removed; this node keeps blocks from {first}: ask an archive node")]
+    BlockRemoved {
+        /// Number of the requested block.
+        number: u64,
+        /// Number of the oldest block after genesis.
+        first: u64,
+    },
+    /// The caller asked to prune a store that keeps all history.
+    #[error("the store keeps all history; enable pruning first")]
+    NotPrunable,
     /// The store holds no genesis yet.
     #[error("the store has no genesis block yet; write it first")]
     NoGenesis,

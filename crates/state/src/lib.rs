@@ -1,4 +1,4 @@
-//! Persistent state of a chain: a Merkle-Patricia trie that keeps every past state, and the block store around it.
+//! Persistent state of a chain: a Merkle-Patricia trie that keeps past states, and the block store around it.
 //!
 //! **Trie.** Nodes are never changed. An update ([`update`]) writes the nodes on the changed paths under fresh,
 //! ascending [`NodeId`]s into a [`NodeBatch`] and returns a new [`Root`]; the old root keeps working. Forks and
@@ -7,6 +7,7 @@
 //!
 //! **Store.** [`Store`] keeps nodes, code, headers, bodies, receipts and indices in one LMDB environment. A block is
 //! written by one atomic transaction ([`Store::commit`]), readers see immutable snapshots ([`Store::reader`]).
+//! [`Store::prune`] deletes old states and blocks, and [`compact`] shrinks the file.
 //!
 //! ```
 //! use noria_state::{MemoryNodes, NodeBatch, Root, get, update};
@@ -22,6 +23,7 @@
 mod batch;
 mod block;
 mod commit;
+mod compact;
 mod data_file;
 mod directory;
 mod encode;
@@ -33,6 +35,7 @@ mod memory;
 mod nibbles;
 mod node;
 mod proof;
+mod prune;
 mod reader;
 mod schema;
 mod store;
@@ -41,6 +44,7 @@ mod verify;
 
 pub use batch::NodeBatch;
 pub use block::{HeadChange, NewBlock, StoredHeader, TransactionLocation};
+pub use compact::compact;
 pub use errors::{StateError, StoreError};
 pub use items::Items;
 pub use iterate::{LeafEntry, Leaves, leaves};
@@ -48,6 +52,7 @@ pub use lookup::{Leaf, get};
 pub use memory::{MemoryNodes, trie_root};
 pub use node::{Layered, NodeId, NodeSource, Root};
 pub use proof::prove;
+pub use prune::{BLOCKHASH_DEPTH, Horizon};
 pub use reader::Reader;
 pub use schema::SCHEMA_VERSION;
 pub use store::{Options, Store};

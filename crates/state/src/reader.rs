@@ -10,6 +10,7 @@ use crate::block::{StoredHeader, TransactionLocation};
 use crate::errors::{StateError, StoreError};
 use crate::items::Items;
 use crate::node::{NodeId, NodeSource};
+use crate::prune::Horizon;
 use crate::schema::{MAX_EXTRA_KEY_BYTES, Part, Tables, addresses_of, damaged, hashes_of, parse_location};
 use crate::store::Shared;
 
@@ -44,6 +45,27 @@ impl Reader {
     /// Hash of the genesis block, `None` before it is written.
     pub fn genesis(&self) -> Result<Option<B256>, StoreError> {
         self.tables.meta_hash(&self.txn, "genesis")
+    }
+
+    /// Whether [`crate::Store::enable_pruning`] was called on this store.
+    pub fn prunable(&self) -> Result<bool, StoreError> {
+        self.tables.prunable(&self.txn)
+    }
+
+    /// The oldest state and block that pruning has left.
+    pub fn horizon(&self) -> Result<Horizon, StoreError> {
+        self.tables.horizon(&self.txn)
+    }
+
+    /// Fails if pruning has deleted the state of the block with this number.
+    pub fn require_state(&self, number: u64) -> Result<(), StoreError> {
+        if number == 0 { Ok(()) } else { self.tables.require_state(&self.txn, number) }
+    }
+
+    /// Fails if pruning has deleted the canonical block with this number.
+    pub fn require_block(&self, number: u64) -> Result<(), StoreError> {
+        let first = self.horizon()?.first_block;
+        if (1..first).contains(&number) { Err(StoreError::BlockRemoved { number, first }) } else { Ok(()) }
     }
 
     /// The header of a stored block.

@@ -2,7 +2,7 @@
 //!
 //! | table          | key                    | record |
 //! |----------------|------------------------|--------|
-//! | `meta`         | name                   | `schema` u32, `next_node` u64, `genesis` hash, `head` hash |
+//! | `meta`         | name                   | `schema` u32, `next_node` u64, `genesis` hash, `head` hash, pruning progress |
 //! | `nodes`        | node id u64 (ascending)| encoded trie node |
 //! | `code`         | code hash              | contract code |
 //! | `headers`      | block hash             | [`HeaderRecord`] and header RLP |
@@ -11,8 +11,7 @@
 //! | `canonical`    | number u64             | block hash |
 //! | `transactions` | transaction hash       | block number u64, index u32; canonical chain only |
 //! | `extra`        | any                    | any |
-//!
-//! The store does not record the nodes that a block replaces. A later version can add a table for them.
+//! | `forks`        | parent hash, block hash| empty; blocks outside the canonical chain only |
 
 use alloy_primitives::{Address, B256};
 use heed::byteorder::NativeEndian;
@@ -22,9 +21,12 @@ use heed::{CommitOrAbort, Database, Env, IntegerComparator, RoTxn, RwTxn, Withou
 use crate::block::StoredHeader;
 use crate::errors::StoreError;
 use crate::node::Root;
+use crate::prune::Horizon;
 
-/// Version of the layout. A store with another version does not open.
-pub const SCHEMA_VERSION: u32 = 1;
+/// Version of a store that may lack old history. A store with a later version does not open.
+pub const SCHEMA_VERSION: u32 = 2;
+/// Version of a store that keeps all history. Every store starts with it.
+const ARCHIVE_SCHEMA: u32 = 1;
 
 /// LMDB's maximum key length.
 pub(crate) const MAX_EXTRA_KEY_BYTES: usize = 511;
@@ -47,6 +49,7 @@ pub(crate) struct Tables {
     pub(crate) canonical: ByNumber,
     pub(crate) transactions: ByBytes,
     pub(crate) extra: ByBytes,
+    pub(crate) forks: ByBytes,
 }
 
 impl Tables {
@@ -57,11 +60,11 @@ impl Tables {
             let meta = opener.create_database::<Str, Bytes>(txn, Some("meta"))?;
             match meta.get(txn, "schema")? {
                 Some(found) => match u32::from_le_bytes(found.try_into().unwrap_or_default()) {
-                    SCHEMA_VERSION => {}
+                    ARCHIVE_SCHEMA | SCHEMA_VERSION => {}
                     found => return Err(StoreError::Schema { found, expected: SCHEMA_VERSION }),
                 },
                 None => {
-                    meta.put(txn, "schema", &SCHEMA_VERSION.to_le_bytes())?;
+                    meta.put(txn, "schema", &ARCHIVE_SCHEMA.to_le_bytes())?;
                     meta.put(txn, "next_node", &1u64.to_le_bytes())?;
                 }
             }
@@ -82,11 +85,13 @@ impl Tables {
                 numbered(txn, "canonical")?,
                 named(txn, "transactions")?,
                 named(txn, "extra")?,
+                named(txn, "forks")?,
             );
             Ok::<_, StoreError>(CommitOrAbort::<_, ()>::Commit(tables))
         })?;
-        let (meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra) = opened.unwrap_commit();
-        Ok(Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra })
+        let (meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks) =
+            opened.unwrap_commit();
+        Ok(Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks })
     }
 
     /// A hash kept in `meta`.
@@ -98,6 +103,26 @@ impl Tables {
     pub(crate) fn next_node(&self, txn: &RoTxn<'_>) -> Result<u64, StoreError> {
         let raw = self.meta.get(txn, "next_node")?.and_then(|raw| raw.try_into().ok());
         raw.map(u64::from_le_bytes).ok_or_else(|| damaged("meta record next_node"))
+    }
+
+    /// Whether pruning is enabled.
+    pub(crate) fn prunable(&self, txn: &RoTxn<'_>) -> Result<bool, StoreError> {
+        Ok(self.meta.get(txn, "schema")? == Some(&SCHEMA_VERSION.to_le_bytes()[..]))
+    }
+
+    /// The oldest state and block that pruning has left.
+    pub(crate) fn horizon(&self, txn: &RoTxn<'_>) -> Result<Horizon, StoreError> {
+        let number = |name: &str, initial: u64| -> Result<u64, StoreError> {
+            let Some(raw) = self.meta.get(txn, name)? else { return Ok(initial) };
+            raw.try_into().map(u64::from_le_bytes).map_err(|_| damaged("pruning record"))
+        };
+        Ok(Horizon { first_state: number("first_state", 0)?, first_block: number("first_block", 1)? })
+    }
+
+    /// Fails if pruning has passed the state of the block with this number.
+    pub(crate) fn require_state(&self, txn: &RoTxn<'_>, number: u64) -> Result<(), StoreError> {
+        let first = self.horizon(txn)?.first_state;
+        if number < first { Err(StoreError::StateRemoved { number, first }) } else { Ok(()) }
     }
 
     /// The header record of a block.
@@ -122,7 +147,13 @@ pub(crate) fn damaged(what: &str) -> StoreError {
     StoreError::Damaged(format!("a {what} is malformed"))
 }
 
-fn hash_of(raw: &[u8], what: &str) -> Result<B256, StoreError> {
+/// The key of a block in `forks`.
+pub(crate) fn fork_key(parent: B256, hash: B256) -> Vec<u8> {
+    [parent.0, hash.0].concat()
+}
+
+/// Decodes one hash.
+pub(crate) fn hash_of(raw: &[u8], what: &str) -> Result<B256, StoreError> {
     B256::try_from(raw).map_err(|_| damaged(what))
 }
 
@@ -148,6 +179,8 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    pub(crate) const ALL: [Self; 4] = [Self::Transactions, Self::Hashes, Self::Senders, Self::SystemCalls];
+
     pub(crate) fn key(self, hash: B256) -> [u8; 33] {
         let mut key = [self as u8; 33];
         key[..32].copy_from_slice(hash.as_slice());

@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     // Field order matters: the environment must close before the directory is unlocked.
     pub(crate) env: Env<WithoutTls>,
     pub(crate) tables: Tables,
-    directory: Directory,
+    pub(crate) directory: Directory,
     options: Options,
     writer: Mutex<()>,
 }
@@ -94,6 +94,7 @@ impl Store {
         let env = open_environment(&directory, options)?;
         let tables = Tables::open(&env)?;
         directory.mark_complete()?;
+        directory.remove_copy()?;
         let shared = Shared { env, tables, directory, options, writer: Mutex::new(()) };
         shared.ensure_length();
         let store = Self { shared: Arc::new(shared) };
@@ -133,13 +134,20 @@ impl Store {
     /// supply again: a process crash loses nothing, but after a power loss the store does not open
     /// ([`StoreError::Unsettled`]).
     ///
-    /// Has no effect if the store was opened without `sync`, or if the system provides no boot id.
+    /// Has no effect if the store was opened without `sync`, if the system provides no boot id, or if old blocks were
+    /// pruned, because the node could then not rebuild the store.
     pub fn defer_sync(&self) -> Result<(), StoreError> {
         let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.shared.options.sync && self.shared.directory.mark_deferred_sync()? {
+        let complete = self.reader()?.horizon()?.first_block == 1;
+        if complete && self.shared.options.sync && self.shared.directory.mark_deferred_sync()? {
             self.shared.set_no_sync(FlagSetMode::Enable)?;
         }
         Ok(())
+    }
+
+    /// Whether [`Store::defer_sync`] is in effect.
+    pub(crate) fn is_sync_deferred(&self) -> Result<bool, StoreError> {
+        Ok(self.shared.directory.deferred_sync_marker()?.is_some())
     }
 
     /// Flushes all commits to disk and makes later commits synchronous again.
