@@ -11,13 +11,18 @@ use std::time::{Duration, Instant};
 
 use alloy_primitives::B256;
 use common::{QUICK, assert_complete, assert_stored, child, genesis, open};
-use noria_state::{NewBlock, Options, Store, StoreError};
+use noria_state::{Horizon, NewBlock, Options, Store, StoreError, compact, verify};
 
 /// Environment variables for the child process: its directory and whether it syncs.
 const DIRECTORY: &str = "NORIA_TEST_DIRECTORY";
 const SYNC: &str = "NORIA_TEST_SYNC";
+/// Replaces [`DIRECTORY`] for a child process that also prunes and compacts.
+const PRUNED: &str = "NORIA_TEST_PRUNED";
 
 fn main() {
+    if let Some(directory) = std::env::var_os(PRUNED) {
+        return prune_until_stopped(Path::new(&directory));
+    }
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         return commit_until_stopped(Path::new(&directory), std::env::var_os(SYNC).is_some());
     }
@@ -27,6 +32,7 @@ fn main() {
     }
     for (name, test) in [
         ("killed_writers_lose_no_acknowledged_block", killed_writers_lose_no_acknowledged_block as fn()),
+        ("killed_pruning_loses_and_leaks_no_node", killed_pruning_loses_and_leaks_no_node),
         ("another_process_is_locked_out", another_process_is_locked_out),
         ("a_full_disk_is_named_and_loses_nothing", a_full_disk_is_named_and_loses_nothing),
     ] {
@@ -141,6 +147,50 @@ fn killed_writers_lose_no_acknowledged_block() {
     assert!(rounds >= 8, "too few kills to mean something");
     assert!(acknowledged.0 > 100, "only {} blocks were committed", acknowledged.0);
     assert_consistent(directory.path(), acknowledged, true);
+}
+
+/// The child process: commits blocks and losing forks, prunes in tiny steps and compacts. Prints a line per stage.
+fn prune_until_stopped(directory: &Path) {
+    loop {
+        let store = open(directory, QUICK).unwrap();
+        store.enable_pruning().unwrap();
+        for _ in 0..30 {
+            let parent = store.head().unwrap().unwrap();
+            let block = next(&store, parent);
+            let rival = child(&store.reader().unwrap(), parent, block.number << 32, 1);
+            store.commit(&block, true).unwrap();
+            store.commit(&rival, false).unwrap();
+            let goal = Horizon { first_state: block.number.saturating_sub(3), first_block: u64::MAX };
+            while !store.prune(goal, 5).unwrap() {}
+        }
+        drop(store);
+        println!("compacting");
+        compact(directory, &mut |_, _| {}).unwrap();
+        println!("pruning");
+    }
+}
+
+fn killed_pruning_loses_and_leaks_no_node() {
+    let directory = tempfile::tempdir().unwrap();
+    for round in 1..=16u64 {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut process = command.env(PRUNED, directory.path()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut stages = BufReader::new(process.stdout.take().unwrap()).lines();
+        stages.nth(round as usize % 2).expect("the child is alive").unwrap();
+        std::thread::sleep(Duration::from_micros(round * 1300));
+        process.kill().unwrap();
+        process.wait().unwrap();
+
+        let store = Store::open(directory.path(), QUICK).unwrap();
+        store.count_nodes().expect("every readable state is whole");
+        while !store.prune(Horizon { first_state: u64::MAX, first_block: u64::MAX }, 2000).unwrap() {}
+        let (stored, reached) = store.count_nodes().unwrap();
+        assert_eq!(stored, reached);
+        let reader = store.reader().unwrap();
+        let head = reader.header(reader.head().unwrap().unwrap()).unwrap().unwrap();
+        assert!(head.number >= 30 * round);
+        verify(&reader, head.state_root, &mut |_, _| Ok(())).unwrap();
+    }
 }
 
 fn another_process_is_locked_out() {
