@@ -36,6 +36,9 @@ class InvalidBlock(NoriaError):
 class UnknownBlock(NoriaError):
     """A block hash or number that the store does not hold."""
 
+class HistoryRemoved(UnknownBlock):
+    """Pruning has deleted the requested block or state. The message names the oldest one that remains."""
+
 class InvalidRequest(NoriaError):
     """A malformed call request, override or specification."""
 
@@ -335,6 +338,35 @@ class Engine:
         """Flush all commits to disk and make later commits durable again."""
     def set_head(self, block_hash: bytes) -> tuple[list[bytes], list[bytes]]:
         """Make a stored block the head. Return the removed (newest first) and added (oldest first) hashes."""
+    @property
+    def prunable(self) -> bool:
+        """Whether `enable_pruning` was called on this store."""
+    @property
+    def first_state(self) -> int:
+        """Number of the oldest block with a readable state. The genesis state always stays readable."""
+    @property
+    def first_block(self) -> int:
+        """Number of the oldest block after genesis: 1 until pruning deletes blocks."""
+    def require_block(self, number: int) -> None:
+        """Raise `HistoryRemoved` if pruning has deleted the canonical block with this number."""
+    def enable_pruning(self) -> None:
+        """Permit `prune`. Versions that cannot prune refuse the store from now on."""
+    def prune(self, first_state: int, first_block: int, limit: int) -> bool:
+        """Delete older states and blocks in one atomic step, and return whether none remain.
+
+        The canonical block `first_state` must be final. A step deletes at most `limit` records plus those of
+        one block. The head's state and 256 blocks below the oldest state always stay.
+        """
+    def used_bytes(self) -> int:
+        """Return the size of the data file's pages that hold records."""
+    def count_nodes(self) -> tuple[int, int]:
+        """Return the numbers of stored and of reachable trie nodes. Reads every state."""
+
+def compact_store(path: str, progress: Callable[[int, int], object]) -> None:
+    """Atomically replace a closed store's data file with a dense copy.
+
+    `progress` receives the copied and the total number of records.
+    """
 
 # ---------------------------------------------------------------- conformance
 def run_state_test(document: bytes, forks: Sequence[str] | None = None) -> list[dict[str, Any]]:
