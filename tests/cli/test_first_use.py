@@ -4,18 +4,18 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from noria import LocalExecutor
 from noria.client.chain_setup import ProgramUnknown, job_program
-from noria.work.runtimes import DownloadFailed, installed, local, pinned
+from noria.client.runtime_download import NoSource, obtain_runtime
+from noria.work.runtimes import DownloadFailed, installed, local
 from tests.cli.command import assert_one_line_error, noria
 from tests.client.runtime import python_runtime
 
 pytestmark = pytest.mark.slow
-
-FACTS: Any = SimpleNamespace(programs={"python": pinned("python").program_id})
 
 
 def offline(folder: Path) -> dict[str, str]:
@@ -46,10 +46,18 @@ def test_a_local_executor_installs_the_runtime(capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.usefixtures("quick_build")
-def test_a_job_installs_the_runtime(tmp_path: Path) -> None:
-    source = job_program(FACTS, None, None).source
-    assert source is not None
-    assert source.path == installed(folder=tmp_path / "runtimes").path
+@pytest.mark.parametrize(("error", "is_needed"), [(DownloadFailed, False), (NoSource, True)])
+def test_a_job_builds_the_runtime_that_miners_withhold(
+    tmp_path: Path, error: type[Exception], is_needed: bool
+) -> None:
+    runtime = obtain_runtime(Mock(side_effect=error("refused")), is_needed=is_needed)
+    assert runtime == installed(folder=tmp_path / "runtimes")
+
+
+@pytest.mark.usefixtures("quick_build")
+def test_unreachable_miners_cause_no_build(capsys: pytest.CaptureFixture[str]) -> None:
+    assert obtain_runtime(Mock(side_effect=NoSource("port 30400")), is_needed=False) is None
+    assert "port 30400" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("no_registry")
@@ -60,7 +68,7 @@ def test_a_local_executor_without_a_registry_gives_the_remedy() -> None:
 
 @pytest.mark.usefixtures("no_registry")
 def test_a_job_without_a_registry_warns_and_continues(capsys: pytest.CaptureFixture[str]) -> None:
-    assert job_program(FACTS, None, None).source is None
+    assert obtain_runtime(Mock(side_effect=DownloadFailed("refused")), is_needed=True) is None
     assert "cannot re-execute" in capsys.readouterr().err
 
 
@@ -68,7 +76,7 @@ def test_a_job_without_a_registry_warns_and_continues(capsys: pytest.CaptureFixt
 def test_a_chain_without_the_runtime_causes_no_installation(tmp_path: Path) -> None:
     facts: Any = SimpleNamespace(programs={})
     with pytest.raises(ProgramUnknown):
-        job_program(facts, None, None)
+        job_program(facts, None, None, lambda _: obtain_runtime(Mock(), is_needed=True))
     assert not (tmp_path / "cache").exists()
 
 

@@ -18,8 +18,11 @@ import pytest
 from PIL import Image
 
 from examples.render import render
+from noria.client.saved_network import GroupNetwork, save_network
+from noria.execution.accounts import dev_accounts
 from noria.execution.parameters import DEVNET
 from noria.node.devnet.processes import running
+from noria.work.runtimes import installed
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria, noria_here, rpc
 from tests.cli.market_network import User, running_network
 from tests.client.runtime import python_runtime
@@ -104,6 +107,25 @@ def test_prices_are_the_registrys_and_the_miners_own(run: Run) -> None:
     assert len(ADDRESS.findall(table)) == 2
     assert "NOR per 10⁹ fuel" in table
     assert_one_line_error(run("price", "--fuel", "x"), 2, "whole number")
+
+
+def test_a_laptop_needs_no_address_no_runtime_and_no_package_index(
+    user: User, no_node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = user.network.nodes[1].rpc_url
+    root = bytes.fromhex(rpc(url, "noria_parameters")["genesisRoot"][2:])
+    fund = dev_accounts()[7]
+    environment = {name: str(tmp_path / name) for name in ("XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_CACHE")}
+    monkeypatch.setenv("XDG_STATE_HOME", environment["XDG_STATE_HOME"])
+    save_network(GroupNetwork("uni", root, (f"http://{no_node}", url), "invitation", fund.private_key))
+    (tmp_path / "script.py").write_text("def main(): return 'computed'\n")
+    environment |= {"NORIA_NODE": "", "PIP_NO_INDEX": "1"}
+    done = noria("job", "run", tmp_path / "script.py", environment=environment)
+    assert (done.returncode, "computed" in done.stdout) == (0, True), done
+    assert "only 2 of the 4 requested miners" in done.stderr
+    assert "compiling" not in done.stderr
+    assert installed(folder=tmp_path / "NORIA_CACHE" / "runtimes").program_id == python_runtime().program_id
+    assert rpc(url, "eth_getTransactionCount", "0x" + fund.address.hex(), "latest") == "0x1"
 
 
 def test_programs_are_published_and_listed(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

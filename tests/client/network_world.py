@@ -130,13 +130,14 @@ def world(
         is_pinned,
     )
 
-    async def connect(node: str | None) -> Connected:
+    async def connect(node: str | None, warn: object) -> Connected:
         return cast(Connected, made)
 
     async def nothing(*_: Any) -> list[Any]:
         return []
 
     monkeypatch.setattr(job_thread, "connect", connect)
+    monkeypatch.setattr(job_thread, "watch_finality", nothing)
     monkeypatch.setattr(job_thread, "fund", nothing)
     monkeypatch.setattr(job_thread, "close_orphaned_jobs", nothing)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))

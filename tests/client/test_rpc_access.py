@@ -1,29 +1,21 @@
 """The JSON-RPC client with valid and invalid answers."""
 
 import asyncio
-import json
 import re
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
-from websockets.asyncio.server import Server, ServerConnection, serve
+from websockets.asyncio.server import serve
 
 from noria.client.node_url import InvalidUrl
 from noria.client.rpc_access import CallFailed, NodeUnreachable, NotANode, RpcAccess
 from noria.market.access import CallReverted, ChainAccessError, TransactionRefused
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32
+from tests.client.scripted_node import HEADER, NONSENSE, SILENT, Node, Refusal
 
-ROOT = "0x" + "11" * 32
 WHO = Address(b"\2" * 20)
-HEADER = {"number": "0x5", "hash": "0x" + "22" * 32, "timestamp": "0x64", "baseFeePerGas": "0x7"}
-FACTS = {
-    "chainId": 31337,
-    "genesisRoot": ROOT,
-    "parameters": {"unit_fuel_max": 100},
-    "programs": {"python": "0x" + "33" * 32},
-}
 RECEIPT = {
     "transactionHash": "0x" + "44" * 32,
     "blockNumber": "0x5",
@@ -41,59 +33,6 @@ RECEIPT = {
         }
     ],
 }
-
-
-class Node:
-    """A node with scripted answers."""
-
-    def __init__(self) -> None:
-        self.answers: dict[str, Any] = {
-            "noria_parameters": FACTS,
-            "eth_getBlockByNumber": HEADER,
-            "eth_subscribe": "0x1",
-        }
-        self.connections: list[ServerConnection] = []
-        self.asked: list[tuple[str, list[Any]]] = []
-        self.server: Server | None = None
-
-    async def handle(self, connection: ServerConnection) -> None:
-        self.connections.append(connection)
-        async for text in connection:
-            request = json.loads(text)
-            self.asked.append((request["method"], request["params"]))
-            answer = self.answers.get(request["method"], _Error(-32601, "no such method"))
-            if callable(answer):
-                answer = answer(*request["params"])
-            if answer is SILENT:
-                continue
-            if answer is NONSENSE:
-                await connection.send("[not json")
-                continue
-            message = {"jsonrpc": "2.0", "id": request["id"]}
-            if isinstance(answer, _Error):
-                message["error"] = {"code": answer.code, "message": answer.message}
-            else:
-                message["result"] = answer
-            await connection.send(json.dumps(message))
-
-    async def tell_head(self, number: int) -> None:
-        header = {**HEADER, "number": hex(number)}
-        notice = {"method": "eth_subscription", "params": {"subscription": "0x1", "result": header}}
-        await self.connections[-1].send(json.dumps(notice))
-
-    @property
-    def url(self) -> str:
-        assert self.server is not None
-        [socket] = self.server.sockets
-        return f"http://127.0.0.1:{socket.getsockname()[1]}"
-
-
-class _Error:
-    def __init__(self, code: int, message: str) -> None:
-        self.code, self.message = code, message
-
-
-SILENT, NONSENSE = object(), object()
 
 
 @pytest.fixture
@@ -171,18 +110,18 @@ async def test_heads_are_reported(node: Node, access: RpcAccess) -> None:
 async def test_sending(node: Node, access: RpcAccess) -> None:
     node.answers["eth_sendRawTransaction"] = "0x" + "66" * 32
     assert await access.send(b"raw") == b"\x66" * 32
-    node.answers["eth_sendRawTransaction"] = _Error(-32000, "already known")
+    node.answers["eth_sendRawTransaction"] = Refusal(-32000, "already known")
     assert await access.send(b"raw") == keccak256(b"raw")
-    node.answers["eth_sendRawTransaction"] = _Error(-32000, "nonce too low")
+    node.answers["eth_sendRawTransaction"] = Refusal(-32000, "nonce too low")
     with pytest.raises(TransactionRefused, match="nonce too low"):
         await access.send(b"raw")
 
 
 async def test_refusals(node: Node, access: RpcAccess) -> None:
-    node.answers["eth_call"] = _Error(3, "execution reverted: JobMarket: no")
+    node.answers["eth_call"] = Refusal(3, "execution reverted: JobMarket: no")
     with pytest.raises(CallReverted, match="JobMarket: no"):
         await access.call(WHO, b"")
-    node.answers["eth_call"] = _Error(-32000, "busy")
+    node.answers["eth_call"] = Refusal(-32000, "busy")
     with pytest.raises(CallFailed, match="refused eth_call: busy"):
         await access.call(WHO, b"")
     with pytest.raises(CallFailed, match="no such method"):
@@ -213,8 +152,8 @@ async def test_which_refusals_are_final(
     node: Node, access: RpcAccess, code: int, message: str, is_final: bool
 ) -> None:
     node.answers |= {
-        "eth_estimateGas": _Error(code, message),
-        "eth_sendRawTransaction": _Error(code, message),
+        "eth_estimateGas": Refusal(code, message),
+        "eth_sendRawTransaction": Refusal(code, message),
     }
     with pytest.raises(CallFailed) as refused:
         await access.estimate_gas(WHO, WHO, b"", 5)
@@ -228,7 +167,7 @@ async def test_which_refusals_are_final(
     [(-32000, "execution reverted"), (-32603, "VM Exception while processing: reverted with reason 'no'")],
 )
 async def test_reverts_of_other_nodes(node: Node, access: RpcAccess, code: int, message: str) -> None:
-    node.answers["eth_call"] = _Error(code, message)
+    node.answers["eth_call"] = Refusal(code, message)
     with pytest.raises(CallReverted, match="reverted"):
         await access.call(WHO, b"")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from noria.cli.errors import BadArgument, CommandError
+from noria.cli.errors import BadArgument, CommandError, one_line
 from noria.client.node_url import DEFAULT_URL as DEFAULT_URL
 from noria.client.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url, read_quantity
 
@@ -94,7 +94,9 @@ class Endpoint:
         try:
             return json.loads(answer)
         except (ValueError, RecursionError):
-            raise CommandError(f"{self.url} answered HTTP {response.status} without JSON") from None
+            text = one_line(answer[:200].decode(errors="replace"))
+            because = f": {text}" if text else ""
+            raise CommandError(f"{self.url} answered HTTP {response.status} without JSON{because}") from None
 
     def _connect(self) -> HTTPConnection:
         # Imported lazily to keep `noria --help` fast.

@@ -26,7 +26,7 @@ class BadArgument(CommandError):
 
 
 def one_line(text: str) -> str:
-    """Collapse a message to one line and reprefix control characters that could affect the terminal."""
+    """Collapse a message to one line and replace control characters that could affect the terminal."""
     joined = " ".join(text.split())
     return "".join(character if character.isprintable() else "?" for character in joined)
 
@@ -40,9 +40,10 @@ def describe(error: BaseException) -> str:
         return one_line(f"{prefix}{error.strerror}")
     if _is_ours(error):
         # Engine errors are raised as (kind, message) or (message,): the message is the last part.
-        return one_line(str(error.args[-1]) if error.args else str(error))
+        return one_line(str(error.args[-1]) if error.args else str(error)) or type(error).__name__
+    because = f": {error}" if str(error) else ""
     return one_line(
-        f"unexpected {type(error).__name__}: {error} (this is a bug; set {DEBUG_VARIABLE}=1 for a traceback)"
+        f"unexpected {type(error).__name__}{because} (this is a bug; set {DEBUG_VARIABLE}=1 for a traceback)"
     )
 
 

@@ -108,7 +108,7 @@ def explain(number: JobArgument = None, node: NodeOption = None, json_output: Js
         from noria.market.access import ChainAccessError
 
         try:
-            async with connected(node or stored.node) as access:
+            async with connected(node or _node_of(stored)) as access:
                 return await read_on_chain(access, stored)
         except (NoNode, ChainAccessError):
             return None
@@ -207,6 +207,14 @@ def receipts(
 # ---------------------------------------------------------------- helpers
 
 
+def _node_of(stored: StoredJob) -> str | None:
+    """Return the job's node, or None if any node of the saved network can answer for it."""
+    from noria.client.saved_network import load_network
+
+    saved = load_network()
+    return None if saved is not None and saved.genesis_root == stored.chain else stored.node
+
+
 def _receipts(number: int | None, unit: str | None) -> list[StoredReceipt]:
     from noria.cli.job_store import find_job, opened_journal
 
@@ -261,7 +269,7 @@ async def _read_chain_values(node: str | None, stored: StoredJob) -> tuple[dict[
     from noria.market.access import ChainAccessError
 
     try:
-        async with connected(node or stored.node) as access:
+        async with connected(node or _node_of(stored)) as access:
             found = await read_on_chain(access, stored)
     except (NoNode, ChainAccessError) as error:
         if node is not None:
@@ -343,7 +351,7 @@ async def _close_orphaned(node: str | None, journal: JobJournal, stored: StoredJ
             f"the job belongs to {checksum_address(stored.requester)}, not to wallet {wallet}: set "
             "NORIA_WALLET to the owner's wallet folder"
         )
-    async with connected(node or stored.node) as access:
+    async with connected(node or _node_of(stored)) as access:
         if access.genesis_root != stored.chain:
             raise CommandError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"

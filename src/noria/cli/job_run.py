@@ -382,6 +382,7 @@ def costs(view: JobView) -> dict[str, Any]:
         "done": view.done,
         "failed": view.failed,
         "stopped": view.stopped,
+        "substituted": view.substituted,
         "fuel": view.fuel,
         "spent_wei": view.spent,
         "budget_wei": view.budget,
@@ -401,12 +402,14 @@ def summary(view: JobView) -> str:
     """Return a one-line summary of a job's costs."""
     from noria.cli.formatting import count_of, short_amount
     from noria.market.requester.errors import OPENING_MAY_COME
+    from noria.market.requester.status import shortfalls
 
     if view.job is None:
         is_opening = view.state == "opening"
         return OPENING_MAY_COME if is_opening else "no job was opened, and nothing was spent"
     worked = sum(assignment.done > 0 for assignment in view.places)
-    return (
+    line = (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
         f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )
+    return "; ".join([line, *shortfalls(view)])

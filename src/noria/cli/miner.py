@@ -11,11 +11,19 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from noria.cli.endpoint import DEFAULT_URL, Endpoint, parse_quantity
+from noria.cli.endpoint import Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
 from noria.cli.mine_folder import DEFAULT_FOLDER
-from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option, connected
+from noria.cli.node_access import (
+    RPC_DEFAULT,
+    JsonOption,
+    NodeOption,
+    address_option,
+    amount_option,
+    connected,
+    rpc_url,
+)
 from noria.cli.registration import (
     CAPACITY_MAX,
     read_bond,
@@ -35,7 +43,9 @@ if TYPE_CHECKING:
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 WAIT_SECONDS: Final = 60.0
 
-RpcOption = Annotated[str, typer.Option("--rpc", help="JSON-RPC URL of a node.")]
+RpcOption = Annotated[
+    str | None, typer.Option("--rpc", help="JSON-RPC URL of a node.", show_default=RPC_DEFAULT)
+]
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 
 
@@ -79,7 +89,7 @@ def register(
             show_default="the chain's floor price",
         ),
     ] = None,
-    rpc: RpcOption = DEFAULT_URL,
+    rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
@@ -90,6 +100,7 @@ def register(
     from noria.node.bls_keystore import read_keystore
 
     bls = read_keystore(miner_keystore, read_password(miner_password_file, f"Password for {miner_keystore}"))
+    rpc = rpc_url(rpc, is_own=peer_id is None)
     node = Endpoint(rpc)
     status = node.call("noria_status")
     root = _hash(status.get("genesisRoot"))
@@ -118,7 +129,7 @@ def update(
     peer_id: Annotated[
         str | None, typer.Option(help="Peer id of the miner's node.", show_default=False)
     ] = None,
-    rpc: RpcOption = DEFAULT_URL,
+    rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
@@ -128,6 +139,7 @@ def update(
     """
     if ask_price is None and capacity is None and peer_id is None:
         raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
+    rpc = rpc_url(rpc)
     node, account = Endpoint(rpc), address_option(sender, "--from")
     terms = asyncio.run(_terms(rpc, account))
     if terms is None:
@@ -150,7 +162,7 @@ def unbond(
     sender: FromOption,
     amount: Annotated[str | None, typer.Option(help="Amount to unbond.", metavar="AMOUNT")] = None,
     everything: Annotated[bool, typer.Option("--all", help="Unbond everything and stop mining.")] = False,
-    rpc: RpcOption = DEFAULT_URL,
+    rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
@@ -160,6 +172,7 @@ def unbond(
     """
     if (amount is None) != everything:
         raise BadArgument("pass exactly one of --amount AMOUNT and --all")
+    rpc = rpc_url(rpc)
     node, account = Endpoint(rpc), address_option(sender, "--from")
     found = _status(node, account)
     if found is None:
@@ -172,11 +185,12 @@ def unbond(
 @app.command("withdraw", epilog=examples("noria miner withdraw --from 0x…"))
 def withdraw(
     sender: FromOption,
-    rpc: RpcOption = DEFAULT_URL,
+    rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
 ) -> None:
     """Withdraw funds whose unbonding period has ended."""
+    rpc = rpc_url(rpc)
     node, account = Endpoint(rpc), address_option(sender, "--from")
     _send(node, account, withdraw_call(account), 0, keystore, password_file)
     print(f"paid out to {sender}")
@@ -190,12 +204,13 @@ def status(
         str | None,
         typer.Argument(help="Miner address. Defaults to the node's own miner.", show_default=False),
     ] = None,
-    rpc: RpcOption = DEFAULT_URL,
+    rpc: RpcOption = None,
 ) -> None:
     """Show a miner's registration.
 
     If the node runs this miner, the output also includes its activity.
     """
+    rpc = rpc_url(rpc, is_own=address is None)
     node = Endpoint(rpc)
     own = node.call("noria_status").get("miner")
     if address is None and own is None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from noria.cli.errors import BadArgument
+from noria.cli.errors import BadArgument, one_line
 
 if TYPE_CHECKING:
     from noria.client.rpc_access import RpcAccess
@@ -22,9 +22,10 @@ NodeOption = Annotated[
         envvar="NORIA_NODE",
         help="URL of a node, or folder of a local network.",
         metavar="NODE",
-        show_default="the local network",
+        show_default="the saved network, else the local one",
     ),
 ]
+RPC_DEFAULT: Final = "the saved network, else this machine's node"
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 
@@ -37,13 +38,43 @@ async def connected(node: str | None) -> AsyncIterator[RpcAccess]:
     NoNode
         If no node answers, or `node` is neither a URL nor a network's folder.
     """
-    from noria.client.chain_setup import connect
+    from noria.client.network_access import finality_problem, open_access
 
-    access = (await connect(node)).access
+    access = await open_access(node, _warn)
     try:
+        if problem := await finality_problem(access):
+            _warn(problem)
         yield access
     finally:
         await access.close()
+
+
+def rpc_url(rpc: str | None, *, is_own: bool = False) -> str:
+    """Return `rpc`, else a node of the saved network, else this machine's node.
+
+    Set `is_own` if the command reads the node's identity, which another machine's node must not supply.
+    """
+    import asyncio
+
+    from noria.client.local_network import miner_url
+    from noria.client.node_url import DEFAULT_URL
+    from noria.client.saved_network import load_network
+
+    async def answering() -> str:
+        async with connected(None) as access:
+            return access.url
+
+    if rpc is not None:
+        return rpc
+    if load_network() is None:
+        return DEFAULT_URL
+    url = (miner_url() or DEFAULT_URL) if is_own else asyncio.run(answering())
+    typer.echo(f"using the node at {url}; --rpc selects another", err=True)
+    return url
+
+
+def _warn(message: str) -> None:
+    typer.echo(f"warning: {one_line(message)}", err=True)
 
 
 def amount_option(text: str, option: str) -> Wei:

@@ -176,16 +176,33 @@ async def _list(node: str | None) -> list[dict[str, Any]]:
 
 
 async def _published(access: RpcAccess) -> list[Published]:
+    from noria.client.node_errors import CallFailed
     from noria.market.contracts import PROGRAM_REGISTRY, PUBLISHED_TOPIC, Published, decode_event
 
     last = (await access.head()).number
     found = []
-    for first in range(0, last + 1, LOG_BLOCKS):
+    first = oldest = 0
+    while first <= last:
         end = min(first + LOG_BLOCKS - 1, last)
-        for log in await access.logs([PROGRAM_REGISTRY], [[PUBLISHED_TOPIC]], first, end):
+        try:
+            logs = await access.logs([PROGRAM_REGISTRY], [[PUBLISHED_TOPIC]], first, end)
+        except CallFailed as error:
+            kept = re.search(r"keeps blocks from ([0-9]{1,19})", error.reason)
+            if kept is None or int(kept[1]) <= first:
+                raise
+            first = oldest = int(kept[1])
+            continue
+        first = end + 1
+        for log in logs:
             event = decode_event(log)
             if isinstance(event, Published):
                 found.append(event)
+    if oldest:
+        typer.echo(
+            f"warning: programs published before block {oldest} are not listed, because {access.url} has "
+            "removed those blocks: name an archive node with --node",
+            err=True,
+        )
     return found
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -16,13 +15,9 @@ if TYPE_CHECKING:
     from noria.market.messages import Quote
     from noria.network.transport import Transport
 
-PAGE: Final = 256
-"""Registry rows read per call."""
-MINERS_MAX: Final = 4_096
 ASKED_MAX: Final = 64
 """Most miners queried for a live quote."""
 QUOTE_SECONDS: Final = 5.0
-SEED_BYTES: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,23 +41,10 @@ class Offer:
 
 async def read_miners(access: ChainAccess) -> list[MinerTerms]:
     """Return the terms of all registered miners, the cheapest first."""
-    from eth_abi.abi import decode
-
-    from noria.cli.registration import registry_call
-    from noria.execution.system_contracts import MINER_REGISTRY
     from noria.market.contracts import read_miner_terms
-    from noria.primitives.types import ZERO_ADDRESS, Address
+    from noria.market.miner_list import read_miner_addresses
 
-    count = int.from_bytes(await access.call(MINER_REGISTRY, registry_call("count()")), "big")
-    found: list[Address] = []
-    # Miners that have left leave empty rows.
-    for first in range(0, 2 * MINERS_MAX, PAGE):
-        if len(found) >= min(count, MINERS_MAX):
-            break
-        answer = await access.call(MINER_REGISTRY, registry_call("rows(uint256,uint256)", first, PAGE))
-        [rows] = decode(["(address,bytes32,bytes16,uint256,uint256,uint256,uint256)[]"], answer)
-        addresses = (Address(bytes.fromhex(row[0][2:])) for row in rows)
-        found += [address for address in addresses if address != ZERO_ADDRESS]
+    found = await read_miner_addresses(access)
     terms = await asyncio.gather(*(read_miner_terms(access, miner) for miner in found))
     return sorted((each for each in terms if each is not None), key=lambda each: (each.ask_price, each.miner))
 
@@ -72,18 +54,9 @@ async def read_offers(access: RpcAccess, *, ask: bool = True) -> list[Offer]:
     terms = await read_miners(access)
     if not ask or not terms:
         return [Offer(each, None, "") for each in terms]
-    from noria.market.protocol import work_protocol
-    from noria.network.config import TransportConfig
-    from noria.network.transport import Transport
+    from noria.client.chain_setup import Connected
 
-    config = TransportConfig(
-        network=access.genesis_root.hex(),
-        agent="noria-price",
-        protocols=(work_protocol(access.genesis_root),),
-        listen=(),
-        peers_wanted=0,
-    )
-    async with await Transport.start(secrets.token_bytes(SEED_BYTES), config) as transport:
+    async with await Connected(access).transport() as transport:
         asked = await asyncio.gather(*(_ask(access, transport, each) for each in terms[:ASKED_MAX]))
     return [*asked, *(Offer(each, None, "not asked") for each in terms[ASKED_MAX:])]
 
@@ -97,15 +70,16 @@ async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Of
     try:
         async with asyncio.timeout(QUOTE_SECONDS):
             contact = await access.contact(terms.miner)
-            if contact is None or not contact.addresses:
-                return Offer(terms, None, "address unknown")
-            connection = Connection(transport, work_protocol(access.genesis_root).name)
-            await connection.connect(contact)
+        if contact is None or not contact.addresses:
+            return Offer(terms, None, "address unknown")
+        connection = Connection(transport, work_protocol(access.genesis_root).name)
+        await connection.connect(contact)
+        async with asyncio.timeout(QUOTE_SECONDS):
             quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
     except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:
-        return Offer(terms, None, one_line(str(error))[:200])
+        return Offer(terms, None, one_line(str(error))[:400])
     if quote.miner != terms.miner:
         return Offer(terms, None, "its node answers for another miner")
     return Offer(terms, quote, "")

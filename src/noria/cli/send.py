@@ -12,6 +12,7 @@ import typer
 from noria.cli.endpoint import DEFAULT_URL, Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
+from noria.cli.node_access import RPC_DEFAULT, rpc_url
 from noria.cli.secrets import (
     KeystoreOption,
     PasswordFileOption,
@@ -50,7 +51,10 @@ def send(
     data: Annotated[
         str, typer.Option(help="Call data in hexadecimal, starting with 0x.", metavar="HEX")
     ] = "0x",
-    rpc: Annotated[str, typer.Option("--rpc", envvar="NORIA_RPC", help="The node's HTTP URL.")] = DEFAULT_URL,
+    rpc: Annotated[
+        str | None,
+        typer.Option("--rpc", envvar="NORIA_RPC", help="The node's HTTP URL.", show_default=RPC_DEFAULT),
+    ] = None,
     wait_seconds: Annotated[
         float,
         typer.Option("--wait", min=0, max=86_400, help="Seconds to wait for inclusion; 0 returns at once."),
@@ -79,7 +83,7 @@ def send(
         raise BadArgument(str(error)) from None
     if expected is None and private_key_file is None:
         raise BadArgument("no sender: pass --from ADDRESS or --private-key-file FILE")
-    node = Endpoint(rpc)
+    node = Endpoint(rpc_url(rpc))
     private_key = private_key_of(expected, private_key_file, keystore, password_file)
     if private_key is None:
         assert expected is not None

@@ -85,9 +85,9 @@ def faucet(
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Get free NOR on a local network.
+    """Get NOR on a group's network or a local one.
 
-    The funds come from the network's development accounts. Other networks have no faucet.
+    The group's fund or the development accounts pay. Other networks have no faucet.
     """
     from noria.client.wallet import open_wallet
 

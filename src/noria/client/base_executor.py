@@ -11,9 +11,10 @@ from typing import Any, Final
 from rich.console import Console
 
 from noria.client.call_counter import CallCounter, CountOnDone
+from noria.client.executor_settings import JobThreadSettings
 from noria.client.exit import finish_at_exit
 from noria.client.job_handle import JobHandle
-from noria.client.job_thread import JobThread, JobThreadSettings
+from noria.client.job_thread import JobThread
 from noria.client.mapping import MapRun
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.progress import ProgressBar, ProgressState, is_wanted

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from noria.client.local_network import find_nodes, no_node_error
+from noria.client.network_access import open_access
 from noria.client.programs import GivenProgram, ProgramTooLarge
-from noria.client.rpc_access import ChainFacts, NodeUnreachable, RpcAccess
+from noria.client.rpc_access import ChainFacts, RpcAccess
+from noria.client.runtime_download import RUNTIME
 from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_floor_price, read_program
@@ -31,13 +33,14 @@ from noria.primitives.types import NOR, Wei
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
 from noria.work.receipts import WeightRules
-from noria.work.runtimes import Runtime, RuntimeMissing, install_or_warn, installed, pinned
+from noria.work.runtimes import Runtime, RuntimeMissing, installed, pinned
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
-    from noria.client.job_thread import JobThreadSettings
+    from noria.client.executor_settings import JobThreadSettings
 
-RUNTIME: Final = "python"
+DIALS_MAX: Final = 256
+"""Most concurrent dials: several addresses for each miner that `noria price` asks."""
 GAS_WEI: Final = Wei(NOR)
 """Balance needed for transaction fees, on top of the budget."""
 
@@ -88,7 +91,7 @@ class Connected:
             protocols=(protocol,),
             listen=(),
             peers_wanted=0,
-            limits=WORK_LIMITS,
+            limits=replace(WORK_LIMITS, pending_connections=DIALS_MAX, connections=DIALS_MAX),
         )
         return await Transport.start(secrets.token_bytes(32), config)
 
@@ -115,53 +118,25 @@ class Connected:
         return 0 if found is None else found.royalty
 
 
-async def connect(node: str | None) -> Connected:
-    """Connect to the first node that answers.
-
-    Parameters
-    ----------
-    node
-        A URL or a network's folder; see `find_nodes`.
-
-    Raises
-    ------
-    NoNode
-        If no node answers.
-    ChainAccessError
-        If the server is not a Noria node.
-    """
-    urls = find_nodes(node)
-    reason: Exception | None = None
-    for url in urls:
-        access = RpcAccess(url)
-        try:
-            await access.start()
-        except NodeUnreachable as error:
-            reason = reason or error
-            await access.close()
-            continue
-        except BaseException:
-            await access.close()
-            raise
-        return Connected(access)
-    raise no_node_error(urls, reason)
+async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None) -> Connected:
+    """Connect to the user's network, as `open_access` does."""
+    return Connected(await open_access(node, warn))
 
 
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
-    """Fund the wallet from the faucet, if it cannot pay the budget and the chain has a faucet."""
-    if await connected.access.balance(wallet.address) >= budget + GAS_WEI:
+    """Fill a wallet that cannot pay the budget from the group's fund or the faucet, if the chain has one."""
+    missing = budget + GAS_WEI - await connected.access.balance(wallet.address)
+    if missing <= 0:
         return
-    try:
-        await faucet(connected.access, wallet.address, Wei(max(FAUCET_WEI, 2 * budget)))
-    except NoFaucet:
-        # Opening the job will report the shortfall.
-        return
+    for amount in (max(FAUCET_WEI, 2 * budget), missing):
+        # If both fail, opening the job will report the shortfall.
+        with suppress(NoFaucet):
+            await faucet(connected.access, wallet.address, Wei(amount))
+            return
 
 
-def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramId, Runtime | None]:
-    """Return the Python runtime's id and its local installation, or None if installing it fails.
-
-    An installation blocks, so do not call this on an event loop.
+def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> ProgramId:
+    """Return the id of `runtime`, or of this version's Python runtime.
 
     Raises
     ------
@@ -175,13 +150,16 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> tuple[ProgramI
             f"this chain does not know the Python runtime of this version (0x{program.hex()[:16]}…); it "
             f"knows {names}: use the version of noria that the network runs"
         )
-    return program, runtime or install_or_warn(
-        "this machine cannot re-execute units to check miners", RUNTIME
-    )
+    return program
 
 
-def job_program(facts: ChainFacts, given: GivenProgram | None, runtime: Runtime | None) -> JobProgram:
-    """Resolve a job's program: the given one, or else the Python runtime.
+def job_program(
+    facts: ChainFacts,
+    given: GivenProgram | None,
+    runtime: Runtime | None,
+    obtain: Callable[[ProgramId], Runtime | None],
+) -> JobProgram:
+    """Resolve a job's program: the given one, or else `runtime`, or else the one from `obtain`.
 
     Raises
     ------
@@ -191,7 +169,8 @@ def job_program(facts: ChainFacts, given: GivenProgram | None, runtime: Runtime 
         If the module exceeds the chain's size limit.
     """
     if given is None:
-        program, runtime = pinned_program(facts, runtime)
+        program = pinned_program(facts, runtime)
+        runtime = runtime or obtain(program)
         return JobProgram(program, True, None if runtime is None else ProgramSource(program, runtime.path))
     if given.id in facts.programs.values():
         return JobProgram(given.id, True, given.source or _installed_source(given.id))

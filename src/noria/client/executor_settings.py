@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypedDict
 
-from noria.client.job_thread import JobThreadSettings
 from noria.client.programs import GivenProgram
 from noria.client.wallet import Wallet
 from noria.market.contracts import MINERS_MAX
@@ -37,6 +37,30 @@ class JobOptions(TypedDict, total=False):
     wallet: Wallet | None
     public: bool
     title: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobThreadSettings:
+    """The user's validated options; see `noria.client.network_executor.Executor`.
+
+    `program` is None for the Python runtime.
+    """
+
+    budget: Wei
+    node: str | None
+    choice: verification_policy.VerificationPolicy
+    max_price: int | None
+    miners: int
+    named: tuple[Address, ...]
+    deadline_seconds: float | None
+    runtime: Runtime | None
+    wallet: Wallet | None
+    public: bool
+    title: str
+    program: GivenProgram | None = None
+    patience_seconds: float = PATIENCE_SECONDS
+    warns_of_waits: bool = True
+    """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
 
 
 def settings_of(

@@ -19,27 +19,30 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from noria.client.chain_setup import Connected, connect, fund, job_config, job_program, local_execution_for
+from noria.client.executor_settings import JobThreadSettings
 from noria.client.job_recovery import close_orphaned_jobs
+from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble
+from noria.client.network_access import watch_finality
 from noria.client.network_futures import AnyNetworkFuture
-from noria.client.programs import GivenProgram
-from noria.client.wallet import Wallet, open_wallet
+from noria.client.runtime_download import download_program, obtain_runtime
+from noria.client.wallet import open_wallet
 from noria.market.access import ChainAccessError
 from noria.market.requester.errors import OPENING_MAY_COME, JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.local_execution import PoolExecution
-from noria.market.requester.status import JobView
-from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.requester.status import JobView, shortfalls
 from noria.market.requester.units import WorkUnit
-from noria.market.requester.verification_policy import VerificationPolicy
 from noria.market.requester.verified_result import VerifiedResult
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import cancel_all
+from noria.primitives.background import BackgroundTasks, cancel_all
 from noria.primitives.interpreter_exit import started_executor
-from noria.primitives.types import Address, Wei
+from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
+
+__all__ = ["BudgetRunsOut", "JobThread", "JobWaits", "MachineTrouble", "NetworkTrouble", "open_job_threads"]
 
 T = TypeVar("T")
 
@@ -51,46 +54,10 @@ TOP_UP_SECONDS: Final = 120.0
 CLOSE_SECONDS: Final = 60.0
 """Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
-RECOVERY_POLL_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 JOIN_SECONDS: Final = 5.0
 
 LOGGER: Final = logging.getLogger("noria.jobs")
-
-
-class BudgetRunsOut(UserWarning):
-    """Most of a job's budget is spent."""
-
-
-class MachineTrouble(UserWarning):
-    """A local failure, such as a full disk, that does not stop the job."""
-
-
-class JobWaits(UserWarning):
-    """Nothing has happened in a job for a while; the message says what it waits for."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobThreadSettings:
-    """The user's validated options; see `noria.client.network_executor.Executor`.
-
-    `program` is None for the Python runtime.
-    """
-
-    budget: Wei
-    node: str | None
-    choice: VerificationPolicy
-    max_price: int | None
-    miners: int
-    named: tuple[Address, ...]
-    deadline_seconds: float | None
-    runtime: Runtime | None
-    wallet: Wallet | None
-    public: bool
-    title: str
-    program: GivenProgram | None = None
-    patience_seconds: float = PATIENCE_SECONDS
-    warns_of_waits: bool = True
-    """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,13 +106,23 @@ class JobThread:
         self._thread.start()
         self._finisher.start()
         try:
-            self._connected: Connected = self._ask(connect(settings.node), CONNECT_SECONDS)
+            self._connected: Connected = self._ask(
+                connect(settings.node, self._warn_network), CONNECT_SECONDS
+            )
             self.facts = self._connected.access.facts
-            self.program = job_program(self.facts, settings.program, settings.runtime)
+            self.program = job_program(self.facts, settings.program, settings.runtime, self._obtain_runtime)
         except BaseException:
             self._end_threads()
             raise
         _OPEN.add(self)
+
+    def _obtain_runtime(self, program: ProgramId) -> Runtime | None:
+        access = self._connected.access
+        return obtain_runtime(
+            # The download has its own time limit.
+            lambda path, progress: self._ask(download_program(access, program, path, progress), None),
+            is_needed=self.settings.choice.sample > 0,
+        )
 
     # ------------------------------------------------------------ units
 
@@ -243,6 +220,14 @@ class JobThread:
 
     async def _run(self) -> None:
         """Open and run the job. The first unit starts this task."""
+        tasks = BackgroundTasks("job-thread")
+        tasks.spawn(watch_finality(self._connected.access, self._warn_network))
+        try:
+            await self._run_job(tasks)
+        finally:
+            tasks.cancel()
+
+    async def _run_job(self, tasks: BackgroundTasks) -> None:
         settings, connected = self.settings, self._connected
         try:
             self._journal = JobJournal()
@@ -260,19 +245,25 @@ class JobThread:
                 warn_budget=lambda message: self._warn(message, BudgetRunsOut),
                 warn_machine=lambda message: self._warn(message, MachineTrouble),
                 warn_waiting=self._warn_waiting,
+                warn_miners=self._warn_network,
             )
         except Exception as error:
             self._error = error
-            failure = error if isinstance(error, JobError) else JobError(str(error))
+            failure = error if isinstance(error, JobError) else JobError(str(error) or repr(error))
             self._fail_early(failure)
             self._running = None
             return
         self._add_early(self._runner)
-        recovery = self._loop.create_task(self._recover_orphans(self._journal))
-        try:
-            await self._runner.run()
-        finally:
-            recovery.cancel()
+        tasks.spawn(self._recover_orphans(self._journal))
+        if self._local_runs is not None:
+            tasks.spawn(self._compile(self._runner, self._local_runs))
+        await self._runner.run()
+
+    async def _compile(self, runner: JobRunner, local_runs: PoolExecution) -> None:
+        """Compile the program in the background: at once for a sample, otherwise after the first result."""
+        while not (self.settings.choice.sample or runner.scheduler.counts.done):
+            await asyncio.sleep(POLL_SECONDS)
+        await local_runs.prepare()
 
     def _fail_early(self, error: Exception) -> None:
         early, self._early = self._early, []
@@ -288,7 +279,7 @@ class JobThread:
     async def _recover_orphans(self, journal: JobJournal) -> None:
         """Close the orphaned jobs of earlier programs, once this job has its miners."""
         while self._runner is not None and self._runner.state in ("new", "opening", "assigning"):
-            await asyncio.sleep(RECOVERY_POLL_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         try:
             await close_orphaned_jobs(self._connected.access, self.wallet, journal)
         except (JournalError, ChainAccessError) as error:
@@ -317,6 +308,9 @@ class JobThread:
     def _warn(self, message: str, kind: type[UserWarning]) -> None:
         """Issue a warning from the result thread."""
         self._results.put(lambda: warnings.warn(message, kind, stacklevel=1))
+
+    def _warn_network(self, message: str) -> None:
+        self._warn(message, NetworkTrouble)
 
     def _warn_waiting(self, message: str) -> None:
         LOGGER.info("nothing has happened for a while: %s", message)
@@ -433,7 +427,11 @@ class JobThread:
             f"{spent:.4g} of {budget:.4g} NOR"
         )
         banned = [assignment for assignment in view.places if assignment.state == "banned"]
-        return [line, *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned)]
+        return [
+            line,
+            *shortfalls(view),
+            *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
+        ]
 
     # ------------------------------------------------------------ threads
 
@@ -461,7 +459,7 @@ class JobThread:
             # The loop has stopped, so the call is no longer needed.
             return
 
-    def _ask(self, work: Coroutine[Any, Any, T], timeout_seconds: float) -> T:
+    def _ask(self, work: Coroutine[Any, Any, T], timeout_seconds: float | None) -> T:
         """Run a coroutine on the loop and wait for its result."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:

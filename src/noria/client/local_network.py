@@ -1,14 +1,16 @@
-"""Find a node: the one that the user names, or else a network on this machine."""
+"""Find a node: the one that the user names, else the saved network, else a network on this machine."""
 
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from noria.client.node_url import DEFAULT_URL, InvalidUrl, socket_url
+from noria.client.saved_network import GroupNetwork, SavedNetworkError, load_network
 
 NODE_VARIABLE: Final = "NORIA_NODE"
 """Environment variable that names a node's URL, or the folder of a network."""
@@ -45,11 +47,20 @@ def pointer_file() -> Path:
     return user_state_path("noria", appauthor=False) / POINTER
 
 
-def find_nodes(node: str | None = None) -> list[str]:
-    """Return the URLs of nodes to try, best first.
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """The nodes of one network, best first. `group` is set for the saved network."""
 
-    The argument, or else `NODE_VARIABLE`, overrides the search. Without either, the order is the network in
-    ``./noria-network``, the user's most recently started network, then `DEFAULT_URL`.
+    urls: tuple[str, ...]
+    group: GroupNetwork | None = None
+
+
+def find_networks(node: str | None = None) -> list[Candidate]:
+    """Return the networks to try, best first.
+
+    The argument, else `NODE_VARIABLE`, else the saved network is the only candidate, so its failure never
+    sends a job elsewhere. Without them, the order is the network in ``./noria-network``, the user's most
+    recently started network, the user's miner, then `DEFAULT_URL`.
 
     Parameters
     ----------
@@ -59,24 +70,29 @@ def find_nodes(node: str | None = None) -> list[str]:
     Raises
     ------
     NoNode
-        If the named node is neither.
+        If the named node is neither, or the saved network is unreadable.
     """
     named = node or os.environ.get(NODE_VARIABLE)
     if named:
-        return _named(named)
-    found: list[str] = []
-    for folder in (Path(HERE), pointed_folder()):
-        if folder is not None:
-            found += _nodes(folder)
-    return list(dict.fromkeys([*found, DEFAULT_URL]))
+        return [Candidate(tuple(_named(named)))]
+    try:
+        if (group := load_network()) is not None:
+            return [Candidate(group.nodes, group)]
+    except SavedNetworkError as error:
+        raise NoNode(str(error)) from None
+    found = [*local_networks().values(), (miner_url() or DEFAULT_URL,), (DEFAULT_URL,)]
+    return [Candidate(urls) for urls in dict.fromkeys(found)]
 
 
-def no_node_error(urls: list[str], reason: object) -> NoNode:
-    """Return the error to raise if none of the URLs answers."""
-    return NoNode(
-        f"no node answers at {', '.join(urls[:4])} ({reason}): start a network with `noria network up`, "
-        f"or name a node: node=…, --node or {NODE_VARIABLE}"
-    )
+def find_nodes(node: str | None = None) -> list[str]:
+    """Return the URLs of all nodes in `find_networks`."""
+    return list(dict.fromkeys(url for network in find_networks(node) for url in network.urls))
+
+
+def local_networks() -> dict[Path, tuple[str, ...]]:
+    """Return the nodes of the network in ``./noria-network`` and of the most recent one, by folder."""
+    folders = (Path(HERE), pointed_folder())
+    return {folder: tuple(urls) for folder in folders if folder is not None and (urls := _nodes(folder))}
 
 
 def _named(named: str) -> list[str]:

@@ -54,15 +54,15 @@ CALLS_AT_ONCE: Final = 64
 class Executor(futures.Executor):
     """Runs plain Python functions on miners and verifies each result before returning it.
 
-    The constructor connects to the node, and the first call opens the job. A local network needs no setup:
-    Noria creates and funds a wallet for you.
+    The constructor connects to the node, and the first call opens the job. On a local network or a
+    group's, Noria creates and funds a wallet for you.
 
     Parameters
     ----------
     budget
         Maximum total cost: ``"2 NOR"``, or wei as an integer. The unused part is refunded.
     node
-        URL of a node or folder of a local network. See `noria.client.local_network.find_nodes` for the
+        URL of a node or folder of a local network. See `noria.client.local_network.find_networks` for the
         default.
     replicas
         Number of miners that run each call; 2 by default. They commit to their results before any is

@@ -25,6 +25,10 @@ class NodeUnreachable(ChainAccessError):
     """The node cannot be reached or did not answer in time."""
 
 
+class WrongNetwork(NodeUnreachable):
+    """The node follows another chain than the expected one."""
+
+
 class NotANode(ChainAccessError):
     """The server does not answer like a Noria node."""
 

@@ -1,27 +1,27 @@
 """`noria.market.access.ChainAccess` over JSON-RPC.
 
 All calls share one persistent WebSocket, so they need no handshake, and the node pushes new heads. The next
-call reopens a lost connection.
+call reopens a lost connection, to another node of the same chain if one is known.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
+import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import msgspec
-from websockets.asyncio.client import ClientConnection, connect
-from websockets.exceptions import WebSocketException
 
-from noria.client.node_errors import CallFailed, NodeUnreachable, NotANode, is_revert
-from noria.client.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, read_quantity, socket_url
+from noria.client.node_errors import CallFailed, NodeUnreachable, NotANode, WrongNetwork
+from noria.client.node_socket import NodeSocket
+from noria.client.node_url import WAIT_SECONDS, read_quantity, socket_url
 from noria.market.access import (
-    CallReverted,
     ChainAccessError,
     EventLog,
     Head,
@@ -29,14 +29,22 @@ from noria.market.access import (
     TransactionRefused,
     TransactionResult,
 )
-from noria.primitives.background import BackgroundTasks
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import parse_data
+from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address, Hash32, Wei
 
 __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]
 
 CONNECT_SECONDS: Final = 10.0
+PING_SECONDS: Final = 20.0
+FAILOVER_PING_SECONDS: Final = 3.0
+"""Ping interval and timeout if another node can take over."""
+REPEATS_MAX: Final = 2
+"""How often a call is repeated on another node."""
+STALE_SLOTS: Final = 30
+BEHIND_SECONDS: Final = 2.0
+"""Head start of the other nodes over one that lags, or whose head is older than `STALE_SLOTS`."""
 CALLS_MAX: Final = 24
 """Maximum number of concurrent calls. A node handles 32 per connection."""
 KNOWN: Final = "already known"
@@ -44,7 +52,7 @@ ADDRESSES_MAX: Final = 32
 """Maximum number of addresses used per miner."""
 NAMES_MAX: Final = 1_000
 
-Answer = TypeVar("Answer")
+LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,25 +80,6 @@ class ChainFacts:
             return self.parameters[name]
         except KeyError:
             raise NotANode(f"the node has no parameter {name!r}: it is older than this client") from None
-
-
-class _Error(msgspec.Struct):
-    code: int
-    message: str
-    data: Any = None
-
-
-class _Notice(msgspec.Struct):
-    result: msgspec.Raw = msgspec.Raw(b"null")
-    subscription: str = ""
-
-
-class _Message(msgspec.Struct):
-    id: int | None = None
-    result: msgspec.Raw = msgspec.Raw(b"null")
-    error: _Error | None = None
-    method: str | None = None
-    params: _Notice | None = None
 
 
 class _Header(msgspec.Struct):
@@ -134,9 +123,6 @@ class _Facts(msgspec.Struct):
     programs: dict[str, str] = {}
 
 
-_MESSAGES: Final = msgspec.json.Decoder(_Message)
-
-
 class RpcAccess:
     """A JSON-RPC client for a node. Call `start`, or use it as an asynchronous context manager.
 
@@ -145,7 +131,11 @@ class RpcAccess:
     Parameters
     ----------
     url
-        ``http://host:port``, or ``https``, ``ws``, ``wss``.
+        ``http://host:port``, or ``https``, ``ws``, ``wss``. The attribute `url` names the node in use.
+    others
+        Further nodes of the same network, best first.
+    genesis_root
+        The chain that every node must follow. It defaults to the chain of the first node that answers.
 
     Raises
     ------
@@ -159,15 +149,15 @@ class RpcAccess:
     ...         return (await access.head()).number
     """
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *others: str, genesis_root: bytes | None = None) -> None:
         self.url = url
-        self._socket_url = socket_url(url)
-        self._connection: ClientConnection | None = None
+        self._urls: list[str] = []
+        self.add_nodes((url, *others))
+        self._genesis_root = genesis_root
+        self._ping_seconds = FAILOVER_PING_SECONDS if others or genesis_root else PING_SECONDS
+        self._socket: NodeSocket | None = None
         self._connecting = asyncio.Lock()
         self._slots = asyncio.Semaphore(CALLS_MAX)
-        self._ids = itertools.count(1)
-        self._waiting: dict[int, asyncio.Future[msgspec.Raw]] = {}
-        self._tasks = BackgroundTasks("rpc-access")
         self._head: Head | None = None
         self._heads = asyncio.Condition()
         self._facts: ChainFacts | None = None
@@ -180,26 +170,20 @@ class RpcAccess:
         NodeUnreachable, NotANode
             If the server does not answer or is not a Noria node.
         """
-        if self._facts is None:
-            found = await self.ask("noria_parameters", kind=_Facts)
-            self._facts = ChainFacts(
-                chain_id=found.chainId if isinstance(found.chainId, int) else _number(found.chainId),
-                genesis_root=Hash32(_bytes(found.genesisRoot, HASH_BYTES)),
-                parameters=found.parameters,
-                programs={
-                    name: Hash32(_bytes(program, HASH_BYTES))
-                    for name, program in itertools.islice(found.programs.items(), NAMES_MAX)
-                },
-            )
+        await self._connected()
         return self
+
+    def add_nodes(self, urls: Sequence[str]) -> None:
+        """Add nodes of the same network to fail over to, or raise `InvalidUrl`."""
+        for url in urls:
+            socket_url(url)
+        self._urls = list(dict.fromkeys([*self._urls, *urls]))
 
     async def close(self) -> None:
         """Close the connection."""
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            with suppress(OSError, WebSocketException):
-                await connection.close()
-        await self._tasks.stop()
+        socket, self._socket = self._socket, None
+        if socket is not None:
+            await socket.close()
 
     async def __aenter__(self) -> Self:
         try:
@@ -239,12 +223,12 @@ class RpcAccess:
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
         """Return the head once its number exceeds ``after``, or the current head after the timeout."""
-        if self._head is None or self._connection is None:
+        if self._head is None or not self._is_connected:
             await self.head()
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_seconds), self._heads:
                 await self._heads.wait_for(
-                    lambda: self._connection is None or (self._head is not None and self._head.number > after)
+                    lambda: not self._is_connected or (self._head is not None and self._head.number > after)
                 )
         head = self._head
         return head if head is not None and head.number > after else await self.head()
@@ -346,83 +330,79 @@ class RpcAccess:
         NotANode
             If the result has the wrong type.
         """
-        number = next(self._ids)
-        request = msgspec.json.encode({"jsonrpc": "2.0", "id": number, "method": method, "params": params})
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
+        socket = None
         try:
             async with self._slots, asyncio.timeout(WAIT_SECONDS):
-                connection = await self._connected()
-                await connection.send(request, text=True)
-                raw = await answer
+                # Each call is a read or sends a signed transaction, so repeating it is harmless.
+                for _ in range(min(len(self._urls) - 1, REPEATS_MAX)):
+                    socket = await self._connected()
+                    with suppress(NodeUnreachable):
+                        return await socket.ask(method, *params, kind=kind)
+                socket = await self._connected()
+                return await socket.ask(method, *params, kind=kind)
         except TimeoutError:
-            raise NodeUnreachable(f"{self.url} did not answer {method} within {WAIT_SECONDS:.0f} s") from None
-        except (OSError, WebSocketException) as error:
-            raise self._unreachable(error) from None
-        except CallFailed as error:
-            if is_revert(method, error):
-                raise CallReverted(error.reason) from None
-            raise CallFailed(method, error.code, error.reason, error.data) from None
-        finally:
-            self._waiting.pop(number, None)
-        try:
-            return msgspec.json.decode(raw, type=kind)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise NotANode(f"{self.url} sent an invalid answer to {method}: {error}") from None
+            if socket is not None and len(self._urls) > 1:
+                socket.abort()
+            raise NodeUnreachable(f"{self.url} did not answer {method} within {WAIT_SECONDS:g} s") from None
 
-    async def _connected(self) -> ClientConnection:
+    async def _connected(self) -> NodeSocket:
         async with self._connecting:
-            if self._connection is None:
-                self._connection = await connect(
-                    self._socket_url,
-                    open_timeout=CONNECT_SECONDS,
-                    close_timeout=1.0,
-                    max_size=MAX_ANSWER_BYTES,
-                    compression=None,
-                    # Ignore proxy variables, so that a node on this machine is reached directly.
-                    proxy=None,
+            if self._socket is not None and self._socket.is_open:
+                return self._socket
+            lost = None if self._socket is None else self.url
+            urls = sorted(self._urls, key=lambda url: url == lost)
+            try:
+                socket, facts = await first_success(
+                    urls, self._open, ChainAccessError, discard=lambda opened: opened[0].abort()
                 )
-                self._tasks.spawn(self._listen(self._connection))
-                # This is the only subscription, so its id in the answer is not needed.
-                request = {"jsonrpc": "2.0", "id": 0, "method": "eth_subscribe", "params": ["newHeads"]}
-                await self._connection.send(msgspec.json.encode(request), text=True)
-            return self._connection
+            except AllFailed as failed:
+                raise (failed.errors[0] if len(urls) == 1 else NodeUnreachable(str(failed))) from None
+            if lost not in (None, socket.url):
+                LOGGER.info("lost the node at %s; continuing with %s", lost, socket.url)
+            self._socket, self.url, self._genesis_root = socket, socket.url, facts.genesis_root
+            self._facts = self._facts or facts
+            await socket.follow_heads(self._on_head)
+            return socket
 
-    async def _listen(self, connection: ClientConnection) -> None:
-        reason: Exception = ConnectionError("the node has closed the connection")
-        try:
-            async for text in connection:
-                await self._on_message(text)
-        except (OSError, WebSocketException) as error:
-            reason = error
-        except (ValueError, RecursionError) as error:
-            reason = NotANode(f"{self.url} does not speak JSON-RPC: {error}")
-            await connection.close()
-        finally:
-            if self._connection is connection:
-                self._connection = None
-            for waiting in self._waiting.values():
-                if not waiting.done():
-                    waiting.set_exception(
-                        reason if isinstance(reason, ChainAccessError) else self._unreachable(reason)
-                    )
-                    # Mark the exception as retrieved: the caller may have stopped waiting.
-                    waiting.exception()
-            async with self._heads:
-                self._heads.notify_all()
+    async def _open(self, url: str) -> tuple[NodeSocket, ChainFacts]:
+        """Connect to one node and check its chain."""
+        with ExitStack() as on_failure:
+            try:
+                async with asyncio.timeout(CONNECT_SECONDS):
+                    socket = await NodeSocket.open(url, self._ping_seconds)
+                    on_failure.callback(socket.abort)
+                    facts = _facts(await socket.ask("noria_parameters", kind=_Facts))
+                    if self._genesis_root not in (None, facts.genesis_root):
+                        raise WrongNetwork(f"the node at {url} belongs to another network")
+                    if len(self._urls) > 1:
+                        await self._wait_if_behind(socket, facts)
+            except TimeoutError:
+                raise NodeUnreachable(
+                    f"cannot reach a node at {url}: no answer within {CONNECT_SECONDS:g} s"
+                ) from None
+            on_failure.pop_all()
+        return socket, facts
 
-    async def _on_message(self, text: str | bytes) -> None:
-        message = _MESSAGES.decode(text)
-        if message.method == "eth_subscription" and message.params is not None:
-            await self._set_head(_head(msgspec.json.decode(message.params.result, type=_Header)))
-            return
-        waiting = self._waiting.get(-1 if message.id is None else message.id)
-        if waiting is None or waiting.done():
-            return
-        if message.error is not None:
-            error = message.error
-            waiting.set_exception(CallFailed("", error.code, error.message[:500], error.data))
-        else:
-            waiting.set_result(message.result)
+    async def _wait_if_behind(self, socket: NodeSocket, facts: ChainFacts) -> None:
+        """Let nodes with a recent head win, and refuse a node whose lag would look like a reorganisation."""
+        known = 0 if self._head is None or socket.url == self.url else self._head.number
+        oldest = time.time() - STALE_SLOTS * facts.parameters.get("slot_seconds", 1)
+        head = _head(await socket.ask("eth_getBlockByNumber", "latest", False, kind=_Header))
+        if head.number < known or head.timestamp < oldest:
+            await asyncio.sleep(BEHIND_SECONDS)
+            head = _head(await socket.ask("eth_getBlockByNumber", "latest", False, kind=_Header))
+        if head.number < known:
+            raise NodeUnreachable(f"the node at {socket.url} is behind: it does not have block {known} yet")
+
+    @property
+    def _is_connected(self) -> bool:
+        return self._socket is not None and self._socket.is_open
+
+    async def _on_head(self, header: msgspec.Raw | None) -> None:
+        async with self._heads:
+            if header is not None:
+                self._head = _head(msgspec.json.decode(header, type=_Header))
+            self._heads.notify_all()
 
     async def _set_head(self, head: Head) -> Head:
         async with self._heads:
@@ -430,9 +410,17 @@ class RpcAccess:
             self._heads.notify_all()
         return head
 
-    def _unreachable(self, error: Exception) -> NodeUnreachable:
-        reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-        return NodeUnreachable(f"cannot reach a node at {self.url}: {reason}")
+
+def _facts(found: _Facts) -> ChainFacts:
+    return ChainFacts(
+        chain_id=found.chainId if isinstance(found.chainId, int) else _number(found.chainId),
+        genesis_root=Hash32(_bytes(found.genesisRoot, HASH_BYTES)),
+        parameters=found.parameters,
+        programs={
+            name: Hash32(_bytes(program, HASH_BYTES))
+            for name, program in itertools.islice(found.programs.items(), NAMES_MAX)
+        },
+    )
 
 
 def _request(sender: Address | None, to: Address, data: bytes, value: int) -> dict[str, str]:

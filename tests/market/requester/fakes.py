@@ -461,7 +461,7 @@ class FakeNetwork:
         ]
 
     async def dial(self, address: str) -> PeerId:
-        peer = PeerId(address.rpartition("/p2p/")[2])
+        peer = PeerId(address.split("/")[2])
         if any(info.peer == peer for info in self.peers()):
             raise DialFailed("it is connected, or being dialled already")
         miner = self._miners.get(peer)
@@ -628,7 +628,7 @@ class FakeChain:
 
     async def contact(self, miner: Address) -> MinerContact | None:
         found = next(each for each in (*self.miners, *self.everybody) if each.address == miner)
-        return MinerContact(found.peer, ("/ip4/127.0.0.1/tcp/1",))
+        return MinerContact(found.peer, (f"/dns/{found.peer}/tcp/30400",))
 
     everybody: list[FakeMiner] = field(default_factory=list)
 

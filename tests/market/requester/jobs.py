@@ -84,6 +84,7 @@ async def running_job(
     patience: float = 300.0,
     told: list[str] | None = None,
     estimates: FuelEstimates | None = None,
+    missing: list[str] | None = None,
     warned: list[str] | None = None,
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
@@ -119,6 +120,7 @@ async def running_job(
         estimates=estimates,
         clock=asyncio.get_running_loop().time,
         warn_machine=(warned if warned is not None else []).append,
+        warn_miners=(missing if missing is not None else []).append,
         warn_waiting=(told if told is not None else []).append,
     )
     task = asyncio.get_running_loop().create_task(runner.run())

@@ -204,3 +204,21 @@ async def test_a_journal_that_cannot_be_written_costs_no_result(
     # Buffered receipts are written as soon as the journal recovers.
     assert len(journal.receipts(journal.jobs()[0].id)) == 2 * 12
     journal.close()
+
+
+class NotCompiled(TruthfulRuns):
+    """Local execution that compiles the program at its first run."""
+
+    async def is_ready(self) -> bool:
+        return self.runs > 0
+
+
+async def test_the_compiler_is_awaited_only_before_a_unit_would_fail() -> None:
+    runs = NotCompiled()
+    async with running_job(miners(2), local_runs=runs, budget=3 * HEAVY * PRICE) as job:
+        wanted = job.order(b"heavy 00", fuel_limit=2 * HEAVY, kind="mixed")
+        await job.results(wanted)
+        assert (results(wanted), runs.runs) == (1, 0)
+        wanted = job.order(b"cheap", fuel_limit=2 * HEAVY, kind="mixed")
+        await job.results(wanted)
+        assert (results(wanted), runs.runs) == (1, 1)

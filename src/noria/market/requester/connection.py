@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -23,9 +24,11 @@ from noria.market.messages import (
     encode_message,
 )
 from noria.market.requester.claim_checks import Claimant, InvalidClaim
+from noria.market.requester.errors import closed_port, plain_text
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.retry import RequestSender, request_with_retry
+from noria.primitives.staggered import AllFailed, first_success
 from noria.work.ids import BlobId, ProgramId
 
 Answer = TypeVar("Answer")
@@ -33,11 +36,12 @@ Answer = TypeVar("Answer")
 REQUESTS_PER_SECOND: Final = 300.0
 REQUESTS_AT_ONCE: Final = 300.0
 """Both limits are below a miner's limits per peer (`noria.market.protocol.WORK_LIMITS`)."""
-DIAL_SECONDS: Final = 10.0
+DIAL_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 6.0
 """Timeout for an answer, on top of the time that the request asks the miner to wait."""
 INPUT_KIND = "input"
 PROGRAM_KIND = "program"
+_TCP_ADDRESS: Final = re.compile(r"/(?:ip[46]|dns[46]?)/([\w.:-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
 
 
 class WorkTransport(RequestSender, Protocol):
@@ -49,7 +53,7 @@ class WorkTransport(RequestSender, Protocol):
         ...
 
     async def dial(self, address: str) -> PeerId:
-        """Connect to an address; fails if its peer is already connected."""
+        """Connect to an address and return the peer that answers."""
         ...
 
     def peers(self) -> Sequence[PeerInfo]:
@@ -73,6 +77,44 @@ class MinerRefused(Exception):
 
 class NotReachable(Exception):
     """The miner cannot be reached now; the message gives the reason."""
+
+
+async def dial_miner(transport: WorkTransport, contact: MinerContact) -> PeerId:
+    """Connect to a miner's peer, trying its addresses with staggered starts.
+
+    Raises
+    ------
+    NotReachable
+        If no address leads to that peer. The message names the machines and ports.
+    """
+
+    def is_connected() -> bool:
+        return any(info.peer == contact.peer for info in transport.peers())
+
+    async def dial(address: str) -> None:
+        if (match := _TCP_ADDRESS.fullmatch(address)) is None:
+            raise NotReachable(f"{plain_text(address)} is not a TCP address")
+        host, port = match.groups()
+        try:
+            async with asyncio.timeout(DIAL_SECONDS):
+                peer = await transport.dial(address)
+        except TimeoutError:
+            raise NotReachable(closed_port(host, port, f"no answer within {DIAL_SECONDS:g} s")) from None
+        except TransportError as error:
+            reason = str(error).removeprefix(f"{address}: ").partition(" (os error")[0]
+            raise NotReachable(closed_port(host, port, plain_text(reason) or "the dial failed")) from None
+        if peer != contact.peer:
+            raise NotReachable(f"another node than the miner's answers at {host} on port {port}")
+
+    if not is_connected():
+        # The swarm dials a named peer at one address at a time. Omit the name, and check it afterwards.
+        addresses = dict.fromkeys(address.partition("/p2p/")[0] for address in contact.addresses)
+        try:
+            await first_success(list(addresses), dial, NotReachable)
+        except AllFailed as failed:
+            if not is_connected():
+                raise NotReachable(str(failed) or "the node knows no address of the miner") from None
+    return PeerId(contact.peer)
 
 
 class Connection:
@@ -105,31 +147,8 @@ class Connection:
         self._filled_at = clock()
 
     async def connect(self, contact: MinerContact) -> None:
-        """Connect to the miner's peer, trying each of its addresses.
-
-        Raises
-        ------
-        NotReachable
-            If no address leads to that peer.
-        """
-        if any(info.peer == contact.peer for info in self._transport.peers()):
-            # Still connected: only a request timed out.
-            self._peer = PeerId(contact.peer)
-            return
-        reasons = []
-        for address in contact.addresses:
-            named = address if "/p2p/" in address else f"{address}/p2p/{contact.peer}"
-            try:
-                async with asyncio.timeout(DIAL_SECONDS):
-                    peer = await self._transport.dial(named)
-            except (TransportError, TimeoutError) as error:
-                reasons.append(str(error) or "connection timed out")
-                continue
-            if peer == contact.peer:
-                self._peer = peer
-                return
-            reasons.append(f"unexpected peer {peer} at {address}")
-        raise NotReachable("; ".join(dict.fromkeys(reasons)) or "no address is known")
+        """Connect to the miner's peer, or raise `NotReachable`."""
+        self._peer = await dial_miner(self._transport, contact)
 
     def disconnected(self) -> None:
         """Mark the connection as lost."""

@@ -52,3 +52,17 @@ class JobStalled(JobError):
 
 class UnitRefused(JobError):
     """Every miner refused the unit, because its input or fuel limit is too large."""
+
+
+class MinersUnreachable(JobStalled):
+    """None of the job's miners has ever answered this machine."""
+
+
+def closed_port(host: str, port: int | str, reason: str) -> str:
+    """Describe a failed connection to a node or a miner."""
+    return f"{host} does not accept connections from this machine on port {port} ({reason})"
+
+
+def plain_text(text: str, length: int = 200) -> str:
+    """Shorten another machine's text to one line without control characters."""
+    return "".join(each if each.isprintable() else "?" for each in " ".join(text[:length].split()))

@@ -183,17 +183,22 @@ class FuelProbes:
         self._local_since.pop(unit.kind, None)
         self._found(unit.kind)
 
-    def start_trial(self, unit: WorkUnit, funded: int) -> Trial | None:
-        """Start a local run to see whether a unit needs more than `funded` fuel; None if impossible."""
+    def start_trial(self, unit: WorkUnit, funded: int, *, may_compile: bool) -> Trial | None:
+        """Start a local run to see whether a unit needs more than `funded` fuel; None if impossible.
+
+        If the program is not compiled yet, the trial ends without a finding unless `may_compile` is set.
+        """
         if self._local_runs is None or not funded:
             return None
         trial = Trial()
-        self._spawn(self._run_trial(unit, self._local_runs, funded, trial))
+        self._spawn(self._run_trial(unit, self._local_runs, funded, trial, may_compile))
         return trial
 
-    async def _run_trial(self, unit: WorkUnit, local_runs: LocalExecution, funded: int, trial: Trial) -> None:
+    async def _run_trial(
+        self, unit: WorkUnit, local_runs: LocalExecution, funded: int, trial: Trial, may_compile: bool
+    ) -> None:
         limit = min(funded, PROBE_FUEL_MAX)
-        outcome = await _run_locally(local_runs, unit, limit)
+        outcome = await _run_locally(local_runs, unit, limit, may_compile=may_compile)
         if outcome is not None and outcome.status is not Status.OUT_OF_FUEL:
             trial.fuel = outcome.fuel
         elif outcome is not None:
@@ -226,9 +231,11 @@ class FuelProbes:
         return unit.kind in self._remote and self.seconds(unit) < REMOTE_PROBE_SECONDS
 
 
-async def _run_locally(local_runs: LocalExecution, unit: WorkUnit, limit: int) -> Outcome | None:
+async def _run_locally(
+    local_runs: LocalExecution, unit: WorkUnit, limit: int, *, may_compile: bool = False
+) -> Outcome | None:
     try:
-        return await local_runs.run(unit.input, limit) if await local_runs.is_ready() else None
+        return await local_runs.run(unit.input, limit) if may_compile or await local_runs.is_ready() else None
     except Exception as error:
         # The miners will measure it instead.
         LOGGER.info("a call could not be tried on this machine: %s", error)

@@ -25,7 +25,6 @@ from noria.market.requester.errors import (
     JobClosed,
     JobError,
     JobNotOpened,
-    JobStalled,
     NoMiners,
     NotFunded,
     OpeningOverdue,
@@ -44,9 +43,9 @@ from noria.market.requester.local_execution import LocalExecution
 from noria.market.requester.rebalancing import Rebalancer
 from noria.market.requester.reorganisation import ReorganisationRecovery
 from noria.market.requester.scheduler import Scheduler
-from noria.market.requester.status import AssignmentView, JobView, explain
-from noria.market.requester.timeouts import StallTimer, first_line, stalled_message
+from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.units import WorkUnit
+from noria.market.requester.watchdog import Watchdog
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.background import BackgroundTasks
@@ -61,7 +60,6 @@ NODE_RETRY_SECONDS: Final = 1.0
 FLUSH_SECONDS: Final = 4.0
 """Time for the miners to offer their last batches and receive the approvals."""
 CLOSE_SECONDS: Final = 20.0
-
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -89,6 +87,8 @@ class JobRunner:
         Called once for each kind of failure on this machine.
     warn_waiting
         Called once, with the reason, when the job has made no progress for a while.
+    warn_miners
+        Called once for each unreachable miner, and once if local runs replace miners.
     clock
         Returns monotonic time in seconds.
     """
@@ -105,6 +105,7 @@ class JobRunner:
         warn_budget: Callable[[str], None] = lambda _: None,
         warn_machine: Callable[[str], None] = lambda _: None,
         warn_waiting: Callable[[str], None] = lambda _: None,
+        warn_miners: Callable[[str], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.state = "new"
@@ -113,9 +114,8 @@ class JobRunner:
         self.assignments: list[AssignmentState] = []
         plan = config.plan
         self._chain, self._transport, self._config = chain, transport, config
-        self._clock, self._warn_waiting = clock, warn_waiting
+        self._clock = clock
         self._writer = JournalWriter(journal, config, chain.requester, clock, warn_machine)
-        self._stall_timer = StallTimer(config.patience, clock)
         self._tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
         self.budget = JobBudget(total=plan.budget, free=plan.budget)
         self.scheduler = Scheduler(
@@ -140,6 +140,15 @@ class JobRunner:
             clock=clock,
         )
         self._recovery = ReorganisationRecovery(chain, config, self.budget, self.scheduler, self.assignments)
+        self._watchdog = Watchdog(
+            self.scheduler,
+            self.assignments,
+            self.view,
+            patience=config.patience,
+            warn_waiting=warn_waiting,
+            warn_miners=warn_miners,
+            clock=clock,
+        )
         self._began_at = clock()
         self._head = 0
         self._balance: int | None = None
@@ -401,37 +410,17 @@ class JobRunner:
         """Fail waiting units when the job has stalled."""
         while True:
             await asyncio.sleep(TICK_SECONDS)
-            counts = self.scheduler.counts
-            is_moving = (
-                not self.scheduler.live
-                or self.scheduler.is_running_locally
-                or any(assignment.is_at_work for assignment in self.assignments)
-            )
             # New blocks count as progress only while the job waits for the chain.
             head = 0 if self.state == "running" else self._head
             pieces = sum(connection.pieces for connection in self._connections)
-            progress = (
-                counts.done,
-                counts.failed,
-                counts.stopped,
-                counts.messages,
-                pieces,
-                len(self.assignments),
-            )
-            self._stall_timer.observe((self.state, self.number, head, *progress), is_moving=is_moving)
-            if self._stall_timer.should_notify():
-                self._warn_waiting(first_line(explain(self.view())))
-            if self._stall_timer.is_over:
-                message = stalled_message(explain(self.view()), self._stall_timer.waited)
-                LOGGER.warning("job %s has stalled", self.number)
-                self._stall_timer.reset()
-                self.scheduler.fail_all(JobStalled(message))
+            self._watchdog.tick((self.state, self.number, head, pieces))
 
     # ------------------------------------------------------------ closing
 
     async def _finish(self) -> None:
         """Approve the last batches, close the job on chain and stop its tasks."""
         self._is_ending = True
+        self._watchdog.report_substitution()
         if self._hurry:
             self.scheduler.fail_all(JobClosed("the job was closed"))
         if self.opened is not None:
@@ -471,8 +460,10 @@ class JobRunner:
             if job is not None and job.state is JobState.ENDED:
                 self.state = "closed"
         except (ChainAccessError, TimeoutError) as error:
-            self.problem = self.problem or f"the job could not be closed on chain yet: {error}"
-            LOGGER.warning("job %s could not be closed on chain yet: %s", opened.number, error)
+            reason = str(error) or f"no node confirmed the transaction within {CLOSE_SECONDS:g} s"
+            reason += "; your next job or `noria job cancel` closes it"
+            self.problem = self.problem or f"the job could not be closed on chain yet: {reason}"
+            LOGGER.warning("job %s could not be closed on chain yet: %s", opened.number, reason)
 
     # ------------------------------------------------------------ status
 
@@ -499,6 +490,7 @@ class JobRunner:
             done=counts.done,
             failed=counts.failed,
             stopped=counts.stopped,
+            substituted=counts.substituted,
             waiting=self.scheduler.waiting,
             fuel=counts.fuel,
             places=assignments,

@@ -7,6 +7,7 @@ import random
 import secrets
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -71,6 +72,12 @@ class PoolExecution:
         except asyncio.CancelledError:
             unit.stop()
             raise
+
+    async def prepare(self) -> None:
+        """Compile the program in a worker if necessary. A later `run` repeats and reports any failure."""
+        with suppress(Exception):
+            if not await self.is_ready():
+                await self.run(b"", 1)
 
     def close(self) -> None:
         """Cancel all runs and stop the workers."""

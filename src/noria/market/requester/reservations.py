@@ -115,7 +115,9 @@ class Reservations:
         if self._unaffordable < UNAFFORDABLE_MAX:
             if state.trial is None:
                 funded = funds.affordable_fuel(assignments, state.need)
-                state.trial = self._probes.start_trial(unit, funded) or Trial(is_over=True)
+                # Wait for the compiler only if the alternative is to fail a unit that may be affordable.
+                trial = self._probes.start_trial(unit, funded, may_compile=not may_do)
+                state.trial = trial or Trial(is_over=True)
             if not state.trial.is_over:
                 return False
             if may_do and not state.trial.is_unaffordable:

@@ -190,6 +190,8 @@ class ResultVerifier:
         if not is_short:
             self._table.counts.done += 1
             self._table.counts.fuel += outcome.fuel
+            answers = len(agreement.right) + len(agreement.wrong)
+            self._table.counts.substituted += result.own_run and answers < self._table.replicas
         self._table.end(state)
         for replica in state.replicas:
             claim = replica.claim

@@ -62,6 +62,8 @@ class Scheduler:
     ----------
     assignments
         Assignments by key. The owner adds them.
+    is_substituting
+        Whether a local run has had to replace a missing miner.
     """
 
     def __init__(
@@ -93,6 +95,7 @@ class Scheduler:
         )
         self._stragglers = StragglerDetector()
         self._numbers = 0
+        self.is_substituting = False
         self._short_since: float | None = None
         self._is_filling = False
 
@@ -284,7 +287,7 @@ class Scheduler:
         )
         if 1 <= reachable < state.required and not state.local_failed:
             state.required = reachable
-            state.wants_local_run = True
+            state.wants_local_run = self.is_substituting = True
 
     def tick(self) -> None:
         """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""

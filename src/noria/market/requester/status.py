@@ -103,6 +103,8 @@ class JobView(msgspec.Struct, frozen=True):
         The latest error, if it persists.
     seconds
         Time since the job started.
+    substituted
+        Verified units that fewer than `replicas` miners ran, and that this machine ran instead.
     """
 
     state: str
@@ -128,6 +130,7 @@ class JobView(msgspec.Struct, frozen=True):
     problem: str = ""
     seconds: float = 0.0
     stopped: int = 0
+    substituted: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +173,20 @@ def explain(view: JobView) -> Explanation:
     return Explanation(_summary(view), tuple(_reasons(view)))
 
 
+def shortfalls(view: JobView) -> list[str]:
+    """Return a line for each way in which fewer miners worked on a job than it asked for."""
+    lines = []
+    reached = sum(assignment.workers > 0 for assignment in view.places)
+    if view.done and reached < view.miners:
+        lines.append(f"only {reached} of the {view.miners} requested miners took part")
+    if view.substituted:
+        lines.append(
+            f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
+            f"{view.replicas} miners ran them"
+        )
+    return lines
+
+
 def _summary(view: JobView) -> str:
     name = "The job" if view.job is None else f"Job {view.job}"
     units = f"{view.done} of {view.units} units done" if view.units else "no units yet"
@@ -203,7 +220,7 @@ def _before_open(view: JobView) -> list[Reason]:
             Reason(
                 "not-funded",
                 f"{view.requester} has {_money(view.balance)}, the budget is {_money(view.budget)}: send it "
-                "money (`noria wallet faucet` on a local network), or use a smaller budget.",
+                "money (`noria wallet faucet` on a local network or a group's), or use a smaller budget.",
             )
         ]
     if view.state == "new":

@@ -372,6 +372,8 @@ class UnitCounts:
     disputes: int = 0
     local_runs: int = 0
     replaced: int = 0
+    substituted: int = 0
+    """Number of results for which a local run replaced missing miners."""
     messages: int = 0
     """Number of result commitments and results received."""
 

@@ -8,7 +8,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -162,6 +162,27 @@ def install(
     except OSError as error:
         raise os_failure(folder, error) from error
     return runtime
+
+
+def install_copy(name: str, fetch: Callable[[Path, Progress], None], progress: Progress) -> Runtime:
+    """Install another machine's snapshot and verify its id, without compiling it.
+
+    `fetch` must create the given file atomically.
+
+    Raises
+    ------
+    RuntimeProblem
+        If the copy is unavailable, cannot be stored or is not the pinned program.
+    """
+    pin, folder = pinned(name), runtimes_folder()
+    try:
+        with locked(pin, folder, progress):
+            with suppress(RuntimeMissing, RuntimeDamaged):
+                return installed(name, folder)
+            fetch(module_path(pin, folder), progress)
+            return installed(name, folder)
+    except OSError as error:
+        raise os_failure(folder, error) from error
 
 
 def rebuild(

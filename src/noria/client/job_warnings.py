@@ -1,0 +1,17 @@
+"""Warnings about problems that do not stop a job."""
+
+
+class BudgetRunsOut(UserWarning):
+    """Most of a job's budget is spent."""
+
+
+class MachineTrouble(UserWarning):
+    """A local failure, such as a full disk, that does not stop the job."""
+
+
+class JobWaits(UserWarning):
+    """Nothing has happened in a job for a while; the message says what it waits for."""
+
+
+class NetworkTrouble(UserWarning):
+    """A miner is unreachable or missing, finality has stopped, or the choice of network may surprise."""

@@ -1,0 +1,102 @@
+"""Tell the user about missing miners, and fail the units of a job that cannot progress."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Hashable, Sequence
+from typing import Final
+
+from noria.market.requester.assignment import AssignmentState
+from noria.market.requester.errors import JobStalled, MinersUnreachable, plain_text
+from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.status import JobView, explain
+from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
+from noria.primitives.addresses import checksum_address
+
+REPORT_SECONDS: Final = 3.0
+"""A miner that has been unreachable for this long causes a warning."""
+UNREACHABLE_SECONDS: Final = 20.0
+"""Time after the draw within which one miner must answer. It allows for drawing a replacement."""
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+class Watchdog:
+    """Watches one job. The arguments belong to its `JobRunner`, which calls `tick` periodically."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        assignments: Sequence[AssignmentState],
+        view: Callable[[], JobView],
+        *,
+        patience: float,
+        warn_waiting: Callable[[str], None],
+        warn_miners: Callable[[str], None],
+        clock: Callable[[], float],
+    ) -> None:
+        self._scheduler, self._assignments, self._view = scheduler, assignments, view
+        self._warn_waiting, self._warn_miners, self._clock = warn_waiting, warn_miners, clock
+        self._timer = StallTimer(patience, clock)
+        self._reported: set[Hashable] = set()
+        # A user who has raised the patience wants to wait for the miners.
+        self._fails_early = patience <= PATIENCE_SECONDS
+
+    def tick(self, signs: Hashable) -> None:
+        """Check the job. `signs` changes whenever the job progresses on chain or transfers data."""
+        self._check_miners()
+        self._check_progress(signs)
+
+    def report_substitution(self) -> None:
+        """Warn once if this machine runs units in place of missing miners."""
+        if self._scheduler.is_substituting:
+            self._report(
+                "substitution",
+                f"fewer than {self._scheduler.replicas} miners are available, so this machine also runs the "
+                "calls to check them, which can be slow: `noria job explain` shows why miners are missing",
+            )
+
+    def _report(self, topic: Hashable, message: str) -> None:
+        if topic not in self._reported:
+            self._reported.add(topic)
+            self._warn_miners(message)
+
+    def _check_miners(self) -> None:
+        self.report_substitution()
+        now, longest, reasons = self._clock(), 0.0, set()
+        for assignment in self._assignments:
+            if assignment.state == "unreachable" and assignment.down_since is not None:
+                seconds, reason = now - assignment.down_since, plain_text(assignment.reason, 500)
+                longest = max(longest, seconds)
+                reasons.add(reason)
+                if seconds >= REPORT_SECONDS:
+                    miner = checksum_address(assignment.claimant.miner)
+                    self._report(miner, f"miner {miner} gets no calls: {reason}")
+        if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):
+            return
+        # Once a miner has answered, an outage is probably temporary and the full patience applies.
+        if not any(each.workers or each.state == "greeting" for each in self._view().places):
+            self._scheduler.fail_all(
+                MinersUnreachable(
+                    f"no miner of the job can be reached: {'; '.join(sorted(reasons)[:4])}. Check that the "
+                    "miners run and that no firewall blocks these ports; `noria price` tests the connections"
+                )
+            )
+
+    def _check_progress(self, signs: Hashable) -> None:
+        scheduler, counts = self._scheduler, self._scheduler.counts
+        is_moving = (
+            not scheduler.live
+            or scheduler.is_running_locally
+            or any(assignment.is_at_work for assignment in self._assignments)
+        )
+        progress = (counts.done, counts.failed, counts.stopped, counts.messages, len(self._assignments))
+        self._timer.observe((signs, progress), is_moving=is_moving)
+        if self._timer.should_notify():
+            self._warn_waiting(first_line(explain(self._view())))
+        if self._timer.is_over:
+            view = self._view()
+            message = stalled_message(explain(view), self._timer.waited)
+            LOGGER.warning("job %s has stalled", view.job)
+            self._timer.reset()
+            scheduler.fail_all(JobStalled(message))

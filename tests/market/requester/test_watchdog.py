@@ -1,0 +1,81 @@
+"""The user learns quickly about unreachable and missing miners."""
+
+import asyncio
+import math
+
+import pytest
+
+from noria.cli.job_run import summary
+from noria.market.requester.errors import MinersUnreachable
+from tests.market.requester.fakes import FakeMiner, TruthfulRuns
+from tests.market.requester.jobs import running_job
+from tests.virtual_time import run_virtually
+
+
+def miners(*are_up: bool) -> list[FakeMiner]:
+    made = [FakeMiner(number) for number in range(len(are_up))]
+    for miner, is_up in zip(made, are_up, strict=True):
+        miner.is_up = is_up
+    return made
+
+
+def test_a_job_without_a_reachable_miner_warns_and_then_fails() -> None:
+    async def scenario() -> None:
+        missing: list[str] = []
+        async with running_job(miners(False, False), missing=missing) as job:
+            job.chain.block_seconds = 0.5
+            [unit] = job.order(b"unit")
+            await asyncio.sleep(8)
+            assert len(missing) == 2
+            await job.results([unit])
+        with pytest.raises(MinersUnreachable, match="not accept connections from this machine on port 30400"):
+            unit.future.result()
+        assert len(missing) == 2
+
+    run_virtually(scenario())
+
+
+@pytest.mark.parametrize(("was_up", "patience"), [(True, 300), (False, math.inf)])
+def test_an_outage_or_a_patient_user_gets_the_full_patience(was_up: bool, patience: float) -> None:
+    async def scenario() -> None:
+        async with running_job(miners(was_up, was_up), patience=patience) as job:
+            job.chain.block_seconds = 0.5
+            await asyncio.sleep(5)
+            job.miners[0].is_up = job.miners[1].is_up = False
+            [unit] = job.order(b"unit")
+            await asyncio.sleep(60)
+            job.miners[0].is_up = job.miners[1].is_up = True
+            await job.results([unit])
+            assert unit.future.exception() is None
+
+    run_virtually(scenario())
+
+
+@pytest.mark.parametrize("is_missing", [True, False])
+def test_local_runs_are_reported_only_if_they_replace_a_miner(is_missing: bool) -> None:
+    async def scenario() -> None:
+        missing: list[str] = []
+        async with running_job(
+            miners(True, not is_missing), sample=0.5, local_runs=TruthfulRuns(), missing=missing
+        ) as job:
+            job.chain.block_seconds = 0.5
+            await job.results(job.order(b"one", b"two", b"three"))
+        assert sum("this machine also runs the calls" in each for each in missing) == is_missing
+        words = "only 1 of the 2 requested miners took part; this machine ran 3 of 3 units itself"
+        line = summary(job.runner.view())
+        assert words in line if is_missing else line.endswith("spent")
+
+    run_virtually(scenario())
+
+
+def test_a_close_that_times_out_has_a_reason() -> None:
+    async def never(number: int) -> None:
+        await asyncio.Event().wait()
+
+    async def scenario() -> None:
+        async with running_job(miners(True, True)) as job:
+            await job.results(job.order(b"unit"))
+            job.chain.close = never  # type: ignore[method-assign]
+        assert "yet: no node confirmed the transaction within 20 s" in job.runner.problem
+
+    run_virtually(scenario())
