@@ -13,6 +13,7 @@ from noria._core import Engine, Sandbox
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.genesis_work import GenesisBatch
 from noria.chain.operation_pool import OperationPool
+from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validation_outcome import ValidationOutcome
@@ -176,6 +177,8 @@ class Network:
             reward_vault=Wei(1_000 * NOR),
         )
         self.delay = 0.05
+        self.retention: dict[int, Retention] = {}
+        """The nodes that prune, by number."""
         self.nodes: list[Node] = []
         self.cut: set[frozenset[int]] = set()
 
@@ -261,6 +264,7 @@ class Node:
             runner=network.machine,
             scheme=network.scheme,
             durable=False,
+            retention=network.retention.get(self.number),
         )
         self.operations = OperationPool(self.chain)
         self.operations.publisher = self

@@ -20,11 +20,14 @@ from noria.primitives.databases import BUSY_SECONDS, open_database, run_script, 
 from noria.primitives.types import Hash32
 
 SCHEMA: Final = 1
+PRUNED_SCHEMA: Final = 2
+"""The schema of a store that may lack old blocks. Versions that cannot prune refuse it."""
 RANGE_MAX: Final = 1024
 """Maximum number of blocks per read."""
 _INTEGER_END: Final = 1 << 63
 """Exclusive upper bound of SQLite's integers."""
 
+_SET_META: Final = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _TABLES: Final = """
 CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
 CREATE TABLE blocks (
@@ -151,7 +154,7 @@ class BlockStore:
 
     def _check(self, genesis_root: Hash32) -> None:
         found = dict(self._db.execute("SELECT name, value FROM meta"))
-        if found.get("schema") != SCHEMA.to_bytes(4, "big"):
+        if found.get("schema") not in (SCHEMA.to_bytes(4, "big"), PRUNED_SCHEMA.to_bytes(4, "big")):
             raise BlockStoreForeign(
                 f"{self._path} was written by another version: start with an empty folder"
             )
@@ -219,7 +222,87 @@ class BlockStore:
         with self._transaction() as db:
             db.execute("DELETE FROM verdicts WHERE slot < ?", (before_slot,))
 
+    # ------------------------------------------------------------ pruning
+
+    @property
+    def prunable(self) -> bool:
+        """Whether `enable_pruning` was called on this file."""
+        return self._number("schema") == PRUNED_SCHEMA
+
+    @property
+    def first_height(self) -> int:
+        """The height below which `prune` has deleted the blocks; 1 if the store has all of them."""
+        return self._number("first_height") or 1
+
+    @property
+    def first_needed_state(self) -> int:
+        """The last height passed to `release_states`, or 0."""
+        return self._number("first_state")
+
+    def enable_pruning(self) -> None:
+        """Permit `prune`, and make versions that cannot prune refuse the file."""
+        with self._transaction(durable=self._durable) as db:
+            db.execute(_SET_META, ("schema", PRUNED_SCHEMA.to_bytes(4, "big")))
+
+    def release_states(self, first_state: int) -> None:
+        """Record that the engine may delete the states below a height.
+
+        This flushes the final checkpoint to disk. A power cut could otherwise return the store to a
+        checkpoint whose states are gone.
+        """
+        with self._transaction(durable=self._durable) as db:
+            db.execute(_SET_META, ("first_state", first_state.to_bytes(8, "big")))
+
+    def prune(self, first_height: int, limit: int) -> bool:
+        """Delete the oldest ``limit`` heights below a final height, and return whether none remain."""
+        if not self.prunable:
+            raise BlockStoreError(f"{self._path} keeps all blocks: run `noria chain compact` first")
+        start = self.first_height
+        end = min(first_height, start + limit)
+        if end > start:
+            with self._transaction() as db:
+                db.execute(
+                    "DELETE FROM bodies WHERE root IN (SELECT root FROM blocks WHERE height < ?)", (end,)
+                )
+                db.execute("DELETE FROM blocks WHERE height < ?", (end,))
+                db.execute(
+                    "DELETE FROM finals WHERE epoch <"
+                    " (SELECT epoch FROM finals CROSS JOIN blocks USING (root) ORDER BY epoch LIMIT 1)"
+                )
+                db.execute(_SET_META, ("first_height", end.to_bytes(8, "big")))
+        return end == first_height
+
+    def used_bytes(self) -> int:
+        """Return the size of the file's pages that hold records."""
+        with self._lock:
+            pages, free, size = (
+                int(self._db.execute(f"PRAGMA {name}").fetchone()[0])
+                for name in ("page_count", "freelist_count", "page_size")
+            )
+        return (pages - free) * size
+
+    def compact(self) -> None:
+        """Rewrite the file atomically without its free pages."""
+        with self._lock:
+            try:
+                self._db.execute("VACUUM")
+            except sqlite3.DatabaseError as error:
+                raise BlockStoreError(
+                    f"{self._path} cannot be compacted: {error}; if the temporary folder is full, name"
+                    " another one in SQLITE_TMPDIR"
+                ) from error
+
     # ------------------------------------------------------------ reading
+
+    @property
+    def path(self) -> Path:
+        """The store's file."""
+        return self._path
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the store holds no blocks."""
+        return self._one("") is None
 
     def block(self, root: Hash32) -> StoredBlock | None:
         """Look up a block by its root."""
@@ -243,7 +326,7 @@ class BlockStore:
             yield Checkpoint(row[0], Hash32(row[1]))
 
     def last_final_before(self, slot: int) -> StoredBlock | None:
-        """Return the last final block before a slot, or `None` if that block is genesis."""
+        """Return the last final block before a slot, or `None` if that block is genesis or pruned."""
         return self._one("WHERE final = 1 AND slot < ? ORDER BY slot DESC", slot)
 
     def not_final(self) -> Iterator[StoredBlock]:
@@ -275,6 +358,11 @@ class BlockStore:
         return None if row is None else bool(row[0])
 
     # ------------------------------------------------------------ internals
+
+    def _number(self, name: str) -> int:
+        with self._lock:
+            row = self._db.execute("SELECT value FROM meta WHERE name = ?", (name,)).fetchone()
+        return 0 if row is None else int.from_bytes(row[0], "big")
 
     def _one(self, where: str, *arguments: object) -> StoredBlock | None:
         found = self._many(f"{where} LIMIT 1", arguments)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from noria._core import HistoryRemoved
 from noria.chain.block_store import BlockStore, StoredBlock
 from noria.chain.contract_view import ContractView
 from noria.chain.system_call import positions_in
@@ -236,7 +237,7 @@ class BlockTree:
     def snapshot(self, root: Hash32, epoch: int) -> Snapshot | None:
         """Return an epoch's snapshot on the chain that ends at ``root`` (protocol 4.3).
 
-        Return `None` if the snapshot's source block is not available on that chain.
+        Return `None` if the snapshot's source block is not available on that chain, or its state is pruned.
         """
         where = self._snapshot_payload(root, epoch)
         if where is None:
@@ -244,7 +245,10 @@ class BlockTree:
         key = (where, epoch)
         found = self._snapshots.get(key)
         if found is None:
-            found = take_snapshot(self._rules.parameters, self._contracts(where), self._grants, epoch)
+            try:
+                found = take_snapshot(self._rules.parameters, self._contracts(where), self._grants, epoch)
+            except HistoryRemoved:
+                return None
             self._snapshots[key] = found
             while len(self._snapshots) > SNAPSHOTS_MAX:
                 self._snapshots.popitem(last=False)
@@ -271,4 +275,6 @@ class BlockTree:
             return None
         # The source block is below the final block, where the chain has no forks.
         stored = self._store.last_final_before(first_slot(parameters, epoch - 1))
-        return self.genesis.payload_hash if stored is None else stored.payload
+        if stored is not None:
+            return stored.payload
+        return self.genesis.payload_hash if self._store.first_height == 1 else None

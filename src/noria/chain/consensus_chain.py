@@ -25,6 +25,7 @@ from noria.chain.block_tree import BlockTree, KnownBlock
 from noria.chain.certificate_checker import CertificateChecker, CheckState, receipt_id
 from noria.chain.events import ConsensusEvents, NewFinality, NewHead
 from noria.chain.import_queue import ReceivedBlock
+from noria.chain.pruning import Pruner
 from noria.chain.slot_clock import SlotClock
 from noria.chain.unit_runner import UnitRunner
 from noria.chain.validation_outcome import ValidationOutcome
@@ -121,6 +122,8 @@ class ConsensusChain:
         Guards every change of the chain. Acquire it before the execution chain's lock, never after.
     restored
         Blocks loaded from the store, which `start` replays to the listeners.
+    pruner
+        Deletes old states and blocks; `None` if the node keeps all of them.
     request_missing_block
         Called with the root of a missing block and a peer that may have it.
     """
@@ -163,6 +166,7 @@ class ConsensusChain:
         self._fork_choice_epoch = 0
         self._published_finality = NewFinality(tree.final, tree.final)
         self.restored: list[KnownBlock] = []
+        self.pruner: Pruner | None = None
 
     # ------------------------------------------------------------ life cycle
 
@@ -188,6 +192,8 @@ class ConsensusChain:
             await self.update_head()
         self.spawn(self.checker.run())
         self.spawn(self._tick())
+        if self.pruner is not None:
+            self.spawn(self.pruner.run(self.execution, self.lock))
 
     async def stop(self) -> None:
         """Finish the current import and stop."""
@@ -389,7 +395,7 @@ class ConsensusChain:
             self.events.finality.publish(found)
 
     async def finalise(self) -> None:
-        """Advance the final checkpoint and prune. Once the chain has started, the caller must hold `lock`."""
+        """Advance the final checkpoint. Once the chain has started, the caller must hold `lock`."""
         final = final_checkpoint(self.tree.nodes, self.tree.final)
         if final == self.tree.final:
             return
@@ -408,6 +414,11 @@ class ConsensusChain:
         for listener in self.listeners:
             listener.finalised(known)
         _log.info("finalised", epoch=final.epoch, root=final.root.hex(), slot=known.node.slot)
+
+    async def prune(self) -> None:
+        """Delete old states and blocks now. A started chain does this in the background."""
+        if self.pruner is not None:
+            await self.pruner.catch_up(self.execution, self.lock)
 
     def _reorg_depth(self, old: KnownBlock, new: KnownBlock) -> int:
         canonical = {node.root for node in ancestors(self.tree.nodes, new.root)}

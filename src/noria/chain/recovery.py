@@ -15,11 +15,12 @@ from typing import Final
 import structlog
 
 from noria._core import Engine, StoreUnsettled
-from noria.chain.block_store import BlockStore, StoredBlock
+from noria.chain.block_store import BlockStore, BlockStoreError, StoredBlock
 from noria.chain.block_tree import BlockTree
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.contract_view import ContractView
 from noria.chain.import_queue import ReceivedBlock
+from noria.chain.pruning import Pruner, Retention
 from noria.chain.rules import chain_rules
 from noria.chain.slot_clock import SlotClock
 from noria.chain.unit_runner import UnitRunner
@@ -40,6 +41,10 @@ CLOSED_MAX: Final = 4096
 _log = structlog.get_logger(__name__)
 
 
+class StoresDisagree(BlockStoreError):
+    """One store is lost or outdated, and pruning has deleted the history that would repair it."""
+
+
 async def open_chain(
     execution: ExecutionChain,
     path: Path,
@@ -49,6 +54,7 @@ async def open_chain(
     scheme: SignatureScheme = BLS,
     draw: Callable[[], float] | None = None,
     durable: bool = True,
+    retention: Retention | None = None,
 ) -> ConsensusChain:
     """Open a node's consensus chain. The caller starts it, and closes its store after stopping it.
 
@@ -68,6 +74,9 @@ async def open_chain(
         Returns a private random number in [0, 1), used to sample certificates.
     durable
         Whether durable writes to the block store survive a power cut.
+    retention
+        The history to keep; `None` keeps all of it. Stores that began without pruning also keep all of it,
+        until `noria.node.compact` converts them.
 
     Raises
     ------
@@ -80,6 +89,7 @@ async def open_chain(
     rules = chain_rules(spec, genesis_header, scheme)
     store = BlockStore(path, rules.genesis_root, durable=durable)
     try:
+        require_matching_stores(engine, store)
         genesis = engine.block_rlp(engine.genesis_hash)
         assert genesis is not None
         tree = BlockTree(
@@ -91,11 +101,43 @@ async def open_chain(
         )
         clock = SlotClock(spec.parameters, spec.timestamp, wall)
         chain = ConsensusChain(rules, tree, store, execution, clock, runner, draw=draw)
+        if retention is not None and _may_prune(engine, store):
+            chain.pruner = Pruner(engine, store, spec.parameters, retention)
         await _restore(chain)
     except BaseException:
         store.close()
         raise
     return chain
+
+
+def require_matching_stores(engine: Engine, store: BlockStore) -> None:
+    """Raise `StoresDisagree` if one store has deleted history that the other one still needs."""
+    folder, name = store.path.parent, store.path.name
+    if store.first_height > max(engine.first_state, 1):
+        problem = f"store/ is lost or outdated, and the blocks before {store.first_height} were removed"
+    elif engine.first_state > store.first_needed_state:
+        problem = f"{name} is lost or outdated, and the states before {engine.first_state} were removed"
+    else:
+        return
+    raise StoresDisagree(
+        f"{folder}: {problem}: replace store/ and {name}* with those of another stopped node, or delete both"
+        " to sync from a peer that keeps all blocks; keep the other files"
+    )
+
+
+def _may_prune(engine: Engine, store: BlockStore) -> bool:
+    """Enable pruning in new stores, and return whether both stores permit it."""
+    if engine.head.number == 0 and (store.is_empty or store.prunable):
+        store.enable_pruning()
+        engine.enable_pruning()
+    if engine.prunable and store.prunable:
+        return True
+    _log.warning(
+        "history_kept",
+        reason="this folder began without pruning, so it keeps every state and block",
+        remedy=f"stop the node, run `noria chain compact --data-dir {store.path.parent}`; or set `archive`",
+    )
+    return False
 
 
 def contract_views(engine: Engine, spec: ChainSpec, genesis_root: Hash32) -> Callable[[Hash32], ContractView]:
@@ -184,7 +226,8 @@ async def _execute_again(chain: ConsensusChain, stored: StoredBlock) -> bool:
         return False
     chain.restored.append(known)
     if known.node.finalised.epoch > chain.tree.final.epoch:
-        # Finalise during the replay, so that neither the tree nor `restored` grows with the chain.
+        # Finalise during the replay, so that neither memory nor the states grow with the chain.
         await chain.finalise()
+        await chain.prune()
         chain.restored = [each for each in chain.restored if each.root in chain.tree]
     return True

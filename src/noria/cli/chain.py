@@ -1,7 +1,8 @@
-"""``noria chain``: verification of a node's stored chain."""
+"""``noria chain``: verification and compaction of a node's stored chain."""
 
 from __future__ import annotations
 
+import signal
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
@@ -15,9 +16,12 @@ from noria.cli.network import DEFAULT_FOLDER
 if TYPE_CHECKING:
     from noria.node.verify import Verified
 
-app = typer.Typer(help="Verify a node's stored chain.", no_args_is_help=True)
+app = typer.Typer(help="Verify or compact a node's stored chain.", no_args_is_help=True)
 EXAMPLES: Final = examples(
     "noria chain verify --data-dir ./node", "noria chain verify --dir ./noria-network --block 12"
+)
+COMPACT_EXAMPLES: Final = examples(
+    "noria chain compact --data-dir ./node", "noria chain compact --data-dir ./node --keep-blocks-days 20"
 )
 PROGRESS_SECONDS: Final = 2.0
 
@@ -58,6 +62,55 @@ def verify(
         raise BadArgument("--data-dir and --dir cannot be combined: pass only one")
     configure_logging("error")
     asyncio.run(_verify(data_dir or _first_node(folder), block, [programs] if programs else []))
+
+
+@app.command("compact", epilog=COMPACT_EXAMPLES)
+def compact(
+    data_dir: Annotated[Path, typer.Option(help="Data folder of a stopped node.", show_default=False)],
+    keep_blocks_days: Annotated[
+        int, typer.Option(help="Also delete blocks older than this many days, at least 10. 0 keeps them.")
+    ] = 0,
+    archive: Annotated[
+        bool, typer.Option("--archive", help="Delete nothing; only shrink the files.")
+    ] = False,
+) -> None:
+    """Delete a stopped node's old states and shrink its files.
+
+    Afterwards the node prunes by its own settings, and versions without pruning refuse the folder. It is safe
+    to interrupt this command.
+    """
+    from noria.chain.pruning import Retention
+    from noria.node.compact import compact_chain
+    from noria.node.config import KEEP_DAYS_MAX, KEEP_DAYS_MIN
+
+    if archive and keep_blocks_days:
+        raise BadArgument("--archive and --keep-blocks-days cannot be combined: pass only one")
+    if keep_blocks_days and not KEEP_DAYS_MIN <= keep_blocks_days <= KEEP_DAYS_MAX:
+        raise BadArgument(
+            f"--keep-blocks-days is {keep_blocks_days}: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX},"
+            " or 0 to keep all blocks"
+        )
+    last_stage, last_report = "", 0.0
+
+    def progress(stage: str, done: int, total: int) -> None:
+        nonlocal last_stage, last_report
+        if stage != last_stage or time.monotonic() - last_report > PROGRESS_SECONDS:
+            typer.echo(f"{stage}: {100 * done // total} %" if stage == last_stage else stage, err=True)
+            last_stage, last_report = stage, time.monotonic()
+
+    # Python's handler would wait for the end of a copy. Every stage survives the death of the process.
+    handler = signal.signal(signal.SIGINT, signal.SIG_DFL)
+    try:
+        result = compact_chain(data_dir, None if archive else Retention(keep_blocks_days), progress)
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    kept = result.horizon
+    states = f"the states from block {kept.first_state}" if kept.first_state > 1 else "all states"
+    blocks = f"the blocks from {kept.first_block}" if kept.first_block > 1 else "all blocks"
+    print(
+        f"compacted {data_dir} from {result.bytes_before / 2**20:,.1f} MiB to"
+        f" {result.bytes_after / 2**20:,.1f} MiB; it holds {states} and {blocks}"
+    )
 
 
 def _first_node(folder: Path | None) -> Path:

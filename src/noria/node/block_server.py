@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.sent_block import SentBlock, encode_sent_block
@@ -16,6 +17,14 @@ from noria.network.transport import Request
 from noria.primitives.types import Hash32
 
 Message = TypeVar("Message")
+
+_REMOVED: Final = "blocks before height {} were removed"
+
+
+def first_height_in(refusal: str) -> int | None:
+    """Return the height of a peer's oldest block, if the peer refused a range because it has pruned it."""
+    found = re.search(_REMOVED.format("([0-9]{1,19})"), refusal)
+    return None if found is None else int(found[1])
 
 
 def decoded(decode: Callable[[bytes], Message], data: bytes) -> Message:
@@ -41,12 +50,23 @@ class BlockServer:
     async def by_range(self, request: Request) -> bytes:
         """Return canonical blocks from the requested height, up to the response size limit."""
         wanted = decoded(decode_range, request.data)
-        roots = await asyncio.to_thread(self._chain.blocks_by_height, wanted.first_height, wanted.count)
-        return await asyncio.to_thread(self._answer, roots)
+        return await asyncio.to_thread(self._range, wanted.first_height, wanted.count)
 
     async def by_roots(self, request: Request) -> bytes:
         """Return the requested blocks, up to the first unknown root or the response size limit."""
         return await asyncio.to_thread(self._answer, decoded(decode_roots, request.data))
+
+    def _range(self, first_height: int, count: int) -> bytes:
+        self._require_kept(first_height)
+        answer = self._answer(self._chain.blocks_by_height(first_height, count))
+        self._require_kept(first_height)  # Pruning may have overtaken the read.
+        return answer
+
+    def _require_kept(self, height: int) -> None:
+        """Refuse a pruned height. Peers penalise an empty response, but not a refusal."""
+        oldest = self._chain.store.first_height
+        if max(height, 1) < oldest:
+            raise Refusal(_REMOVED.format(oldest))
 
     def _answer(self, roots: Iterable[Hash32]) -> bytes:
         sent: list[bytes] = []

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.pruning import BLOCKHASH_DEPTH
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
 
@@ -32,6 +33,8 @@ class _Peer:
     backoff_until: float = 0.0
     failures: int = 0
     """Number of backoffs since the peer last advanced this node's head."""
+    first_height: int = 1
+    """The peer's oldest block if it refused the last range as pruned, otherwise 1."""
 
 
 class PeerHeads:
@@ -101,6 +104,11 @@ class PeerHeads:
             known.awaited, known.awaited_since = known.status, self._now()
             self._peers[peer] = known
 
+    def set_first_height(self, peer: PeerId, height: int) -> None:
+        """Record the height below which a peer refuses to serve blocks."""
+        if peer in self._peers:
+            self._peers[peer].first_height = height
+
     def reset_failures(self, peer: PeerId) -> None:
         """Reset a peer's failure count after its blocks advanced the head."""
         if peer in self._peers:
@@ -130,12 +138,26 @@ class PeerHeads:
     def claimed(self) -> list[int]:
         """Return the heights of unknown heads. Include peers in backoff: they may be the only ones ahead."""
         now = self._now()
+        # If every peer has pruned the next block, the node is behind, however often its requests fail.
+        stranded = all(map(self._has_pruned_next, self._peers.values()))
         return [
             peer.status.head_height
             for peer in self._peers.values()
-            if (peer.backoff_until <= now or peer.failures < FAILURES_MAX)
+            if (stranded or peer.backoff_until <= now or peer.failures < FAILURES_MAX)
             and self._has_unknown_head(peer.status)
         ]
+
+    def missing_heights(self) -> range | None:
+        """Return the heights that this node needs and that all peers with an unknown head have pruned."""
+        ahead = [peer for peer in self._peers.values() if self._has_unknown_head(peer.status)]
+        if not ahead or not all(map(self._has_pruned_next, ahead)):
+            return None
+        return range(self.final_height + 1, min(peer.first_height for peer in ahead))
+
+    def _has_pruned_next(self, peer: _Peer) -> bool:
+        """Return whether a peer credibly lacks the final block's child. No node prunes recent blocks."""
+        is_old = self._chain.slot - self._chain.tree.final_slot > BLOCKHASH_DEPTH
+        return is_old and peer.first_height > self.final_height + 1
 
     def has_diverged(self, peer: PeerId) -> bool:
         """Return whether a peer's head has stayed unknown for `DIVERGED_SECONDS`.

@@ -27,6 +27,7 @@ from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol
+from noria.node.block_server import first_height_in
 from noria.node.peer_heads import PeerHeads
 from noria.node.peer_penalties import INVALID_PENALTY, UNDELIVERED_PENALTY, PeerPenalties
 from noria.primitives.background import BackgroundTasks
@@ -248,7 +249,9 @@ class RangeSync:
             answer = await request_with_retry(self._transport, peer, self._topics.range, request)
             blocks = decode_blocks(answer, self._chain.rules.parameters)
         except RequestFailed as error:
-            # The peer may be disconnected or busy, which does not deserve a penalty.
+            # The peer may be disconnected or busy, or have pruned the range. None of this deserves a penalty.
+            if (oldest := first_height_in(str(error))) is not None:
+                self._heads.set_first_height(peer, oldest)
             self._heads.back_off(peer)
             raise ChunkFailed(str(error)) from error
         except TransportError as error:
@@ -261,6 +264,7 @@ class RangeSync:
                 peer, UNDELIVERED_PENALTY, f"{len(blocks)} blocks from height {first}, {count} were requested"
             )
             raise ChunkFailed("the response has no blocks or too many")
+        self._heads.set_first_height(peer, 1)
         if first + len(blocks) <= promised and len(answer) <= ANSWER_BYTES:
             self._heads.back_off(peer)
         return blocks

@@ -128,6 +128,18 @@ class Sync:
         """Whether the node is behind, but all peers that are ahead are in backoff."""
         return self.is_behind and self._heads.best_height() <= self._chain.head.node.height
 
+    @property
+    def missing_history(self) -> str | None:
+        """A message for the operator if the node cannot catch up, because its peers have pruned."""
+        missing = self._heads.missing_heights()
+        if missing is None:
+            return None
+        return (
+            f"this node needs blocks {missing.start} to {missing.stop - 1}, but its peers have removed them:"
+            " add a peer that keeps all blocks with --bootstrap, or stop the node and copy store/ and"
+            " blocks.sqlite* from another stopped node"
+        )
+
     # ------------------------------------------------------------ serving status
 
     def own_status(self) -> PeerStatus:
@@ -170,8 +182,12 @@ class Sync:
                     return
 
     async def _ask_statuses(self) -> None:
+        missing: str | None = None
         while True:
             await asyncio.sleep(STATUS_SECONDS)
+            reported, missing = missing, self.missing_history
+            if missing and not reported:
+                _log.error("history_unavailable", reason=missing)
             self._ask_all()
 
     def _ask_all(self) -> None:

@@ -18,6 +18,7 @@ from noria._core import Engine
 from noria.chain.block_store import BlockBody, BlockStore, StoredBlock
 from noria.chain.certificate_checker import confirms, refutation
 from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.chain.unit_runner import PoolRunner
 from noria.consensus.blocks import Block
@@ -99,7 +100,7 @@ async def verify_chain(
     EnginesDisagree
         If one engine contradicts a certificate and the second engine does not confirm its result.
     NothingToVerify
-        If the folder has no chain, or the chain ends below ``height``.
+        If the folder has no chain, its first blocks were pruned, or the chain ends below ``height``.
     NodeError, SpecError, BlockStoreError
         If the folder or the specification is unusable.
     """
@@ -116,6 +117,7 @@ async def verify_chain(
             async with _ReplayChain(Path(temporary), spec, runner) as chain:
                 store = BlockStore(folder.blocks, chain.rules.genesis_root, read_only=True)
                 try:
+                    _require_all_blocks(store)
                     async for found in _replay(store, chain, runner, height):
                         yield found
                 finally:
@@ -140,6 +142,7 @@ class _ReplayChain:
             wall=time.time,
             runner=self._runner,
             durable=False,
+            retention=Retention(block_days=1),
         )
         return self._chain
 
@@ -162,6 +165,8 @@ async def _replay(
             break
         last = stored.height
         body = store.body(stored.root)
+        if body is None or stored.parent != before:
+            _require_all_blocks(store)  # The running node may have begun to prune.
         if body is None and store.block(stored.root) is None:
             break  # The running node has pruned this branch.
         if body is None:
@@ -170,6 +175,8 @@ async def _replay(
             raise VerificationFailed(f"{_name(stored)}: its parent, 0x{stored.parent.hex()}, is missing")
         before = stored.root
         found = await _block(chain, stored, body)
+        if stored.height % PAGE == 0:
+            await chain.prune()
         outcome = None
         if found.certificate is not None and height in (None, stored.height):
             outcome = await _certificate(runner, stored, found, body)
@@ -184,6 +191,14 @@ async def _replay(
                 if is_next and (body := store.body(stored.root)) is not None:
                     await _block(chain, stored, body)
         _check_finality(recorded, chain)
+
+
+def _require_all_blocks(store: BlockStore) -> None:
+    if store.first_height > 1:
+        raise NothingToVerify(
+            f"{store.path.parent} has removed the blocks before {store.first_height}, and verification starts"
+            " at genesis: verify a node that has `keep_blocks_days = 0` or `archive = true`"
+        )
 
 
 async def _block(chain: ConsensusChain, stored: StoredBlock, body: BlockBody) -> Block:

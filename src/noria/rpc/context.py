@@ -95,6 +95,8 @@ class Services:
         ------
         RpcError
             -32000 if the reference requires a canonical block and the block is not canonical.
+        HistoryRemoved
+            If the reference is the number of a pruned block.
         """
         tag = ref.tag
         if tag is not None:
@@ -105,7 +107,10 @@ class Services:
                 return self.engine.genesis_hash
             return self.finality.safe() if tag == "safe" else self.finality.finalized()
         if ref.number is not None:
-            return self.engine.canonical_hash(ref.number)
+            found = self.engine.canonical_hash(ref.number)
+            if found is None:
+                self.engine.require_block(ref.number)
+            return found
         assert ref.hash is not None
         if self.engine.header(ref.hash) is None:
             return None

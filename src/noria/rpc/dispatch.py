@@ -12,7 +12,14 @@ import msgspec
 import structlog
 from msgspec import Raw
 
-from noria._core import InvalidRequest, InvalidTransaction, NoriaError, StoreError, UnknownBlock
+from noria._core import (
+    HistoryRemoved,
+    InvalidRequest,
+    InvalidTransaction,
+    NoriaError,
+    StoreError,
+    UnknownBlock,
+)
 from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.rpc import errors
@@ -297,6 +304,8 @@ def rpc_error(error: Exception, method: str) -> RpcError:
             return errors.server_error(str(error))
         case ChainStopped():
             return errors.server_error("the node is shutting down")
+        case HistoryRemoved():
+            return errors.history_removed(str(error))
         case UnknownBlock():
             return errors.server_error("header not found")
         case InvalidRequest():

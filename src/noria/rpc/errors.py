@@ -16,6 +16,7 @@ TIMED_OUT: Final = -32002
 RESPONSE_TOO_LARGE: Final = -32003
 LIMIT_EXCEEDED: Final = -32005
 EXECUTION_REVERTED: Final = 3
+HISTORY_REMOVED: Final = 4444
 
 
 class RpcError(Exception):
@@ -61,6 +62,11 @@ def server_error(reason: str) -> RpcError:
 def limit_exceeded(reason: str) -> RpcError:
     """Return the error for a request that exceeds a resource limit (-32005)."""
     return RpcError(LIMIT_EXCEEDED, reason)
+
+
+def history_removed(reason: str) -> RpcError:
+    """Return the error for a block or state that the node has pruned (4444)."""
+    return RpcError(HISTORY_REMOVED, reason)
 
 
 def internal_error() -> RpcError:

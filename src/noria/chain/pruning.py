@@ -1,0 +1,147 @@
+"""Decides which states and blocks a node still needs, and deletes the others in bounded steps.
+
+Every limit derives from the final block, never from the clock. A wrong clock therefore deletes nothing, and
+neither does a chain without finality.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final
+
+import structlog
+
+from noria._core import Engine, NoriaError
+from noria.chain.block_store import BlockStore, BlockStoreError, StoredBlock
+from noria.consensus.slots import epoch_of, first_slot
+from noria.execution.chain import ExecutionChain
+from noria.execution.consensus_state import ConsensusState
+from noria.execution.parameters import ChainParameters
+
+STEP_RECORDS: Final = 2_000
+"""Records that one step deletes from the engine. Larger steps delay imports and bloat LMDB's free list."""
+STEP_BLOCKS: Final = 64
+"""Blocks that one step deletes from the block store."""
+BLOCKHASH_DEPTH: Final = 256
+"""Blocks that stay below the oldest state, because the EVM's ``BLOCKHASH`` reads them."""
+PAUSE_SECONDS: Final = 5.0
+"""Time between two searches for old history."""
+DAY_SECONDS: Final = 86_400
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The history that a node keeps below its final block, in addition to the history that consensus needs.
+
+    Attributes
+    ----------
+    block_days
+        Age up to which blocks, receipts and the transaction index stay; 0 keeps all of them.
+    state_epochs, state_seconds
+        States and losing forks stay for the longer of these times. The seconds exceed the life of an idle RPC
+        filter, which may still have to report the logs of a losing fork.
+    """
+
+    block_days: float
+    state_epochs: int = 8
+    state_seconds: int = 600
+
+
+@dataclass(frozen=True, slots=True)
+class Horizon:
+    """The heights of the oldest state, and of the oldest block after genesis."""
+
+    first_state: int
+    first_block: int
+
+
+class Pruner:
+    """Deletes old history from both stores of a node. Pruning must be enabled in both.
+
+    Parameters
+    ----------
+    engine, store
+        The engine's store and the block store.
+    parameters
+        Gives the lengths of slots and epochs.
+    retention
+        The history to keep.
+    """
+
+    def __init__(
+        self, engine: Engine, store: BlockStore, parameters: ChainParameters, retention: Retention
+    ) -> None:
+        self._engine, self._store, self._parameters, self._retention = engine, store, parameters, retention
+        self._reached = Horizon(0, 1)
+
+    def plan(self) -> Horizon | None:
+        """Return the next goal for `step`, or `None` if there is nothing to delete. Writes to the disk."""
+        checkpoint = next(self._store.final_checkpoints(), None)
+        final = None if checkpoint is None else self._store.block(checkpoint.root)
+        # The engine deletes every branch except its canonical one, which may be stale after a crash.
+        if final is None or not self._engine.is_canonical(final.payload):
+            return None
+        first_state = max(self._first_state(final), self._engine.first_state)
+        first_block = min(self._first_block(final), first_state - BLOCKHASH_DEPTH)
+        goal = Horizon(first_state, max(first_block, 1))
+        if goal == self._reached:
+            return None
+        self._store.release_states(first_state)
+        return goal
+
+    def step(self, goal: Horizon) -> bool:
+        """Delete a bounded part of the history below a goal, and return whether the goal is reached."""
+        done = self._engine.prune(goal.first_state, goal.first_block, STEP_RECORDS)
+        first_block = min(goal.first_block, self._engine.first_block)
+        done &= self._store.prune(first_block, STEP_BLOCKS)
+        if done:
+            self._reached = goal
+        return done
+
+    async def catch_up(self, execution: ExecutionChain, chain_lock: asyncio.Lock) -> None:
+        """Delete all history that is old now. Imports run between the steps."""
+        # Under the lock, the block tree has the same final block as the block store.
+        async with chain_lock:
+            goal = await execution.writing(lambda _: self.plan())
+        while goal is not None and not await execution.writing(lambda _: self.step(goal)):
+            pass
+
+    async def run(self, execution: ExecutionChain, chain_lock: asyncio.Lock) -> None:
+        """Keep deleting old history until cancelled."""
+        problem = ""
+        while True:
+            await asyncio.sleep(PAUSE_SECONDS)
+            try:
+                await self.catch_up(execution, chain_lock)
+                problem = ""
+            except (NoriaError, BlockStoreError) as error:
+                # The failure may be temporary, such as a full disk.
+                if str(error) != problem:
+                    problem = str(error)
+                    _log.error("pruning_failed", reason=problem)
+
+    def _first_state(self, final: StoredBlock) -> int:
+        """Return the height of the oldest state that the retention or a snapshot needs (protocol 4.3, 4.7).
+
+        The voting sets of the final block and its descendants come from the checkpoint that was final in that
+        block's own state. After a pause of finality, that checkpoint is many epochs older than the block.
+        """
+        parameters, retention = self._parameters, self._retention
+        state = ConsensusState(self._engine, final.payload, parameters.leak_epochs)
+        snapshot = min([state.finalised.epoch, *(tally.voting_epoch for tally in state.open_tallies)])
+        epoch = min(snapshot - 1, epoch_of(parameters, final.slot) - retention.state_epochs)
+        recent = final.slot - retention.state_seconds // parameters.slot_seconds
+        return self._height_before(min(first_slot(parameters, max(epoch, 0)), recent))
+
+    def _first_block(self, final: StoredBlock) -> int:
+        if not self._retention.block_days:
+            return 0
+        slots = int(self._retention.block_days * DAY_SECONDS) // self._parameters.slot_seconds
+        return self._height_before(final.slot - slots)
+
+    def _height_before(self, slot: int) -> int:
+        found = self._store.last_final_before(slot)
+        return 0 if found is None else found.height
