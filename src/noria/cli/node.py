@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -154,6 +155,28 @@ def load(config: Path | None, flags: dict[str, Any]) -> tuple[NodeConfig, list[S
 
 
 async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
+    """Run the node until a signal arrives, also during start-up."""
+    import asyncio
+
+    loop = asyncio.get_running_loop()
+    running = loop.create_task(_run(config, server_config))
+
+    def stop() -> None:
+        # Let a second Ctrl-C interrupt the graceful shutdown.
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.remove_signal_handler(number)
+        running.cancel()
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, stop)
+    # Ignore SIGHUP during start-up, when it would otherwise kill the process.
+    loop.add_signal_handler(signal.SIGHUP, lambda: None)
+    await asyncio.wait([running])
+    if not running.cancelled():
+        running.result()
+
+
+async def _run(config: NodeConfig, server_config: RpcConfig) -> None:
     import asyncio
 
     from noria.cli.dev import client_version
@@ -162,22 +185,23 @@ async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
     from noria.rpc.backend import Backend
     from noria.rpc.server import RpcServer
 
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop.set)
-    full = FullNode(config, client_version())
-    # Ignore SIGHUP during start-up, when it would otherwise kill the process.
-    loop.add_signal_handler(signal.SIGHUP, lambda: None)
-    async with full:
-        loop.add_signal_handler(signal.SIGHUP, full.apply_blocked)
+    async with FullNode(config, client_version(), progress=lambda line: print(line, flush=True)) as full:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, full.apply_blocked)
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
         async with RpcServer(backend, server_config) as server:
             full.folder.write_address(
                 rpc=server.http_url, addresses=full.transport.addresses, peer_id=full.transport.peer_id
             )
-            print(f"Listening on {server.http_url}", flush=True)
-            await stop.wait()
-            # Let a second Ctrl-C interrupt the graceful shutdown.
-            for number in (signal.SIGINT, signal.SIGTERM):
-                loop.remove_signal_handler(number)
+            if not _is_loopback(config.rpc_host):
+                full.announce_rpc(server.port)
+            joins = [f"Other nodes join with --bootstrap {at}" for at in full.discovery.bootstrap_addresses()]
+            print(f"Listening on {server.listening}", *joins, sep="\n", flush=True)
+            problem = await full.fatal_problem()
+    raise problem
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

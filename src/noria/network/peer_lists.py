@@ -56,6 +56,20 @@ class SocketAddress:
             return None
         return Scope.PUBLIC if self.ip.is_global else Scope.PRIVATE
 
+    @property
+    def is_routable(self) -> bool:
+        """Whether the address can be dialled and does not depend on the dialler's link."""
+        return self.scope is not None and not self.ip.is_link_local
+
+    @property
+    def packed(self) -> bytes:
+        """The IP address and the port in network byte order."""
+        return self.ip.packed + _PORT.pack(self.port)
+
+    def __str__(self) -> str:
+        """Return the address as in a URL, such as ``192.0.2.1:30400``."""
+        return f"[{self.ip}]:{self.port}" if isinstance(self.ip, IPv6Address) else f"{self.ip}:{self.port}"
+
     def text(self, peer: PeerId) -> str:
         """Return the multiaddress for `noria.network.transport.Transport.dial`."""
         return f"/ip{self.ip.version}/{self.ip}/tcp/{self.port}/p2p/{peer}"
@@ -78,6 +92,11 @@ def read_address(text: str) -> SocketAddress | None:
         return SocketAddress(_unmapped(ip_address(found[1])), int(found[2]))
     except ValueError:
         return None
+
+
+def socket_of(text: str) -> SocketAddress | None:
+    """Parse an address like `read_address`, but allow the suffix ``/p2p/<peer ID>``."""
+    return read_address(text.partition("/p2p/")[0])
 
 
 def connection_scope(peer: PeerInfo) -> Scope:
@@ -124,9 +143,7 @@ def encode_peers(records: Sequence[PeerRecord]) -> bytes:
     """Encode a response as an RLP list of ``[peer ID, addresses]``."""
     items: list[rlp.RlpItem] = []
     for record in records:
-        packed: list[rlp.RlpItem] = [
-            address.ip.packed + _PORT.pack(address.port) for address in record.addresses
-        ]
+        packed: list[rlp.RlpItem] = [address.packed for address in record.addresses]
         items.append([record.peer.encode(), packed])
     return rlp.encode(items)
 
@@ -143,21 +160,37 @@ def decode_peers(data: bytes) -> tuple[PeerRecord, ...]:
 
 
 def _record(reader: Reader) -> PeerRecord:
+    record = PeerRecord(read_peer_id(reader), read_sockets(reader))
+    reader.close()
+    return record
+
+
+def read_peer_id(reader: Reader) -> PeerId:
+    """Read a peer ID in base 58, or raise `InvalidMessage`."""
     name = reader.blob("name", max_bytes=NAME_BYTES_MAX)
     if _NAME.fullmatch(name) is None:
-        raise InvalidMessage(f"peers: {name[:NAME_BYTES_MAX]!r} is not a valid peer ID")
+        raise InvalidMessage(f"{reader.what}: {name!r} is not a valid peer ID")
+    return PeerId(name.decode())
+
+
+def read_sockets(reader: Reader) -> tuple[SocketAddress, ...]:
+    """Read a list of at most `ADDRESSES_MAX` addresses, or raise `InvalidMessage`."""
     inner = reader.list("addresses")
     addresses: list[SocketAddress] = []
     while not inner.at_end:
         if len(addresses) == ADDRESSES_MAX:
-            raise TooManyItems(f"peers: more than {ADDRESSES_MAX} addresses of {name.decode()}")
-        packed = inner.blob(f"address[{len(addresses)}]", max_bytes=_ADDRESS_BYTES_MAX)
-        if len(packed) not in (4 + _PORT.size, _ADDRESS_BYTES_MAX):
-            raise InvalidMessage(f"peers: an address must have 6 or 18 bytes, not {len(packed)}")
-        ip = _unmapped(ip_address(packed[: -_PORT.size]))
-        addresses.append(SocketAddress(ip, _PORT.unpack(packed[-_PORT.size :])[0]))
-    reader.close()
-    return PeerRecord(PeerId(name.decode()), tuple(addresses))
+            raise TooManyItems(f"{reader.what}: more than {ADDRESSES_MAX} addresses")
+        addresses.append(read_socket(inner))
+    return tuple(addresses)
+
+
+def read_socket(reader: Reader) -> SocketAddress:
+    """Read one address, or raise `InvalidMessage`."""
+    packed = reader.blob("address", max_bytes=_ADDRESS_BYTES_MAX)
+    if len(packed) not in (4 + _PORT.size, _ADDRESS_BYTES_MAX):
+        raise InvalidMessage(f"{reader.what}: an address must have 6 or 18 bytes, not {len(packed)}")
+    ip = _unmapped(ip_address(packed[: -_PORT.size]))
+    return SocketAddress(ip, _PORT.unpack(packed[-_PORT.size :])[0])
 
 
 def _unmapped(ip: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:

@@ -11,7 +11,10 @@ from noria.consensus.sent_block import sent_block_bytes_max
 from noria.consensus.slashing import EVIDENCE_BYTES_MAX
 from noria.consensus.votes import SIGNED_VOTE_BYTES_MAX
 from noria.network import blobs
+from noria.network.cards import CARD_BYTES_MAX, PAGE_BYTES_MAX, PAGE_REQUEST_BYTES_MAX
 from noria.network.config import ProtocolSpec, TopicSpec
+from noria.network.dial_back import DIAL_BACK_BYTES_MAX
+from noria.network.key_proofs import KEY_PROOF_BYTES_MAX
 from noria.network.messages import RANGE_BYTES, ROOTS_BYTES_MAX, STATUS_BYTES_MAX, blocks_bytes_max
 from noria.network.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
 from noria.primitives.types import Hash32
@@ -39,6 +42,10 @@ class Topics:
         The sync protocols of `noria.network.messages`.
     peers
         The peer exchange protocol of `noria.network.peer_lists`.
+    contacts, cards, announce
+        The topic for `noria.network.cards`, the protocol that fetches them, and the one that delivers one.
+    dial_back, key_proof
+        The protocols of `noria.network.dial_back` and `noria.network.key_proofs`.
     """
 
     blocks: str
@@ -46,18 +53,25 @@ class Topics:
     votes: str
     evidence: str
     alarms: str
+    contacts: str
     status: str
     range: str
     roots: str
     peers: str
+    cards: str
+    announce: str
+    dial_back: str
+    key_proof: str
 
 
 def chain_topics(genesis_root: Hash32) -> Topics:
     """Return the topic and protocol names of a chain."""
     chain = genesis_root.hex()[:16]
-    gossip = [f"noria/{chain}/{name}/1" for name in ("blocks", "transactions", "votes", "evidence", "alarms")]
-    protocols = [f"/noria/{chain}/{name}/1" for name in ("status", "range", "roots", "peers")]
-    return Topics(*gossip, *protocols)
+    gossip = ("blocks", "transactions", "votes", "evidence", "alarms", "contacts")
+    protocols = ("status", "range", "roots", "peers", "contacts", "announce", "dial-back", "key-proof")
+    return Topics(
+        *(f"noria/{chain}/{name}/1" for name in gossip), *(f"/noria/{chain}/{name}/1" for name in protocols)
+    )
 
 
 def topic_specs(topics: Topics, parameters: ChainParameters) -> tuple[TopicSpec, ...]:
@@ -68,6 +82,7 @@ def topic_specs(topics: Topics, parameters: ChainParameters) -> tuple[TopicSpec,
         TopicSpec(topics.votes, SIGNED_VOTE_BYTES_MAX),
         TopicSpec(topics.evidence, EVIDENCE_BYTES_MAX),
         TopicSpec(topics.alarms, ALARM_BYTES_MAX),
+        TopicSpec(topics.contacts, CARD_BYTES_MAX, 0.5),
     )
 
 
@@ -79,5 +94,9 @@ def protocol_specs(topics: Topics, parameters: ChainParameters) -> tuple[Protoco
         ProtocolSpec(topics.range, RANGE_BYTES, answer, REQUEST_SECONDS),
         ProtocolSpec(topics.roots, ROOTS_BYTES_MAX, answer, REQUEST_SECONDS),
         ProtocolSpec(topics.peers, REQUEST_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(topics.cards, PAGE_REQUEST_BYTES_MAX, PAGE_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(topics.announce, CARD_BYTES_MAX, 1, REQUEST_SECONDS),
+        ProtocolSpec(topics.dial_back, DIAL_BACK_BYTES_MAX, DIAL_BACK_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(topics.key_proof, KEY_PROOF_BYTES_MAX, KEY_PROOF_BYTES_MAX, REQUEST_SECONDS),
         blobs.PROTOCOL,
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final, Self
@@ -34,17 +34,21 @@ from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger
 from noria.node.bls_keystore import read_keystore, read_password_file
-from noria.node.config import NodeConfig
-from noria.node.errors import InvalidConfiguration
+from noria.node.config import PORT_MAX, NodeConfig
+from noria.node.discovery.key_guard import MinerKey
+from noria.node.discovery.service import Discovery
+from noria.node.errors import InvalidConfiguration, NodeError
 from noria.node.gossip import Gossip
 from noria.node.market import account_key, start_market
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
 from noria.node.peer_heads import BACKOFF_SECONDS
+from noria.node.precompile import compile_runtimes
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.resolving import resolved
 from noria.node.sync import STATUS_SECONDS, Sync
 from noria.primitives.addresses import parse_address
+from noria.primitives.background import BackgroundTasks
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, BlsPublicKey
@@ -58,6 +62,8 @@ FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
 SYNC_IDLE_SLOTS: Final = 5
 """Slots without a new head after which a starting miner stops waiting for its peers."""
 POLL_SECONDS: Final = 0.1
+MDNS_SECONDS: Final = 2.0
+"""Time that mDNS gets to find a peer before a miner starts."""
 
 _log = structlog.get_logger(__name__)
 
@@ -71,10 +77,12 @@ class FullNode:
         The node's validated settings.
     version
         The agent string that the node announces to peers.
+    progress
+        Receives lines for the user: why the start waits, and later problems with peers, clock or port.
 
     Attributes
     ----------
-    execution, chain, operations, transport, gossip, sync, access, miner, market
+    execution, chain, operations, transport, discovery, gossip, sync, access, miner, market
         The services, available between `start` and `stop`. `miner` is `None` unless the node mines, and
         `market` is `None` unless it accepts jobs.
 
@@ -90,28 +98,37 @@ class FullNode:
     chain: ConsensusChain
     operations: OperationPool
     transport: Transport
+    discovery: Discovery
     gossip: Gossip
     sync: Sync
     access: NodeAccess
     miner: ValidatorDuties | None
     market: MinerService | None
 
-    def __init__(self, config: NodeConfig, version: str) -> None:
-        self.config, self.version = config, version
+    def __init__(
+        self, config: NodeConfig, version: str, progress: Callable[[str], None] = lambda line: None
+    ) -> None:
+        self.config, self.version, self._progress = config, version, progress
         self.folder = NodeFolder(config.data_dir)
         self.miner = None
         self.market = None
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()
+        self._tasks = BackgroundTasks("node")
+        self._signers = AsyncExitStack()
+        self._problem: NodeError | None = None
+        self._has_problem = asyncio.Event()
 
     async def start(self) -> None:
-        """Start all services. A failed start leaves none running.
+        """Start all services. A failed or cancelled start leaves none running.
 
         Raises
         ------
         NodeError, SpecError, TransportError
             If the configuration, the specification or a network address is unusable.
+        KeyInUse
+            If another node runs with this miner key. This node has signed nothing.
         StoreError, BlockStoreError, SlashingProtectionError, MinerJournalError
             If stored data is unusable. Each message gives the problem and the remedy on one line.
         """
@@ -134,6 +151,28 @@ class FullNode:
         """Stop the node."""
         await self.stop()
 
+    def announce_rpc(self, port: int) -> None:
+        """Put the RPC port on a started miner's card. Call this only if other machines can use the RPC."""
+        if not 0 < port <= PORT_MAX:
+            raise InvalidConfiguration(f"rpc_port: {port} is out of bounds, 1 to {PORT_MAX}")
+        self.discovery.rpc_port = port
+
+    async def check_reachable(self) -> None:
+        """Ask the connected nodes to dial back. Do nothing if none of them offers that.
+
+        Raises
+        ------
+        Unreachable
+            If they cannot connect. The message names the port to forward.
+        """
+        await self.discovery.reachability.require()
+
+    async def fatal_problem(self) -> NodeError:
+        """Wait until the node must stop, and return the reason. The miner has stopped signing by then."""
+        await self._has_problem.wait()
+        assert self._problem is not None
+        return self._problem
+
     # ------------------------------------------------------------ services
 
     async def _start(self, stack: AsyncExitStack) -> None:
@@ -147,12 +186,17 @@ class FullNode:
         folders = [self.folder.programs, *([config.programs] if config.programs else [])]
         programs, missing = await asyncio.to_thread(find_programs, self.spec, folders)
 
-        engine = await asyncio.to_thread(open_engine, self.folder.engine, self.spec)
-        stack.push_async_callback(asyncio.to_thread, engine.close)
+        engine = await self._open_engine(stack)
         self.execution = ExecutionChain(engine, self.spec)
         await stack.enter_async_context(self.execution)
-        await self._start_network(engine, stack)
+        await self._start_network(engine, key, stack)
+        await self.discovery.guard.check()
         await self._share_programs(programs, missing, stack)
+        if missing or config.mdns:
+            # The first check may have found no peer to ask.
+            await asyncio.sleep(MDNS_SECONDS if key and not self.transport.peers() else 0)
+            await self.discovery.guard.check(dials_entries=False)
+        self.discovery.guard.is_signing = True
 
         cache = compiled_folder()
         pool = await asyncio.to_thread(WorkerPool, config.workers, cache=cache)
@@ -176,11 +220,15 @@ class FullNode:
         await asyncio.to_thread(self._check_registered, key)
         self.gossip.start()
         stack.push_async_callback(self.gossip.stop)
+        stack.push_async_callback(self.discovery.stop)
+        self.discovery.start_cards(self.chain, self.access, self.sync)
         self.sync.start()
         stack.push_async_callback(self.sync.stop)
+        await stack.enter_async_context(self._signers)
+        stack.push_async_callback(self._tasks.stop)
         if account is not None and work is not None:
             self.market = await start_market(
-                stack,
+                self._signers,
                 config,
                 self.folder,
                 self.spec,
@@ -193,7 +241,9 @@ class FullNode:
                 cache,
             )
         if miner is not None:
-            self._begin_mining(miner, stack)
+            self._begin_mining(miner, self._signers)
+            self._tasks.spawn(self._guard_key())
+            self._tasks.spawn(compile_runtimes(programs, cache))
         status = self.chain.status
         _log.info(
             "node_started",
@@ -207,7 +257,19 @@ class FullNode:
             takes_jobs=self.market is not None,
         )
 
-    async def _start_network(self, engine: Engine, stack: AsyncExitStack) -> None:
+    async def _open_engine(self, stack: AsyncExitStack) -> Engine:
+        """Open the store. A thread cannot be cancelled, so a cancelled start waits for it and closes it."""
+        opening = asyncio.create_task(asyncio.to_thread(open_engine, self.folder.engine, self.spec))
+
+        async def close() -> None:
+            await asyncio.wait([opening])
+            if opening.exception() is None:
+                await asyncio.to_thread(opening.result().close)
+
+        stack.push_async_callback(close)
+        return await asyncio.shield(opening)
+
+    async def _start_network(self, engine: Engine, key: BlsSecretKey | None, stack: AsyncExitStack) -> None:
         """Start the transport and connect to peers. Each service registers its own request handlers later."""
         config, parameters = self.config, self.spec.parameters
         genesis = engine.header(engine.genesis_hash)
@@ -238,6 +300,12 @@ class FullNode:
         exchange = PeerExchange(self.transport, topics.peers, wanted=config.peers)
         exchange.start()
         stack.push_async_callback(exchange.stop)
+        miner = None
+        if key is not None and config.miner_address is not None:
+            miner = MinerKey(Address(parse_address(config.miner_address)), key.secret)
+        self.discovery = Discovery(self.transport, genesis_root, self.folder, miner, self._progress)
+        self.discovery.start()
+        stack.push_async_callback(self.discovery.stop)
 
     async def _share_programs(
         self, programs: dict[ProgramId, Path], missing: Sequence[ProgramId], stack: AsyncExitStack
@@ -251,6 +319,8 @@ class FullNode:
                 f"pinned program {format_data(missing[0])} is not on this machine and no peers are set:"
                 " pass its folder with --programs, or add peers with --bootstrap"
             )
+        if missing:
+            self._progress("fetching the chain's programs from peers")
         programs |= await fetch_programs(self.transport, missing, self.folder.programs)
 
     # ------------------------------------------------------------ the miner
@@ -326,6 +396,17 @@ class FullNode:
             await asyncio.gather(task, return_exceptions=True)
 
         stack.push_async_callback(end)
+
+    async def _guard_key(self) -> None:
+        """Stop signing if an earlier node with this key appears, as it can when a partition ends."""
+        self._problem = await self.discovery.guard.watch(self.discovery.nodes)
+        _log.error("key_in_use", reason=str(self._problem))
+        self.operations.alarm_signer = self.market = None
+        try:
+            await self._signers.aclose()
+            await self.discovery.stop()
+        finally:
+            self._has_problem.set()
 
     async def _mine(self, miner: ValidatorDuties) -> None:
         # Catch up first: blocks on a stale head would be orphaned.

@@ -26,6 +26,7 @@ from noria.market.access import (
 from noria.market.contracts import read_miner_terms
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
+from noria.node.discovery.directory import MinerDirectory
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.subscriptions import SubscriptionClosed
@@ -74,11 +75,17 @@ class NodeAccess:
         The chain to read and submit to. Gossip publishes submitted transactions like any others.
     transport
         Supplies the addresses of this node and its peers.
+
+    Attributes
+    ----------
+    directory
+        Supplies the addresses on contact cards, once the node exchanges cards.
     """
 
     def __init__(self, chain: ConsensusChain, transport: Transport) -> None:
         self._chain, self._transport = chain, transport
         self._tip: tuple[bytes, int] | None = None
+        self.directory: MinerDirectory | None = None
 
     @property
     def chain_id(self) -> int:
@@ -186,6 +193,7 @@ class NodeAccess:
     ) -> list[EventLog]:
         """Return events of blocks ``first`` to ``last``, in order; topics as in ``eth_getLogs``."""
         last = min(last, self._chain.execution.head.number)
+        first = max(first, self._chain.execution.engine.first_block)
         if first > last:
             return []
         read = self._chain.execution.engine.logs_range_json
@@ -232,7 +240,11 @@ class NodeAccess:
         terms = await read_miner_terms(self, miner)
         if terms is None:
             return None
-        return MinerContact(terms.peer, tuple(self._addresses(terms.peer)))
+        # A connected miner needs no card: it may run an earlier release.
+        found = self._addresses(terms.peer)
+        if self.directory is not None:
+            found = await self.directory.addresses(miner, terms.peer, asks_peers=not found) + found
+        return MinerContact(terms.peer, tuple(dict.fromkeys(found))[:ADDRESSES_MAX])
 
     def _addresses(self, peer: str) -> list[str]:
         if peer == self._transport.peer_id:
@@ -244,8 +256,7 @@ class NodeAccess:
                 if info.peer == peer
                 for address in _reachable(info)
             ]
-        named = [address if "/p2p/" in address else f"{address}/p2p/{peer}" for address in found]
-        return list(dict.fromkeys(named))[:ADDRESSES_MAX]
+        return [address if "/p2p/" in address else f"{address}/p2p/{peer}" for address in found]
 
     async def _read(self, function: Any, *arguments: Any, **named: Any) -> Any:
         """Query the engine in a thread."""

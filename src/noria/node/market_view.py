@@ -48,7 +48,10 @@ def program_names(spec: ChainSpec) -> dict[str, bytes]:
 async def contact(node: FullNode, address: bytes) -> dict[str, Any] | None:
     """Return a miner's peer id and known addresses, or `None` if it is not registered."""
     found = await node.access.contact(Address(address))
-    return None if found is None else {"peer": found.peer, "addresses": list(found.addresses)}
+    if found is None:
+        return None
+    relays = node.discovery.directory.relays(Address(address), found.peer)
+    return {"peer": found.peer, "addresses": list(found.addresses), "relays": relays}
 
 
 def market(node: FullNode) -> dict[str, Any] | None:

@@ -1,8 +1,8 @@
 """The layout and the lock of a full node's data directory.
 
 It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
-``identity`` (the seed of the peer id), ``blocked-peers`` and ``address.json`` (the listening addresses). A
-miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``.
+``identity`` (the seed of the peer id), ``known-peers``, ``blocked-peers`` and ``address.json`` (the listening
+addresses). A miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``.
 """
 
 from __future__ import annotations
@@ -70,6 +70,11 @@ class NodeFolder:
     def blocked(self) -> Path:
         """The ids of blocked peers, one per line. The node reads the file at the start and on SIGHUP."""
         return self.path / "blocked-peers"
+
+    @property
+    def known_peers(self) -> Path:
+        """The addresses of recent peers, which the node dials at the start."""
+        return self.path / "known-peers"
 
     @property
     def address(self) -> Path:

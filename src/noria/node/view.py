@@ -40,6 +40,8 @@ class NodeView:
     def status(self) -> dict[str, Any]:
         """Return the node's identity, head, checkpoints, sync state and miner activity."""
         node, at = self._node, self._node.chain.status
+        lag, reachability = max(0, at.epoch - at.finalised.epoch), node.discovery.reachability
+        stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
         return {
             "chain": node.spec.name,
             "chainId": node.spec.chain_id,
@@ -61,7 +63,20 @@ class NodeView:
             "waitingBlocks": at.waiting,
             "clockAheadSeconds": node.sync.clocks.ahead_seconds,
             "miner": self.own_miner(),
+            "finalityLagEpochs": lag,
+            "finalityStalled": self._is_stalled(),
+            "reachability": {
+                "state": reachability.state,
+                "addresses": node.discovery.bootstrap_addresses(),
+                "problem": reachability.problem,
+            },
+            "problems": [*node.discovery.problems(), *([stalled] if self._is_stalled() else [])],
         }
+
+    def _is_stalled(self) -> bool:
+        """Return whether finality is overdue, and not merely because this node is catching up."""
+        at = self._node.chain.status
+        return at.epoch - at.finalised.epoch > FINALITY_LAG_MAX and not self._node.sync.is_far_behind
 
     def sync_progress(self) -> SyncProgress | None:
         """Return the node's sync progress, or `None` if it is in sync."""
@@ -181,6 +196,10 @@ class NodeView:
     async def contact(self, address: bytes) -> dict[str, Any] | None:
         """Return a miner's peer id and known addresses, or `None` if it is not registered."""
         return await market_view.contact(self._node, address)
+
+    async def nodes(self) -> list[str]:
+        """Return the RPC URLs on miners' contact cards."""
+        return await self._node.discovery.directory.rpc_urls()
 
     def market(self) -> dict[str, Any] | None:
         """Return the local miner's workload and assignments, or `None` if the node accepts no jobs."""

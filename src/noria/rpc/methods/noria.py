@@ -115,6 +115,12 @@ async def contact(context: Context, address: AddressArg) -> dict[str, Any] | Non
         raise server_error(str(error)) from None
 
 
+@registry.method("noria_nodes", array_of({"type": "string"}))
+async def nodes(context: Context) -> list[str]:
+    """Return the RPC URLs that registered miners announce on their contact cards."""
+    return await _view(context).nodes()
+
+
 @registry.method("noria_market", nullable(an_object("Market")))
 def market(context: Context) -> dict[str, Any] | None:
     """Return the load and active jobs of this node's miner, or null if the node accepts no jobs."""

@@ -1,0 +1,42 @@
+"""Explains why a node has no peers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from noria.network.errors import TransportError
+from noria.network.peer_lists import socket_of
+from noria.network.probe import probe
+from noria.network.transport import Transport
+
+NAMED_MAX: Final = 3
+
+
+async def explain_isolation(transport: Transport, addresses: Sequence[str]) -> str:
+    """Probe the first addresses, and return one line with each machine, its port and the remedy."""
+    reasons = await asyncio.gather(*(_reason(transport, address) for address in addresses[:NAMED_MAX]))
+    return (
+        f"waiting for peers: {'; '.join(dict.fromkeys(reasons))}. Check the address, that a node of this"
+        " network runs there, and that no firewall blocks the port"
+    )
+
+
+async def _reason(transport: Transport, text: str) -> str:
+    bare, _, expected = text.partition("/p2p/")
+    address = socket_of(bare)
+    if address is None:
+        return f"{bare} is not an address"
+    try:
+        async with probe(transport.config, bare) as (_, peer):
+            pass
+    except TransportError as error:
+        cause = str(error).removeprefix(f"{bare}: ")
+        return f"{address.ip} does not accept connections on port {address.port} ({cause:.100})"
+    node = f"the node at {address.ip}, port {address.port},"
+    if peer == transport.peer_id:
+        return f"{node} has this node's own peer id"
+    if expected and peer != expected:
+        return f"{node} has the peer id {peer}, not {expected}"
+    return f"{node} answers, but is on another chain, is full, or is blocked"

@@ -1,0 +1,109 @@
+"""The file of peers that a node dials at its next start."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria.network.errors import TransportError
+from noria.network.peer_lists import SocketAddress, read_address, socket_of
+from noria.network.peers import PeerInfo
+from noria.network.transport import Transport
+
+KNOWN_MAX: Final = 32
+FILE_BYTES_MAX: Final = 16 << 10
+DIALS_AT_ONCE: Final = 16
+SAVE_SECONDS: Final = 2.0
+FIRST_DIAL_SECONDS: Final = 0.3
+"""Bootstrap addresses go first, because a dial to a peer's old address blocks other dials to that peer."""
+REDIAL_SECONDS: Final = 10.0
+
+_log = structlog.get_logger(__name__)
+
+
+class KnownPeers:
+    """Stores the addresses of connected nodes, and dials them at the start and while no node is connected.
+
+    Parameters
+    ----------
+    path
+        A file with one multiaddress per line. It holds only hints, so the node skips damaged lines.
+    transport
+        The node's transport.
+    nodes
+        Returns the connected peers that are nodes, the most trusted first.
+
+    Attributes
+    ----------
+    addresses
+        The stored multiaddresses, those of the latest peers first.
+    """
+
+    def __init__(self, path: Path, transport: Transport, nodes: Callable[[], Sequence[PeerInfo]]) -> None:
+        self._path, self._transport, self._nodes = path, transport, nodes
+        self.addresses = read_known_peers(path)
+
+    async def keep_dialling(self) -> None:
+        """Dial the stored peers until cancelled."""
+        await asyncio.sleep(FIRST_DIAL_SECONDS)
+        while True:
+            waiting = list(self.addresses)
+            while waiting and (missing := self._transport.config.peers_wanted - len(self._nodes())) > 0:
+                count = min(missing, DIALS_AT_ONCE)
+                await asyncio.gather(*map(self._dial, waiting[:count]))
+                del waiting[:count]
+            await asyncio.sleep(REDIAL_SECONDS)
+            while self._nodes():
+                await asyncio.sleep(REDIAL_SECONDS)
+
+    async def keep_saving(self) -> None:
+        """Store new peers until cancelled."""
+        while True:
+            await asyncio.sleep(SAVE_SECONDS)
+            self.save()
+
+    def save(self) -> None:
+        """Add the connected nodes to the file, if that changes it."""
+        latest: dict[str, str] = {
+            info.peer: address.text(info.peer) for info in self._nodes() if (address := listen_address(info))
+        }
+        for text in self.addresses:
+            latest.setdefault(text.rpartition("/")[2], text)
+        before, self.addresses = self.addresses, tuple(latest.values())[:KNOWN_MAX]
+        if set(before) == set(self.addresses):
+            return
+        partial = self._path.with_suffix(".partial")
+        try:
+            partial.write_text("".join(f"{address}\n" for address in self.addresses))
+            partial.replace(self._path)
+        except OSError as error:
+            _log.warning("known_peers_not_saved", file=str(self._path), reason=str(error))
+
+    async def _dial(self, address: str) -> None:
+        try:
+            await self._transport.dial(address)
+        except TransportError as error:
+            _log.debug("known_peer_not_found", address=address, reason=str(error))
+
+
+def read_known_peers(path: Path) -> tuple[str, ...]:
+    """Return the well-formed addresses in a file, or none if the file is unreadable."""
+    try:
+        with path.open("rb") as file:
+            lines = file.read(FILE_BYTES_MAX).decode("ascii", errors="replace").split()
+    except OSError:
+        return ()
+    return tuple(line for line in lines if "/p2p/" in line and socket_of(line))[:KNOWN_MAX]
+
+
+def listen_address(info: PeerInfo) -> SocketAddress | None:
+    """Return the address to dial a connected peer at. The peer chooses its port, but not its IP address."""
+    seen = read_address(info.address)
+    if seen is None or info.outbound:
+        return seen
+    advertised = sorted(filter(None, map(socket_of, info.listens)), key=lambda address: address.ip != seen.ip)
+    return SocketAddress(seen.ip, advertised[0].port) if advertised else None

@@ -1,0 +1,197 @@
+"""Runs the discovery services of a node, and reports their problems to the user."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from noria.chain.consensus_chain import ConsensusChain
+from noria.market.access import ChainAccessError
+from noria.market.contracts import read_miner_terms
+from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
+from noria.network.card_table import CardTable
+from noria.network.dial_back import DialBackServer
+from noria.network.errors import TransportError
+from noria.network.peer_lists import socket_of
+from noria.network.peers import PeerId, PeerInfo
+from noria.network.probe import probe
+from noria.network.topics import chain_topics
+from noria.network.transport import Transport
+from noria.node.discovery.announcer import Announcer
+from noria.node.discovery.directory import MinerDirectory
+from noria.node.discovery.isolation import explain_isolation
+from noria.node.discovery.key_guard import KeyGuard, MinerKey
+from noria.node.discovery.known_peers import KnownPeers, listen_address
+from noria.node.discovery.reachability import Reachability
+from noria.node.market_access import NodeAccess
+from noria.node.node_folder import NodeFolder
+from noria.node.sync import Sync
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.types import Address, Hash32
+
+POLL_SECONDS: Final = 0.5
+ALONE_SECONDS: Final = 2.0
+"""Time without a peer after which the node looks for the reason."""
+REPEAT_SECONDS: Final = 60.0
+"""Interval at which the node repeats that it has no peers."""
+WARN_SECONDS: Final = 600.0
+"""Interval at which the node repeats a wrong clock or a closed port."""
+DELIVERIES: Final = 3
+"""Number of peers that a miner hands its card to after it has lost an address."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Discovery:
+    """The discovery services of one node. Some start with the transport, the others with the chain.
+
+    Parameters
+    ----------
+    transport, genesis_root, folder
+        The node's transport, chain and data directory.
+    key
+        The miner's key, or `None` if the node does not mine.
+    report
+        Receives one line for the user about each problem.
+
+    Attributes
+    ----------
+    reachability, guard, known, directory
+        The services. `directory` exists after `start_cards`.
+    rpc_port
+        The RPC port for the miner's card, or 0.
+    """
+
+    directory: MinerDirectory
+
+    def __init__(
+        self,
+        transport: Transport,
+        genesis_root: Hash32,
+        folder: NodeFolder,
+        key: MinerKey | None,
+        report: Callable[[str], None],
+    ) -> None:
+        self._transport, self._folder, self._report = transport, folder, report
+        self._miner = None if key is None else key.address
+        self._topics = chain_topics(genesis_root)
+        self._sync: Sync | None = None
+        self._exchange: CardExchange | None = None
+        self._isolation: str | None = None
+        self._dial_back = DialBackServer(transport)
+        self._tasks = BackgroundTasks("discovery")
+        self.known = KnownPeers(folder.known_peers, transport, self.nodes)
+        self.reachability = Reachability(transport, self._topics.dial_back, self.nodes)
+        self.guard = KeyGuard(transport, genesis_root, key, self.reachability, self.entries)
+        self.rpc_port = 0
+
+    def start(self) -> None:
+        """Start the services that need no chain."""
+        self._transport.serve(self._topics.dial_back, self._dial_back.answer)
+        self._transport.serve(self._topics.key_proof, self.guard.answer)
+        self._tasks.spawn(self.known.keep_dialling())
+        self._tasks.spawn(self._watch_isolation())
+
+    def start_cards(self, chain: ConsensusChain, access: NodeAccess, sync: Sync) -> None:
+        """Start the other services. Call this before `sync` starts: peers fetch cards after a status."""
+
+        async def registered_peer(miner: Address) -> str | None:
+            try:
+                terms = await read_miner_terms(access, miner)
+            except ChainAccessError:
+                return None
+            return None if terms is None else terms.peer
+
+        transport, rules = self._transport, chain.rules
+        table = CardTable(
+            rules.genesis_root, registered_peer, chain.clock.milliseconds, rules.parameters.miners_max
+        )
+        self._sync, sync.clocks.locate = sync, self._locate
+        self._exchange = CardExchange(transport, self._topics, table, self.nodes, lambda: sync.is_far_behind)
+        self.directory = access.directory = MinerDirectory(transport, self._exchange)
+        self._exchange.start()
+        self._tasks.spawn(self.known.keep_saving())
+        self._tasks.spawn(self.reachability.run())
+        self._tasks.spawn(self._warn(sync.clocks.problem))
+        if self._miner is not None:
+            announcer = Announcer(
+                transport,
+                self._topics,
+                self._exchange,
+                self._miner,
+                self._folder.seed(),
+                content=lambda: (self.reachability.addresses(), self.rpc_port),
+                has_nodes=lambda: bool(self.nodes()),
+                deliver=self._deliver,
+            )
+            self._tasks.spawn(announcer.run())
+            self._tasks.spawn(self._warn(lambda: self.reachability.problem))
+
+    async def stop(self) -> None:
+        """Store the peers and stop all services. Further calls are harmless."""
+        self.known.save()
+        await self._tasks.stop()
+        if self._exchange is not None:
+            await self._exchange.stop()
+
+    def nodes(self) -> list[PeerInfo]:
+        """Return the peers that report a chain status. Outbound ones are harder to fake and go first."""
+        statuses = {} if self._sync is None else self._sync.peers
+        found = [info for info in self._transport.peers() if info.peer in statuses]
+        return sorted(found, key=lambda info: (not info.outbound, -info.connected_seconds))
+
+    def entries(self) -> list[str]:
+        """Return the multiaddresses of the bootstrap peers and the known peers, without this node's own."""
+        own, texts = self.reachability.listening(), (*self._transport.config.bootstrap, *self.known.addresses)
+        return [text for text in dict.fromkeys(texts) if socket_of(text) not in own]
+
+    def bootstrap_addresses(self) -> list[str]:
+        """Return the multiaddresses through which other nodes can join, the best first."""
+        return [address.text(self._transport.peer_id) for address in self.reachability.addresses()]
+
+    def problems(self) -> list[str]:
+        """Return one line for each current problem with peers, the clock or a miner's port."""
+        clock = None if self._sync is None else self._sync.clocks.problem()
+        port = None if self._miner is None else self.reachability.problem
+        return [line for line in (self._isolation, clock, port) if line]
+
+    async def _deliver(self, card: bytes) -> None:
+        async def send(address: str) -> None:
+            with suppress(TransportError):
+                async with probe(self._transport.config, address) as (transport, peer):
+                    await transport.request(peer, self._topics.announce, card, timeout_seconds=ANSWER_SECONDS)
+
+        await asyncio.gather(*map(send, (self.known.addresses or self.entries())[:DELIVERIES]))
+
+    def _locate(self, peer: PeerId) -> str:
+        for info in self._transport.peers():
+            if info.peer == peer and (address := listen_address(info) or socket_of(info.address)):
+                return str(address)
+        return peer
+
+    def _is_alone(self) -> bool:
+        return not any(info.agent and (info.outbound or info.listens) for info in self._transport.peers())
+
+    async def _watch_isolation(self) -> None:
+        loop = asyncio.get_running_loop()
+        due = loop.time() + ALONE_SECONDS
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            if not self._is_alone():
+                self._isolation, due = None, loop.time() + ALONE_SECONDS
+            elif loop.time() >= due and (entries := self.entries()):
+                line = await explain_isolation(self._transport, entries)
+                if self._is_alone():
+                    self._isolation, due = line, loop.time() + REPEAT_SECONDS
+                    _log.warning("no_peers", reason=line)
+                    self._report(line)
+
+    async def _warn(self, problem: Callable[[], str | None]) -> None:
+        while True:
+            if line := problem():
+                self._report(line)
+            await asyncio.sleep(WARN_SECONDS if line else POLL_SECONDS)
