@@ -266,6 +266,7 @@ def test_a_false_page_penalises_its_sender(page: list[ContactCard]) -> None:
 # ---------------------------------------------------------------- a miner's own card
 
 
+@pytest.mark.slow
 def test_a_new_miner_and_a_new_address_are_found_within_seconds() -> None:
     async def story() -> None:
         first, second, third = line(miners=0)
