@@ -14,6 +14,7 @@ import structlog
 from noria._core import Engine
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool
+from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain, open_engine
 from noria.chain.rules import chain_rules
 from noria.chain.slashing_protection import SlashingProtection
@@ -202,7 +203,10 @@ class FullNode:
         pool = await asyncio.to_thread(WorkerPool, config.workers, cache=cache)
         stack.push_async_callback(asyncio.to_thread, pool.close)
         runner = PoolRunner(pool, programs, cache=cache)
-        self.chain = await open_chain(self.execution, self.folder.blocks, wall=time.time, runner=runner)
+        retention = None if config.archive else Retention(config.keep_blocks_days)
+        self.chain = await open_chain(
+            self.execution, self.folder.blocks, wall=time.time, runner=runner, retention=retention
+        )
         stack.callback(self.chain.store.close)
         # Peers' requests read the store, so close the transport before the store.
         stack.push_async_callback(self.transport.close)

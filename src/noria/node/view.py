@@ -42,6 +42,7 @@ class NodeView:
         node, at = self._node, self._node.chain.status
         lag, reachability = max(0, at.epoch - at.finalised.epoch), node.discovery.reachability
         stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
+        problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
         return {
             "chain": node.spec.name,
             "chainId": node.spec.chain_id,
@@ -70,7 +71,7 @@ class NodeView:
                 "addresses": node.discovery.bootstrap_addresses(),
                 "problem": reachability.problem,
             },
-            "problems": [*node.discovery.problems(), *([stalled] if self._is_stalled() else [])],
+            "problems": [*node.discovery.problems(), *filter(None, problems)],
         }
 
     def _is_stalled(self) -> bool:
@@ -317,6 +318,8 @@ class NodeView:
             problems.append(f"nothing final for {at.epoch - at.finalised.epoch} epochs")
         if node.config.bootstrap and not node.transport.peers():
             problems.append("no peers")
+        if node.sync.missing_history:
+            problems.append(node.sync.missing_history)
         return not problems, {
             "healthy": not problems,
             "problems": problems,
