@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from noria.network.errors import TransportError
@@ -12,6 +13,7 @@ from noria.network.probe import probe
 from noria.network.transport import Transport
 
 NAMED_MAX: Final = 3
+IDENTIFY_SECONDS: Final = 1.0
 
 
 async def explain_isolation(transport: Transport, addresses: Sequence[str]) -> str:
@@ -39,4 +41,8 @@ async def _reason(transport: Transport, text: str) -> str:
         return f"{node} has this node's own peer id"
     if expected and peer != expected:
         return f"{node} has the peer id {peer}, not {expected}"
+    # The peer may have started since the last dial. Connect now: the caller then discards this explanation.
+    with suppress(TransportError):
+        await transport.dial(address.text(peer))
+    await asyncio.sleep(IDENTIFY_SECONDS)
     return f"{node} answers, but is on another chain, is full, or is blocked"
