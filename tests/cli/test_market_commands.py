@@ -275,11 +275,13 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         events = events_until(process, "registered")
         address = events[0]["address"]
         assert events[0]["new"] is True
-        assert [event["event"] for event in events] == [
+        assert [event["event"] for event in events if event["event"] != "starting"] == [
             "miner", "network", "node", *waits(events), "synced", "faucet", "sending", "registered",
         ]  # fmt: skip
+        node = next(event for event in events if event["event"] == "node")
+        assert node["bootstrap"][0].endswith(f"/p2p/{node['peer']}")
         assert_one_line_error(run("mine", *options), 1, "is in use by process")
-        ledger = json_of(run("miner", "earnings", "--dir", folder, "--json"))
+        ledger = json_of(run("miner", "earnings", "--json"))
         assert (ledger["totals"]["paidWei"], ledger["jobs"]) == ("0", [])
         assert address in run("price", "--no-ask").stdout
         process.send_signal(signal.SIGINT)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.cli.mine import LOCAL_LISTEN, _config
+from noria.cli.mine import LOCAL_LISTEN, node_config
 from noria.cli.mine_folder import MineFolder, SavedNetwork
 from noria.cli.mine_network import SPEC, find_target
 from noria.cli.mine_steps import MiningOptions
@@ -20,7 +20,7 @@ def listens(home: MineFolder, listen: list[str] | None = None) -> tuple[str, ...
     options = MiningOptions(ask=None, capacity=None, cores=1, bond=None)
     target = find_target(home, None, None, None)
     assert target.local is None
-    return _config(home, target, home.identity(), options, listen, None, 0, "info").listen
+    return node_config(home, target, home.identity(), options, listen, None, 0, "info").listen
 
 
 @pytest.mark.parametrize(

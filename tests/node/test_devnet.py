@@ -14,7 +14,7 @@ from noria.execution.spec import ChainSpec
 from noria.node.config import load_config
 from noria.node.devnet import tiles
 from noria.node.devnet.creation import NetworkPlan, make_network
-from noria.node.devnet.layout import NetworkError, has_network, load_network
+from noria.node.devnet.layout import Network, NetworkError, NodeEntry, has_network, load_network
 from noria.node.devnet.processes import running
 from noria.node.market import account_key
 from noria.node.programs import PACKAGED, ProgramsMissing, pinned_programs
@@ -101,3 +101,16 @@ def test_a_pinned_program_that_is_nowhere(tmp_path: Path) -> None:
     other = dataclasses.replace(spec, programs=(Hash32(bytes(32)),))
     with pytest.raises(ProgramsMissing, match="is not on this machine"):
         pinned_programs(other, [tmp_path])
+
+
+def test_edited_and_bound_ports_replace_the_listed_ones(tmp_path: Path) -> None:
+    network = Network(tmp_path, (NodeEntry("node-1", "peer", "0x", 1, 2),))
+    network.save()
+    (tmp_path / "node-1.toml").write_text(
+        'listen = ["/ip4/0.0.0.0/tcp/3"]\nrpc_host = "0.0.0.0"\nrpc_port = 4'
+    )
+    [node] = load_network(tmp_path).nodes
+    assert (node.multiaddress, node.rpc_url) == ("/ip4/127.0.0.1/tcp/3/p2p/peer", "http://127.0.0.1:4")
+    (tmp_path / "node-1").mkdir()
+    (tmp_path / "node-1" / "address.json").write_text('{"rpc": "http://127.0.0.2:5", "addresses": []}')
+    assert load_network(tmp_path).nodes[0].rpc_url == "http://127.0.0.2:5"

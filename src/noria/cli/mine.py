@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import signal
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -87,6 +87,10 @@ def mine(
         list[str] | None,
         typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
     ] = None,
+    mdns: Annotated[bool, typer.Option("--mdns", help="Find peers on the LAN that also use mDNS.")] = False,
+    rpc_host: Annotated[
+        str, typer.Option(help="Listening address for JSON-RPC; 0.0.0.0 also serves other machines.")
+    ] = "127.0.0.1",
     rpc_port: Annotated[int, typer.Option(min=0, max=65_535, help="JSON-RPC port; 0 picks a free port.")] = 0,
     summary_seconds: Annotated[
         float, typer.Option("--every", min=1, help="Seconds between summaries.")
@@ -99,8 +103,8 @@ def mine(
     """Earn NOR by running jobs and producing blocks.
 
     Creates the keys and a node folder, joins the network, registers with a bond, and reports work and
-    earnings. On a local network the faucet provides the bond. On other networks the command prints the amount
-    and address to fund.
+    earnings. If the network has a faucet, it provides the bond. Otherwise the command prints the amount and
+    address to fund. To mine for a group, use `noria network join`.
 
     Press Ctrl-C to stop. Run the command again to resume as the same miner. To withdraw the bond, use `noria
     miner exit`.
@@ -116,26 +120,28 @@ def mine(
     options = MiningOptions(
         ask=None if ask is None else amount_option(ask, "--ask"),
         capacity=None if capacity is None else parse_fuel(capacity, "--capacity", CAPACITY_MAX),
-        cores=cores or max(1, len(os.sched_getaffinity(0)) - 1),
+        cores=usable_cores(cores),
         bond=None if bond is None else amount_option(bond, "--bond"),
     )
     reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:
         target = find_target(home, network, spec, bootstrap)
         identity = home.identity()
-        config = _config(home, target, identity, options, listen, external, rpc_port, log_level)
+        config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
+        config = replace(config, rpc_host=rpc_host, mdns=mdns)
         _print_banner(home, target, identity, reporter)
 
-        import uvloop
+        from noria.cli.mine_node import MinerNode
 
-        with home.open_log() as log:
-            from noria.node.logs import configure_logging
-
-            configure_logging(log_level, stream=log)
-            uvloop.run(_serve(home, target, identity, options, config, reporter, summary_seconds))
+        MinerNode(home, target, identity, options, config, reporter, summary_seconds).run()
 
 
-def _config(
+def usable_cores(wanted: int) -> int:
+    """Return the number of units to run in parallel. 0 leaves one core to the node and uses the others."""
+    return wanted or max(1, len(os.sched_getaffinity(0)) - 1)
+
+
+def node_config(
     home: MineFolder,
     target: NetworkTarget,
     identity: MinerIdentity,
@@ -145,6 +151,7 @@ def _config(
     rpc_port: int,
     log_level: str,
 ) -> NodeConfig:
+    """Return the settings of a miner's node, or raise `BadArgument`."""
     from noria.node.config import NodeConfig
     from noria.node.errors import InvalidConfiguration
     from noria.primitives.addresses import checksum_address
@@ -191,56 +198,3 @@ def _print_banner(
     reporter.report(
         "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap)
     )
-
-
-async def _serve(
-    home: MineFolder,
-    target: NetworkTarget,
-    identity: MinerIdentity,
-    options: MiningOptions,
-    config: NodeConfig,
-    reporter: EventReporter,
-    summary_seconds: float,
-) -> None:
-    import asyncio
-
-    from noria.cli.dev import client_version
-    from noria.cli.mine_folder import SavedNetwork
-    from noria.cli.mine_steps import MiningRun
-    from noria.node.full import FullNode
-    from noria.node.market_access import NodeAccess
-    from noria.node.view import NodeView
-    from noria.rpc.backend import Backend
-    from noria.rpc.config import RpcConfig
-    from noria.rpc.server import RpcServer
-
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop.set)
-    async with FullNode(config, client_version()) as full:
-        home.remember(SavedNetwork(target.chain.name, list(config.bootstrap)))
-        backend = Backend(full.execution, full.version, consensus=NodeView(full))
-        async with RpcServer(backend, RpcConfig(host=config.rpc_host, port=config.rpc_port)) as server:
-            full.folder.write_address(
-                rpc=server.http_url, addresses=full.transport.addresses, peer_id=full.transport.peer_id
-            )
-            reporter.report("node", f"node listening on {server.http_url}, logging to {home.path}/node.log",
-                     rpc=server.http_url, peer=full.transport.peer_id)  # fmt: skip
-            access = NodeAccess(full.chain, full.transport)
-            mining = MiningRun(full, access, identity.account, identity.key, options, target, reporter)
-            task = loop.create_task(mining.run(summary_seconds))
-            stopping = loop.create_task(stop.wait())
-            await asyncio.wait((task, stopping), return_when=asyncio.FIRST_COMPLETED)
-            stopping.cancel()
-            # Let a second Ctrl-C interrupt the graceful shutdown.
-            for number in (signal.SIGINT, signal.SIGTERM):
-                loop.remove_signal_handler(number)
-            if not task.done():
-                reporter.report("ending", "stopping; unpaid work is saved for the next start")
-                task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-            if not task.cancelled() and (error := task.exception()) is not None:
-                raise error
-    text, values = mining.final_summary()
-    reporter.report("ended", text, **values)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Self, TextIO
 import msgspec
 
 from noria.cli.errors import BadArgument, CommandError
+from noria.cli.mine_log import RotatingLog
 
 if TYPE_CHECKING:
     from noria.primitives.keys import BlsSecretKey, PrivateKey
@@ -31,6 +32,12 @@ LOCK: Final = "lock"
 SETTINGS_BYTES_MAX: Final = 1 << 16
 SCRYPT_N, ROUNDS = 4096, 16_384
 """Low key derivation costs, which are safe because the password has 256 random bits."""
+
+
+class MustStayStopped(CommandError):
+    """A miner has stopped, and a service manager must not restart it."""
+
+    exit_code = 3
 
 
 class SavedNetwork(msgspec.Struct, frozen=True):
@@ -147,7 +154,7 @@ class MineFolder:
     def open_log(self) -> TextIO:
         """Open the node's log for appending."""
         try:
-            return (self.path / LOG).open("a", buffering=1)
+            return RotatingLog(self.path / LOG)
         except OSError as error:
             raise CommandError(f"{self.path / LOG} cannot be written: {error.strerror}") from None
 
@@ -165,7 +172,14 @@ class MineFolder:
 
     def remember(self, settings: SavedNetwork) -> None:
         """Save the network settings for the next run."""
-        _write(self.path / SETTINGS, msgspec.json.format(msgspec.json.encode(settings)))
+        write_private(self.path / SETTINGS, msgspec.json.format(msgspec.json.encode(settings)))
+
+
+def chosen_folder(folder: Path | None) -> Path:
+    """Return the given folder, else the miner in the working directory, else the one that started last."""
+    from noria.client.local_network import miner_folder
+
+    return folder or (None if DEFAULT_FOLDER.exists() else miner_folder()) or DEFAULT_FOLDER
 
 
 def running_url(folder: Path) -> str:
@@ -209,7 +223,7 @@ def _identity(folder: Path, *, make: bool) -> MinerIdentity:
     if make and not (folder / PASSWORD).exists():
         if (folder / ACCOUNT).exists() or (folder / KEY).exists():
             raise CommandError(f"{folder / PASSWORD} is missing, so the keys cannot be decrypted: restore it")
-        _write(folder / PASSWORD, (secrets.token_urlsafe(32) + "\n").encode())
+        write_private(folder / PASSWORD, (secrets.token_urlsafe(32) + "\n").encode())
     password = read_password_file(folder / PASSWORD)
     store = Keystore(folder / ACCOUNT, scrypt_n=SCRYPT_N)
     stored = store.list()
@@ -228,7 +242,7 @@ def _identity(folder: Path, *, make: bool) -> MinerIdentity:
     return MinerIdentity(account, read_keystore(key_file, password), is_new)
 
 
-def _write(path: Path, data: bytes) -> None:
+def write_private(path: Path, data: bytes) -> None:
     """Atomically write a file that only its owner can read."""
     partial = path.with_name(f"{path.name}.partial")
     try:

@@ -11,6 +11,7 @@ from noria.cli.errors import BadArgument, CommandError
 if TYPE_CHECKING:
     from noria.cli.mine_folder import MineFolder
     from noria.execution.spec import ChainSpec
+    from noria.primitives.keys import PrivateKey
 
 SPEC: Final = "chain.json"
 
@@ -28,13 +29,22 @@ class NetworkTarget:
     bootstrap
         Multiaddresses of the bootstrap peers.
     local
-        Folder of the network if it is local. Its development accounts serve as a faucet.
+        Folder of the network if it is local.
+    fund
+        The account that pays the bond, if the network is a group's.
     """
 
     spec: Path | None
     chain: ChainSpec
     bootstrap: tuple[str, ...]
     local: Path | None
+    fund: PrivateKey | None = None
+
+
+def host_and_port(multiaddress: str) -> str:
+    """Describe a peer's address for users, such as ``192.0.2.1 port 30400``."""
+    parts = multiaddress.split("/")
+    return f"{parts[2]} port {parts[4]}" if len(parts) > 4 else multiaddress
 
 
 def find_target(

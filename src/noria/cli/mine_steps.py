@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.formatting import count_of, per_core_hour, short_amount
+from noria.cli.mine_network import host_and_port
 from noria.cli.mine_report import MinerSnapshot, changes
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
 GAS_RESERVE: Final = Wei(2 * NOR)
 """Funds for gas, requested in addition to the bond."""
 POLL_SECONDS: Final = 1.0
+PEERS_SECONDS: Final = 30.0
+"""Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
 ASSIGNMENTS_WATCHED: Final = 64
 ONCE_AN_EPOCH: Final = "one change per epoch"
 """The registry's revert reason for a second update in one epoch."""
@@ -109,15 +113,18 @@ class MiningRun:
         """Wait for genesis, for peers, and for the node to sync."""
         full, reporter = self._full, self._reporter
         begins = full.spec.timestamp
+        alone_seconds = 0.0
         while True:
             at = full.chain.status
             if begins > (now := time.time()):
                 reporter.wait(
                     "genesis", f"the chain starts in {begins - now:.0f} s", seconds=round(begins - now)
                 )
-            elif not full.sync.peers and self._target.bootstrap:
-                asked = list(self._target.bootstrap)
-                reporter.wait("peers", f"waiting for peers: {', '.join(asked[:2])}", peers=asked)
+            elif not full.sync.peers and (self._target.bootstrap or full.config.mdns):
+                await self._report_no_peers(alone_seconds)
+                alone_seconds += POLL_SECONDS
+            elif missing := full.sync.missing_history:
+                reporter.wait("history", missing, reason=missing)
             elif full.sync.is_far_behind:
                 goal = full.sync.goal
                 reporter.wait("sync", f"syncing: height {at.head_height} of {goal}",
@@ -133,6 +140,20 @@ class MiningRun:
                 return
             await asyncio.sleep(POLL_SECONDS)
 
+    async def _report_no_peers(self, waited_seconds: float) -> None:
+        from noria.market.contracts import read_miner_terms
+
+        asked = list(self._target.bootstrap)
+        where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
+        registered = await read_miner_terms(self._access, self._account.address) is not None
+        if not registered and waited_seconds >= PEERS_SECONDS:
+            raise CommandError(
+                f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
+                "runs there, listens beyond 127.0.0.1 and has its port open"
+            )
+        text = f"waiting for peers: no answer from {where}"
+        self._reporter.wait("peers", text, peers=asked, registered=registered)
+
     # ------------------------------------------------------------ work
 
     async def _watch(self, summary_seconds: float) -> None:
@@ -144,6 +165,8 @@ class MiningRun:
         problem = ""
         while True:
             await asyncio.sleep(POLL_SECONDS)
+            if self._full.market is None:
+                raise await self._full.fatal_problem()
             self._last = after = await self._snapshot()
             for event, text, values in changes(before, after):
                 self._reporter.report(event, text, **values)
@@ -157,6 +180,22 @@ class MiningRun:
             if loop.time() - last_summary >= summary_seconds:
                 last_summary = loop.time()
                 await self._summarise(status, after)
+                await self._wake_if_inactive()
+
+    async def _wake_if_inactive(self) -> None:
+        """Reactivate a miner whose machine was suspended for longer than the inactivity window."""
+        from noria.cli.registration import registry_call
+        from noria.market.access import ChainAccessError
+
+        view = self._full.chain.tree.view(self._full.chain.head.root)
+        if view is None or self._full.sync.is_far_behind:
+            return
+        contracts = view.state.contracts
+        if contracts.inactive & contracts.index_bits([self._account.address]):
+            try:
+                await self._send(registry_call("wake()"), 0, "wake")
+            except ChainAccessError as error:
+                self._reporter.warn(f"this miner is inactive and will try again to wake: {error}")
 
     async def _summarise(self, status: MarketStatus, now: MinerSnapshot) -> None:
         at, totals = self._full.chain.status, now.totals
@@ -217,12 +256,18 @@ class MiningRun:
 
     async def register(self) -> MinerTerms:
         """Register the miner, or update its terms if it is already registered."""
+        from noria.market.access import ChainAccessError
         from noria.market.contracts import read_miner_terms
 
         address = self._account.address
         terms = await read_miner_terms(self._access, address)
         if terms is None:
-            await self._register_new()
+            try:
+                await self._register_new()
+            except ChainAccessError:
+                # The transaction of an interrupted run may have registered the miner meanwhile.
+                if await read_miner_terms(self._access, address) is None:
+                    raise
         else:
             await self._resume(terms)
         terms = await read_terms(self._access, address)
@@ -268,6 +313,8 @@ class MiningRun:
             )
         capacity = self._capacity(bond)
         ask = options.ask if options.ask is not None else await read_floor_price(self._access)
+        # An unreachable miner would be drawn for jobs that it cannot receive.
+        await self._full.check_reachable()
         await self._fund(bond)
         call = register_call(
             self._access.genesis_root,
@@ -355,6 +402,8 @@ class MiningRun:
 
     async def _fund(self, bond: int) -> None:
         """Use the faucet, or wait for a transfer, until the account can pay the bond and gas."""
+        from noria.client.wallet import NoFaucet, faucet
+
         address = self._account.address
         # A registered miner needs a top-up only once its gas reserve is nearly spent.
         needed = bond + (GAS_RESERVE if bond else GAS_RESERVE // 20)
@@ -362,10 +411,9 @@ class MiningRun:
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)
-        if self._target.local is not None:
-            from noria.client.wallet import faucet
-
-            await faucet(self._access, address, missing)
+        fund = self._target.fund
+        with suppress(NoFaucet):
+            await faucet(self._access, address, missing, fund_key=None if fund is None else fund.secret)
             self._reporter.report(
                 "faucet", f"received {format_amount(missing)} from the faucet", wei=str(missing)
             )

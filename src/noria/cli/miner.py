@@ -229,7 +229,9 @@ def status(
     "earnings", epilog=examples("noria miner earnings", "noria miner earnings --dir ./my-miner --json")
 )
 def earnings(
-    folder: Annotated[Path, typer.Option("--dir", help="The miner's folder.")] = DEFAULT_FOLDER,
+    folder: Annotated[
+        Path | None, typer.Option("--dir", help="The miner's folder.", show_default="this machine's miner")
+    ] = None,
     rpc: Annotated[
         str | None,
         typer.Option("--rpc", help="JSON-RPC URL of the miner's node.", show_default="the node in --dir"),
@@ -238,9 +240,9 @@ def earnings(
     json_output: JsonOption = False,
 ) -> None:
     """Show a miner's total earnings and its recent jobs."""
-    from noria.cli.mine_folder import running_url
+    from noria.cli.mine_folder import chosen_folder, running_url
 
-    url = rpc or running_url(folder)
+    url = rpc or running_url(chosen_folder(folder))
     node = Endpoint(url)
     found = node.call("noria_earnings", jobs)
     if found is None:

@@ -1,4 +1,4 @@
-"""``noria network``: a local network with one process per node."""
+"""``noria network``: a local network with one process per node, or this machine's node of a group."""
 
 from __future__ import annotations
 
@@ -13,16 +13,21 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from noria.cli.errors import BadArgument, CommandError
+from noria.cli.group import commands as group
 from noria.cli.help import examples
+from noria.cli.mine_folder import LOG
+from noria.cli.mine_log import last_lines
 
 if TYPE_CHECKING:
+    from noria.cli.group.folder import Member
+    from noria.client.saved_network import GroupNetwork
     from noria.node.devnet.layout import Network, NodeEntry
 
-app = typer.Typer(help="Run a local network of miners.", no_args_is_help=True)
+app = typer.Typer(help="Run a network on this machine, or on the machines of a group.", no_args_is_help=True)
+app.add_typer(group.app)
 DEFAULT_FOLDER: Final = Path("noria-network")
 WAIT_SECONDS: Final = 180.0
 POLL_SECONDS: Final = 1.0
-LOG_BYTES: Final = 256 * 1024
 
 
 class Until(StrEnum):
@@ -34,14 +39,23 @@ class Until(StrEnum):
 
 
 DirOption = Annotated[Path, typer.Option("--dir", help="The network's folder.")]
+AnyDirOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--dir", help="The network's folder.", show_default="./noria-network, or this machine's group"
+    ),
+]
 
 
 @app.command(
     "up", epilog=examples("noria network up --nodes 4", "noria network up --dir ./net --until finality")
 )
 def up(
-    nodes: Annotated[int, typer.Option(help="Number of nodes in a new network. Each runs a miner.")] = 4,
-    folder: DirOption = DEFAULT_FOLDER,
+    nodes: Annotated[
+        int | None,
+        typer.Option(help="Number of nodes in a new local network. Each runs a miner.", show_default="4"),
+    ] = None,
+    given: AnyDirOption = None,
     units: Annotated[int, typer.Option(help="Units of genesis work per miner.")] = 64,
     until: Annotated[
         Until,
@@ -50,12 +64,23 @@ def up(
     wait_seconds: Annotated[
         float, typer.Option(help="Timeout for --until, in seconds.", min=1)
     ] = WAIT_SECONDS,
+    foreground: group.ForegroundOption = False,
 ) -> None:
     """Create a local network, or restart its stopped nodes.
 
     For a new network, the command generates keys and runs each miner's genesis work. The nodes keep running
     in the background until `noria network down`.
+
+    On a member of a group, the command starts this machine's node. Pass --nodes for a local network instead.
     """
+    folder, member = _find(given if nodes is None else given or DEFAULT_FOLDER)
+    if member is not None:
+        group.start_and_select(folder, member, foreground=foreground)
+        return
+    if foreground:
+        raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
+
+    from noria.client import saved_network
     from noria.node.devnet.creation import NetworkPlan, make_network
     from noria.node.devnet.layout import has_network, load_network
     from noria.node.devnet.processes import NodeLauncher
@@ -64,10 +89,11 @@ def up(
     with NodeLauncher() as launcher:
         if has_network(folder):
             network = load_network(folder.absolute())
+            network.save()  # Clients read the ports from the list of nodes.
             install_or_warn("nodes that lack it must fetch it from peers")
             _report(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
-            plan = NetworkPlan(nodes=nodes, units=units)
+            plan = NetworkPlan(units=units) if nodes is None else NetworkPlan(nodes=nodes, units=units)
             network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
         launcher.start(network, network.nodes)
     for node in network.nodes:
@@ -75,21 +101,36 @@ def up(
     _save_pointer(network.folder)
     if until is not Until.NOTHING:
         _await(network, until, wait_seconds)
+        network = _load(folder)
+        network.save()
+    if (used := saved_network.load_network()) is not None:
+        _report(f"jobs still go to {used.name}: pass --node {folder}, or run `noria network forget`")
+    _report(f"other nodes on this machine join with --bootstrap {network.nodes[0].multiaddress}")
     _report(
         "\nnext steps:\n"
         "  from noria import Executor             # like ProcessPoolExecutor, but runs on miners\n"
         "  noria job run script.py --map FILE     # call main(...) once per line of JSON\n"
         "  noria mine                             # join as a miner and earn NOR\n"
+        "  noria network create NAME              # a network on several machines instead\n"
         f"see `noria network status --dir {folder}`; stop it with `noria network down --dir {folder}`"
     )
 
 
 @app.command("status", epilog=examples("noria network status", "noria network status --json"))
 def status(
-    folder: DirOption = DEFAULT_FOLDER,
+    given: AnyDirOption = None,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
     """Show each node's head, finality and peer count."""
+    from noria.cli.group import operating
+
+    folder, member = _find(given)
+    if member is not None:
+        operating.member_status(folder, member, as_json=json_output)
+        return
+    if (used := _used_group(given)) is not None:
+        operating.user_status(used, as_json=json_output)
+        return
     network = _load(folder)
     rows = [node_status(network, node) for node in network.nodes]
     if json_output:
@@ -110,17 +151,24 @@ def status(
 
 @app.command("down", epilog=examples("noria network down", "noria network down --remove"))
 def down(
-    folder: DirOption = DEFAULT_FOLDER,
+    given: AnyDirOption = None,
     remove: Annotated[
         bool, typer.Option("--remove", help="Also delete the network's folder and all its data.")
     ] = False,
 ) -> None:
-    """Stop all nodes and wait for them to exit."""
+    """Stop the network's nodes on this machine and wait for them to exit."""
     import shutil
 
+    from noria.cli.group import operating
     from noria.client.local_network import pointed_folder, pointer_file
     from noria.node.devnet.processes import stop_nodes
 
+    folder, member = _find(given)
+    if member is not None:
+        operating.down(folder, member, remove=remove, is_named=given is not None)
+        return
+    if (used := _used_group(given)) is not None:
+        raise CommandError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
     network = _load(folder)
     killed = stop_nodes(network, network.nodes)
     for name in killed:
@@ -137,19 +185,20 @@ def logs(
     name: Annotated[
         str | None, typer.Argument(help="Node name or number. Defaults to all nodes.", show_default=False)
     ] = None,
-    folder: DirOption = DEFAULT_FOLDER,
+    given: AnyDirOption = None,
     lines: Annotated[int, typer.Option(help="Number of lines to print per log.", min=1)] = 20,
 ) -> None:
     """Print the last lines of the nodes' logs."""
-    network = _load(folder)
-    for node in [network.node(name)] if name else network.nodes:
-        path = network.log(node)
-        print(f"==> {path}")
-        if path.exists():
-            with path.open("rb") as file:
-                file.seek(max(0, path.stat().st_size - LOG_BYTES))
-                for line in file.read().decode(errors="replace").splitlines()[-lines:]:
-                    print(line)
+    folder, member = _find(given)
+    if member is None:
+        network = _load(folder)
+        paths = [network.log(node) for node in ([network.node(name)] if name else network.nodes)]
+    elif name:
+        raise BadArgument(f"each machine of {member.name} has only its own log: remove {name!r:.80}")
+    else:
+        paths = [folder / LOG]
+    for path in paths:
+        print(f"==> {path}", *last_lines(path, lines), sep="\n")
 
 
 @app.command("kill-node", epilog=examples("noria network kill-node node-2"))
@@ -221,6 +270,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "running": pid is not None,
         "pid": pid,
         "rpc": node.rpc_url,
+        "bootstrap": node.multiaddress,
         "head_slot": None,
         "head_root": None,
         "head_height": None,
@@ -256,6 +306,7 @@ def _await(network: Network, until: Until, wait_seconds: float) -> None:
     end = time.monotonic() + wait_seconds
     last_reported = ""
     while True:
+        network = _load(network.folder)  # A node with port 0 learns its port only when it starts.
         rows = [node_status(network, node) for node in network.nodes]
         waiting = _waiting_reason(network, rows, until)
         if waiting is None:
@@ -315,6 +366,24 @@ def _save_pointer(folder: Path) -> None:
         partial.replace(file)
     except OSError as error:
         _report(f"cannot write {file}: {error.strerror}; in other folders, select this network with --node")
+
+
+def _find(given: Path | None) -> tuple[Path, Member | None]:
+    """Return the folder that a command means, and its settings if it belongs to a member of a group."""
+    from noria.cli.group.folder import default_folder, load_member
+    from noria.node.devnet.layout import has_network
+
+    folder = (given or (DEFAULT_FOLDER if has_network(DEFAULT_FOLDER) else default_folder())).absolute()
+    member = load_member(folder)
+    return (given or DEFAULT_FOLDER, None) if member is None else (folder, member)
+
+
+def _used_group(given: Path | None) -> GroupNetwork | None:
+    """Return the group that this user sends jobs to, unless the command means a local network."""
+    from noria.client.saved_network import load_network
+    from noria.node.devnet.layout import has_network
+
+    return None if given is not None or has_network(DEFAULT_FOLDER) else load_network()
 
 
 def _load(folder: Path) -> Network:

@@ -9,42 +9,34 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.chain.genesis_work import GenesisBatch, run_genesis_work
+from noria.chain.genesis_work import GenesisBatch
 from noria.chain.work_archive import WorkArchive
 from noria.execution.accounts import Keystore, dev_accounts
-from noria.execution.genesis import GenesisMiner, origin_root, possession_message
+from noria.execution.genesis import origin_root
 from noria.execution.parameters import DEVNET, ChainParameters
-from noria.execution.spec import DEV_BASE_FEE, DEV_CHAIN_ID, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
+from noria.execution.spec import DEV_CHAIN_ID, ChainSpec
 from noria.network.transport import peer_id
 from noria.node.bls_keystore import write_keystore
+from noria.node.devnet.founding import first_work, founding_spec, sign_genesis
 from noria.node.devnet.layout import NODES_MAX, PASSWORD, Network, NetworkError, NodeEntry
-from noria.node.devnet.tiles import TILES, miner_inputs, module
+from noria.node.devnet.tiles import TILES
 from noria.node.node_folder import SEED_BYTES, NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import BlsSecretKey, PrivateKey
-from noria.primitives.types import NOR, ZERO_HASH, Address, BlsPublicKey, Hash32, Wei
-from noria.work.batches import build_batch
+from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import ensure_installed
 from noria.work.workers import WorkerPool
 
-GRANT_PER_COVERED: Final = (5, 2)
-"""The ratio of a miner's grant to the weight that its bond covers, as (numerator, denominator)."""
-FUEL_PER_SECOND: Final = 10**10
-"""The approximate fuel that Python code burns per second on one modern core."""
-CAPACITY_SHARE: Final = 2
-"""A miner offers 1/CAPACITY_SHARE of one core as its capacity."""
 UNITS: Final = 64
 """Default number of genesis units per miner."""
 START_SECONDS: Final = 1.0
 """Delay from the end of the work to genesis, plus `START_SECONDS_EACH` per node. A late node catches up."""
 START_SECONDS_EACH: Final = 0.5
-MINER_FUNDS: Final = Wei(1_000 * NOR)
-VAULT: Final = Wei(1_000_000 * NOR)
 DEV_FUNDS: Final = Wei(10_000 * NOR)
 ACCOUNTS: Final = "accounts"
 KEYSTORE_SCRYPT, KEYSTORE_ROUNDS = 1 << 12, 16_384
@@ -181,17 +173,8 @@ def _run_work(members: Sequence[_Member], plan: NetworkPlan, progress: Progress)
     with WorkerPool(plan.workers, cache=compiled_folder()) as pool:
         for number, member in enumerate(members):
             progress(f"work of {member.name}", number / len(members))
-            batches.append(
-                run_genesis_work(
-                    pool,
-                    module(),
-                    miner_inputs((base + number) % 2**32, plan.units),
-                    miner=member.account.address,
-                    # The origin depends on the genesis time, which is set after all work has run.
-                    origin=ZERO_HASH,
-                    parameters=plan.parameters,
-                )
-            )
+            seed = (base + number) % 2**32
+            batches.append(first_work(pool, member.account.address, seed, plan.units, plan.parameters))
     return batches
 
 
@@ -201,56 +184,20 @@ def _specification(
     name = f"noria-devnet-{secrets.token_hex(4)}"
     timestamp = int(time.time() + START_SECONDS + START_SECONDS_EACH * len(members))
     origin = origin_root(name, DEV_CHAIN_ID, timestamp)
-    batches = [_for_chain(batch, origin) for batch in batches]
-    funded = {Address(account.address): GenesisAccount(balance=DEV_FUNDS) for account in dev_accounts()}
-    funded |= {member.account.address: GenesisAccount(balance=MINER_FUNDS) for member in members}
-    # The bond covers the smallest miner's work, and the grant is larger. No miner of four can then reach a
-    # third of the weight, so the others still finalise if one stops.
-    covered = min(batch.batch.commitment.weight for batch in batches)
-    grant = covered * GRANT_PER_COVERED[0] // GRANT_PER_COVERED[1]
-    parameters = replace(plan.parameters, bond_per_weight_wei=max(1, plan.parameters.bond_min_wei // covered))
-    spec = ChainSpec(
+    signed = [
+        sign_genesis(origin, batch, member.bls, peer_id(member.seed), cores=1)
+        for member, batch in zip(members, batches, strict=True)
+    ]
+    spec = founding_spec(
+        [founder for founder, _ in signed],
         name=name,
         chain_id=DEV_CHAIN_ID,
-        hardforks=(("cancun", 0), ("prague", 0), ("osaka", 0)),
         timestamp=timestamp,
-        gas_limit=DEV_GAS_LIMIT,
-        base_fee_per_gas=DEV_BASE_FEE,
         extra_data=b"noria-devnet",
-        alloc=funded,
-        parameters=parameters,
-        programs=(Hash32(module().id), Hash32(ensure_installed().program_id)),
-        miners=tuple(_genesis_miner(member, origin, parameters, grant) for member in members),
-        genesis_work=tuple(batch.entry for batch in batches),
-        reward_vault=VAULT,
+        parameters=plan.parameters,
+        funds={Address(account.address): DEV_FUNDS for account in dev_accounts()},
     )
-    return spec, batches
-
-
-def _for_chain(batch: GenesisBatch, origin: Hash32) -> GenesisBatch:
-    receipts = [replace(receipt, genesis_root=origin) for receipt in batch.batch.receipts]
-    return GenesisBatch(build_batch(receipts), batch.units, batch.inputs)
-
-
-def _genesis_miner(member: _Member, origin: Hash32, parameters: ChainParameters, grant: int) -> GenesisMiner:
-    address = member.account.address
-    return GenesisMiner(
-        address=address,
-        bls_key=BlsPublicKey(member.bls.public_key),
-        proof_of_possession=member.bls.sign(possession_message(origin, address, member.bls.public_key)),
-        peer_id=peer_id(member.seed).encode(),
-        capacity=_capacity(parameters),
-        ask_price=parameters.floor_min_wei,
-        bond=Wei(parameters.bond_min_wei),
-        grant=grant,
-    )
-
-
-def _capacity(parameters: ChainParameters) -> int:
-    """Return the fuel per epoch that a miner with one worker and the minimum bond offers."""
-    epoch_seconds = parameters.slot_seconds * parameters.epoch_slots
-    covered = parameters.bond_min_wei // parameters.bond_per_capacity_wei
-    return min(covered, epoch_seconds * FUEL_PER_SECOND // CAPACITY_SHARE)
+    return spec, [batch for _, batch in signed]
 
 
 def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
@@ -274,6 +221,8 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
         "job_workers = 1",
         "log_json = true",
     ]
+    if entry == network.nodes[0]:
+        lines += ["# New nodes replay the whole chain, so one node keeps it.", "keep_blocks_days = 0"]
     network.config(entry).write_text("\n".join(lines) + "\n")
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+import tomllib
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,13 +17,14 @@ FILE: Final = "network.json"
 SPEC: Final = "chain.json"
 PASSWORD: Final = "password"
 NODES_MAX: Final = 64
+LOOPBACK: Final = "127.0.0.1"
 
 
 class NetworkError(NodeError):
     """A development network cannot be created, started or found. The message gives the remedy."""
 
 
-class NodeEntry(msgspec.Struct, frozen=True):
+class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One node of a development network.
 
     Attributes
@@ -32,7 +36,9 @@ class NodeEntry(msgspec.Struct, frozen=True):
     address
         The account address of the node's miner.
     p2p_port, rpc_port
-        The node's TCP ports on 127.0.0.1.
+        The node's TCP ports.
+    p2p_host, rpc_host
+        The addresses at which this machine reaches these ports.
     """
 
     name: str
@@ -40,16 +46,33 @@ class NodeEntry(msgspec.Struct, frozen=True):
     address: str
     p2p_port: int
     rpc_port: int
+    p2p_host: str = LOOPBACK
+    rpc_host: str = LOOPBACK
 
     @property
     def rpc_url(self) -> str:
         """The URL of the node's RPC server."""
-        return f"http://127.0.0.1:{self.rpc_port}"
+        return f"http://{self.rpc_host}:{self.rpc_port}"
 
     @property
     def multiaddress(self) -> str:
         """The address that peers dial."""
-        return f"/ip4/127.0.0.1/tcp/{self.p2p_port}/p2p/{self.peer_id}"
+        return f"/ip4/{self.p2p_host}/tcp/{self.p2p_port}/p2p/{self.peer_id}"
+
+
+class _Settings(msgspec.Struct, frozen=True):
+    """The addresses in a node's configuration file, with the node's defaults."""
+
+    listen: tuple[str, ...] = ("/ip4/0.0.0.0/tcp/30400",)
+    rpc_host: str = LOOPBACK
+    rpc_port: int = 8545
+
+
+class _Bound(msgspec.Struct, frozen=True):
+    """The addresses that a running node reports."""
+
+    rpc: str
+    addresses: tuple[str, ...]
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -116,7 +139,30 @@ def load_network(folder: Path) -> Network:
         ) from None
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise NetworkError(f"{path} cannot be read: {error}") from None
-    return Network(folder, tuple(found.nodes))
+    listed = Network(folder, tuple(found.nodes))
+    return Network(folder, tuple(_current(listed, node) for node in listed.nodes))
+
+
+def _current(network: Network, node: NodeEntry) -> NodeEntry:
+    """Update a node's addresses from its configuration, which users edit, and then from the running node."""
+    # The node itself reports a damaged configuration when it starts.
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        settings = msgspec.convert(tomllib.loads(network.config(node).read_text()), _Settings)
+        node = _moved(node, settings.listen, settings.rpc_host, settings.rpc_port)
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        bound = msgspec.json.decode((network.node_folder(node) / "address.json").read_bytes(), type=_Bound)
+        host, _, port = bound.rpc.removeprefix("http://").rpartition(":")
+        node = _moved(node, bound.addresses, host.strip("[]"), int(port))
+    return node
+
+
+def _moved(node: NodeEntry, listen: tuple[str, ...], rpc_host: str, rpc_port: int) -> NodeEntry:
+    def local(host: str) -> str:
+        return {"0.0.0.0": LOOPBACK, "::": "[::1]"}.get(host, f"[{host}]" if ":" in host else host)
+
+    if found := re.search(r"/ip4/([0-9.]+)/tcp/([1-9][0-9]*)", " ".join(listen)):
+        node = msgspec.structs.replace(node, p2p_host=local(found[1]), p2p_port=int(found[2]))
+    return msgspec.structs.replace(node, rpc_host=local(rpc_host), rpc_port=rpc_port or node.rpc_port)
 
 
 def has_network(folder: Path) -> bool:

@@ -30,8 +30,13 @@ _STARTED_FIELD: Final = 19
 
 def running(network: Network, node: NodeEntry) -> int | None:
     """Return a node's process id, or `None` if the node is not running."""
+    return read_pid_file(network.pid_file(node))
+
+
+def read_pid_file(path: Path) -> int | None:
+    """Return the process id in a pid file, or `None` if that process has ended."""
     try:
-        pid_text, _, started = network.pid_file(node).read_text().partition(" ")
+        pid_text, _, started = path.read_text().partition(" ")
         pid = int(pid_text)
     except (OSError, ValueError):
         return None

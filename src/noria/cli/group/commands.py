@@ -1,0 +1,301 @@
+"""``noria network create``, ``join``, ``use``, ``forget`` and ``invite``."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sys
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+from msgspec.structs import replace
+
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.group.output import say, warn
+from noria.cli.help import examples
+from noria.cli.mine import CORES_MAX
+from noria.cli.mine_folder import MineFolder
+
+if TYPE_CHECKING:
+    from noria.cli.group.folder import Member
+    from noria.node.group.invitation import Invitation
+
+app = typer.Typer()
+WAIT_SECONDS: Final = 3_600.0
+_LINE: Final = "192.0.2.1/hbqy7rk2va6hm3xe"
+
+LineArgument = Annotated[str, typer.Argument(help="The line HOST[:PORT]/CODE from any member.")]
+DirOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--dir", help="Folder for this machine's keys and data.", show_default="~/.local/share/noria/group"
+    ),
+]
+HostOption = Annotated[str | None, typer.Option(help="IPv4 address to listen on.", show_default="all")]
+PortOption = Annotated[
+    int | None,
+    typer.Option(min=0, max=65_535, help="Port for peers and work; 0 picks one.", show_default="30400"),
+]
+RpcPortOption = Annotated[
+    int | None,
+    typer.Option(
+        min=0, max=65_535, help="Port for invitations and JSON-RPC; 0 picks one.", show_default="8545"
+    ),
+]
+AddressOption = Annotated[
+    str | None,
+    typer.Option(help="This machine's address or host name in invitations.", show_default="detected"),
+]
+CoresOption = Annotated[
+    int | None,
+    typer.Option(min=0, max=CORES_MAX, help="Units to run in parallel.", show_default="all cores but one"),
+]
+ServiceOption = Annotated[
+    bool | None,
+    typer.Option(
+        "--service/--no-service", help="Have systemd start the node with the machine.", show_default="yes"
+    ),
+]
+ForegroundOption = Annotated[
+    bool, typer.Option("--foreground", help="Run a group's node in this terminal until Ctrl-C.")
+]
+WaitOption = Annotated[float, typer.Option(min=1, help="Longest wait for the network's start, in seconds.")]
+
+
+@app.command(epilog=examples("noria network create uni", "noria network create uni --machines 4"))
+def create(
+    name: Annotated[str, typer.Argument(help="The group's name: lower-case letters, digits and hyphens.")],
+    machines: Annotated[
+        int | None,
+        typer.Option(
+            min=1, help="Start with this many machines, including this one.", show_default="at Enter"
+        ),
+    ] = None,
+    folder: DirOption = None,
+    host: HostOption = None,
+    port: PortOption = None,
+    rpc_port: RpcPortOption = None,
+    address: AddressOption = None,
+    cores: CoresOption = None,
+    service: ServiceOption = None,
+    foreground: ForegroundOption = False,
+    wait_seconds: WaitOption = WAIT_SECONDS,
+) -> None:
+    """Create a network on several machines.
+
+    Prints an invitation, waits for the other machines to join, and leaves this machine's node running in the
+    background. Repeat the command to resume it or to change an option.
+
+    **Keep the invitation within the group.** Its holders can spend the group's fund.
+    """
+    from noria.cli.group.creating import create_group
+    from noria.cli.group.folder import Member, has_chain
+    from noria.node.group.invitation import new_code
+    from noria.node.group.messages import FOUNDERS_MAX, NAME
+
+    if not re.fullmatch(NAME, name):
+        raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
+    if machines is not None and machines > FOUNDERS_MAX:
+        raise BadArgument(f"--machines {machines} is above {FOUNDERS_MAX}: the others can join later")
+    folder, saved = _load(folder)
+    if saved is None or not saved.is_creator or saved.name != name:
+        _require_unused(folder, saved)
+        saved = Member(name, new_code(), is_creator=True)
+    member = _changed(
+        saved, host=host, port=port, rpc_port=rpc_port, address=address, cores=cores, service=service
+    )
+    if has_chain(folder):
+        if member != saved:
+            member = _reconfigure(folder, member)
+        say(f"{name} exists already. Other machines can run: noria network join {member.invitation().line}")
+    elif machines is None and not sys.stdin.isatty():
+        raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
+    else:
+        with MineFolder(folder) as home:
+            member = asyncio.run(create_group(home, member, machines, wait_seconds))
+    start_and_select(folder, member, foreground=foreground)
+
+
+@app.command(epilog=examples(f"noria network join {_LINE}", f"noria network join {_LINE} --cores 4"))
+def join(
+    invitation: LineArgument,
+    folder: DirOption = None,
+    host: HostOption = None,
+    port: PortOption = None,
+    rpc_port: RpcPortOption = None,
+    address: AddressOption = None,
+    cores: CoresOption = None,
+    service: ServiceOption = None,
+    foreground: ForegroundOption = False,
+    wait_seconds: WaitOption = WAIT_SECONDS,
+) -> None:
+    """Add this machine to a group as a miner, before or after the network's start.
+
+    The machine keeps its own keys, and the group's fund pays its bond. The node keeps running in the
+    background. Repeat the command to resume it, to change an option or to name a member's new address.
+    """
+    from noria.cli.group import process
+    from noria.cli.group.folder import Member
+    from noria.cli.group.joining import join_group
+
+    invited = _parse(invitation)
+    folder, saved = _load(folder)
+    if saved is not None and saved.code != invited.code:
+        _require_unused(folder, saved)
+        saved = None
+    member = _changed(
+        saved or Member("", invited.code),
+        host=host,
+        port=port,
+        rpc_port=rpc_port,
+        address=address,
+        cores=cores,
+        service=service,
+    )
+    if member != saved or not process.has_peers(folder, member):
+        _stop_for_restart(folder)
+        with MineFolder(folder) as home:
+            member = asyncio.run(join_group(home, member, invited, wait_seconds))
+    start_and_select(folder, member, foreground=foreground)
+
+
+@app.command(epilog=examples(f"noria network use {_LINE}"))
+def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS) -> None:
+    """Send this user's jobs to a group, without running a node.
+
+    Saves several of the group's nodes and fills your wallet from its fund. `noria job run` and `Executor()`
+    then need no address. `noria network forget` undoes this.
+    """
+    from noria.cli.group.using import use_network
+
+    asyncio.run(use_network(_parse(invitation), wait_seconds))
+
+
+@app.command(epilog=examples("noria network forget"))
+def forget() -> None:
+    """Stop sending this user's jobs to a group. The wallet and any node stay as they are."""
+    from noria.client.saved_network import forget_network
+
+    forget_network()
+    say("Jobs now go to a network on this machine, unless you pass --node.")
+
+
+@app.command(epilog=examples("noria network invite"))
+def invite(folder: DirOption = None) -> None:
+    """Print the group's invitation, with this machine's current address if it is a member."""
+    from noria.cli.group.folder import command_for, has_chain, running_pid
+    from noria.client.saved_network import load_network
+
+    path, member = _load(folder)
+    if member is not None and (member.is_creator or has_chain(path)):
+        line = member.invitation().line
+        if has_chain(path) and running_pid(path) is None:
+            warn(f"the invitation works only while this machine's node runs: run {command_for('up', path)}")
+    elif folder is None and (saved := load_network()) is not None:
+        line = saved.invitation
+    else:
+        raise CommandError(f"{path} holds no group: run `noria network create NAME` or `noria network join`")
+    print(f"To add a machine as a miner:\n\n    noria network join {line}\n")
+    print(f"To send jobs from a machine:\n\n    noria network use {line}")
+
+
+@app.command(hidden=True)
+def serve(folder: DirOption = None) -> None:
+    """Run a member's node without output. The background process and the systemd unit use this command."""
+    from noria.cli.group.folder import running_pid
+    from noria.cli.group.node import run_member
+    from noria.cli.mine_folder import MustStayStopped
+
+    folder, member = _load(folder)
+    if member is None:
+        raise MustStayStopped(f"{folder} holds no group: run `noria network join`")
+    if running_pid(folder) is None:
+        run_member(folder, member, is_quiet=True)
+
+
+def start_and_select(folder: Path, member: Member, *, foreground: bool) -> None:
+    """Start a member's node, and make it the first node for this user's clients."""
+    from noria.cli.endpoint import Endpoint
+    from noria.cli.group import process
+    from noria.cli.group.using import select_own_network
+    from noria.primitives.hexes import parse_data
+
+    process.start(folder, member, foreground=foreground)
+    if not foreground:
+        node = Endpoint(member.url)
+        root = parse_data(node.call("noria_status")["genesisRoot"])
+        select_own_network(member, root, node.call("noria_nodes"))
+
+
+def _load(folder: Path | None) -> tuple[Path, Member | None]:
+    from noria.cli.group.folder import default_folder, load_member
+
+    folder = (folder or default_folder()).absolute()
+    return folder, load_member(folder)
+
+
+def _parse(line: str) -> Invitation:
+    from noria.node.group.errors import InvalidInvitation
+    from noria.node.group.invitation import parse_invitation
+
+    try:
+        return parse_invitation(line)
+    except InvalidInvitation as error:
+        raise BadArgument(str(error)) from None
+
+
+def _require_unused(folder: Path, saved: Member | None) -> None:
+    from noria.cli.group.folder import has_chain
+
+    if not has_chain(folder):
+        return
+    if saved is None:
+        raise BadArgument(f"{folder} holds another chain: choose another folder with --dir")
+    raise BadArgument(
+        f"this machine already belongs to the group {saved.name}, which has another invitation: pass a new "
+        f"--dir and other ports, or delete its keys with `noria network down --remove --dir {folder}`"
+    )
+
+
+def _changed(member: Member, **options: object) -> Member:
+    """Apply the options that the user has given. The others keep their saved values."""
+    from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
+
+    given = {name: value for name, value in options.items() if value is not None}
+    for name, default in (("port", PEER_PORT), ("rpc_port", RPC_PORT)):
+        # Other machines know the port that an earlier run has picked.
+        if given.get(name) == 0 and getattr(member, name) != default:
+            del given[name]
+    member = replace(member, **given)
+    try:
+        IPv4Address(member.host)
+    except ValueError:
+        raise BadArgument(f"--host {member.host!r:.80} is not an IPv4 address such as 192.0.2.1") from None
+    if member.address and not re.fullmatch(HOST, member.address.lower()):
+        raise BadArgument(f"--address {member.address!r:.80} is neither an IPv4 address nor a host name")
+    return member
+
+
+def _reconfigure(folder: Path, member: Member) -> Member:
+    """Stop the node and store new settings, if their ports are free."""
+    from noria.cli.group.candidate import Candidate
+
+    async def save(home: MineFolder) -> Member:
+        async with Candidate(home, member) as own:
+            own.save(member.name)
+        return own.member
+
+    _stop_for_restart(folder)
+    with MineFolder(folder) as home:
+        return asyncio.run(save(home))
+
+
+def _stop_for_restart(folder: Path) -> None:
+    from noria.cli.group import process
+    from noria.cli.group.folder import running_pid
+
+    if running_pid(folder) is not None:
+        say("Stopping this machine's node, to start it with the new settings.")
+        process.stop(folder)

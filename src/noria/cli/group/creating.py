@@ -1,0 +1,111 @@
+"""The steps of `noria network create` before the node starts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from noria.cli.errors import CommandError
+from noria.cli.group.candidate import Candidate
+from noria.cli.group.folder import OUTPUT, Member
+from noria.cli.group.output import Progress, say
+from noria.cli.group.service import NORIA
+from noria.cli.mine_folder import MineFolder
+from noria.cli.mine_log import last_lines
+from noria.node.group.inviter import POLL_SECONDS
+from noria.node.group.lobby import Lobby
+from noria.work.runtimes import RuntimeProblem, installed
+
+
+async def create_group(home: MineFolder, member: Member, machines: int | None, wait_seconds: float) -> Member:
+    """Run the lobby until it has `machines` founders or the user presses Enter, and store the genesis."""
+    async with Candidate(home, member) as own:
+        invitation = own.member.invitation()
+        own.save(member.name)
+        lobby = Lobby(member.name, own.keys, own.seat, say)
+        with _installing_runtime(home.path / OUTPUT) as has_runtime:
+            async with await lobby.open(own.rpc_listener):
+                say(f"This machine is {invitation.host}. On each other machine of the group, run:")
+                print(f"\n    noria network join {invitation.line}\n", flush=True)
+                if machines is None:
+                    say("Press Enter to start with the machines that have joined; others can join later.")
+                await own.run_first_work()
+                await _gather(lobby, own, machines, has_runtime, wait_seconds)
+    return own.member
+
+
+async def _gather(
+    lobby: Lobby, own: Candidate, machines: int | None, has_runtime: Callable[[], bool], wait_seconds: float
+) -> None:
+    end, progress, host = time.monotonic() + wait_seconds, Progress(), own.seat.machine.name
+    while True:
+        if machines is None and select.select([sys.stdin], [], [], 0)[0]:
+            if not sys.stdin.readline():
+                raise CommandError("the input ended before Enter: run this again, or pass --machines N")
+            machines = 1
+        is_installed = has_runtime()
+        if machines is None:
+            lobby.reason = f"waiting until the user of {host} presses Enter"
+        elif lobby.machines < machines:
+            lobby.reason = f"waiting for machines: {lobby.machines} of {machines} have joined"
+        elif not is_installed:
+            lobby.reason = f"waiting until {host} has installed the Python runtime (first use only)"
+        elif await lobby.found(own.sign, own.keep):
+            return
+        if machines is not None:
+            progress(lobby.reason)
+        if time.monotonic() > end:
+            raise CommandError(
+                f"still {lobby.reason} after {wait_seconds:g} s: check that the others can reach ports "
+                f"{own.member.rpc_port} and {own.member.port} of this machine, then run this command again"
+            )
+        await asyncio.sleep(POLL_SECONDS)
+
+
+@contextmanager
+def _installing_runtime(log: Path) -> Iterator[Callable[[], bool]]:
+    """Install the Python runtime in a process that Ctrl-C can end; yield a test for its presence.
+
+    The other machines need only the module, so the test does not wait for its compilation.
+    """
+    if _is_installed():
+        yield lambda: True
+        return
+    with log.open("wb") as output:
+        command = [*NORIA, "runtime", "install"]
+        child = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+        )
+
+    def has_runtime() -> bool:
+        status = child.poll()
+        if status:
+            reason = "".join(last_lines(log, 1)).removeprefix("error: ")
+            raise CommandError(f"`noria runtime install` failed on this machine: {reason}")
+        return status == 0 or _is_installed()
+
+    try:
+        # After a success, the process finishes compiling into the cache that the node shares.
+        yield has_runtime
+    except BaseException:
+        if child.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+            child.wait()
+        raise
+
+
+def _is_installed() -> bool:
+    try:
+        installed()
+    except RuntimeProblem:
+        return False
+    return True

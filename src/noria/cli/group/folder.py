@@ -1,0 +1,125 @@
+"""A member's folder: a miner's folder with the group's settings and the state of its node's process."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from platformdirs import user_data_path
+
+from noria.cli.errors import CommandError
+from noria.cli.mine_folder import NODE, SETTINGS_BYTES_MAX, write_private
+from noria.cli.mine_network import SPEC
+from noria.node.devnet.processes import read_pid_file
+from noria.node.group.invitation import PEER_PORT, RPC_PORT, Invitation
+from noria.node.group.ports import EVERYWHERE, own_address
+
+SETTINGS: Final = "group.json"
+STATE: Final = "state.json"
+PID: Final = "node.pid"
+OUTPUT: Final = "crash.log"
+"""Standard error of the latest background process."""
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A member's settings.
+
+    Attributes
+    ----------
+    name, code
+        The group's name and secret code.
+    is_creator
+        Whether this machine ran the lobby. It keeps all blocks, because new nodes replay the chain.
+    host, port, rpc_port
+        The listening address, and the ports for peers and for RPC.
+    address
+        The address in this machine's invitations; empty for its current one.
+    cores
+        Units to run in parallel; 0 for all cores but one.
+    service
+        Whether to register the node with systemd.
+    """
+
+    name: str
+    code: str
+    is_creator: bool = False
+    host: str = EVERYWHERE
+    port: int = PEER_PORT
+    rpc_port: int = RPC_PORT
+    address: str = ""
+    cores: int = 0
+    service: bool = True
+
+    def __repr__(self) -> str:
+        return f"Member({self.name!r})"
+
+    @property
+    def url(self) -> str:
+        """The node's RPC URL for programs on this machine."""
+        return f"http://{'127.0.0.1' if self.host == EVERYWHERE else self.host}:{self.rpc_port}"
+
+    def invitation(self) -> Invitation:
+        """Return the invitation through this machine, or raise `GroupError` if it has no address."""
+        host = self.address or (own_address() if self.host == EVERYWHERE else self.host)
+        return Invitation(host, self.rpc_port, self.code)
+
+
+class NodeState(msgspec.Struct, frozen=True):
+    """A node's latest start-up event, or the error that stopped it (event ``error``)."""
+
+    event: str = ""
+    text: str = "starting the node"
+    is_funded: bool = False
+    """Whether the group's fund paid the bond in this run."""
+
+
+def default_folder() -> Path:
+    """Return the member's folder that commands use without ``--dir``."""
+    return user_data_path("noria", appauthor=False) / "group"
+
+
+def load_member(folder: Path) -> Member | None:
+    """Return the settings in a folder, or None if it belongs to no group."""
+    try:
+        with (folder / SETTINGS).open("rb") as file:
+            return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=Member)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise CommandError(
+            f"{folder / SETTINGS} cannot be read ({error}): delete it and join again"
+        ) from None
+
+
+def save_member(folder: Path, member: Member) -> None:
+    """Store a member's settings."""
+    write_private(folder / SETTINGS, msgspec.json.format(msgspec.json.encode(member)))
+
+
+def has_chain(folder: Path) -> bool:
+    """Return whether the folder has its specification. Creating and joining store it last."""
+    return (folder / NODE / SPEC).exists()
+
+
+def load_state(folder: Path) -> NodeState:
+    """Return the state that the folder's node reported last."""
+    try:
+        return msgspec.json.decode((folder / STATE).read_bytes(), type=NodeState)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return NodeState()
+
+
+def running_pid(folder: Path) -> int | None:
+    """Return the process id of the folder's node, or None if it is not running."""
+    pid = read_pid_file(folder / PID)
+    try:
+        # The pid file in a copied folder names the original's process.
+        return pid if pid is not None and folder.samefile(f"/proc/{pid}/cwd") else None
+    except OSError:
+        return None
+
+
+def command_for(verb: str, folder: Path) -> str:
+    """Return a `noria network` command for a folder, quoted for a message."""
+    return f"`noria network {verb}{'' if folder == default_folder() else f' --dir {folder}'}`"

@@ -1,0 +1,72 @@
+"""The steps of `noria network join` before the node starts."""
+
+from __future__ import annotations
+
+import asyncio
+
+from noria.cli.group.candidate import Candidate
+from noria.cli.group.folder import Member, has_chain
+from noria.cli.group.output import Progress, warn
+from noria.cli.mine_folder import MineFolder
+from noria.node.group.errors import GroupError, NoAnswer
+from noria.node.group.invitation import Invitation
+from noria.node.group.inviter import Inviter
+
+
+async def join_group(home: MineFolder, member: Member, invitation: Invitation, wait_seconds: float) -> Member:
+    """Store the group's specification and peers, as a founder if its lobby is still open."""
+    async with Candidate(home, member) as own:
+        # Refuse connections at once, in case the invitation names this machine.
+        own.rpc_listener.close()
+        inviter = Inviter(invitation, own.keys, member.host)
+        try:
+            async with inviter:
+                await _check(inviter, own)
+        except NoAnswer as error:
+            if not (member.name and has_chain(home.path)):
+                raise
+            warn(f"{error}; this machine now tries the members that it knows")
+            own.save(member.name)
+            return own.member
+        if inviter.welcome.running is not None:
+            own.keep(*inviter.running_chain())
+        elif has_chain(home.path):
+            raise GroupError(
+                f"{inviter} is founding a new chain, but {home.path} holds one: pass a new --dir"
+            )
+        else:
+            await _found(inviter, own, wait_seconds)
+    return own.member
+
+
+async def _check(inviter: Inviter, own: Candidate) -> None:
+    running, machine = inviter.welcome.running, inviter.welcome.machine
+    if problem := inviter.version_problem():
+        # Founders must compute the same genesis. Later, the members can upgrade one by one.
+        if running is None:
+            raise GroupError(problem)
+        warn(problem)
+    if problem := inviter.clock_problem():
+        raise GroupError(problem)
+    if own.seat.machine.peer_id == machine.peer_id:
+        raise GroupError(
+            f"{inviter} already uses the same key: each machine needs its own folder, so pass a new --dir"
+        )
+    await inviter.check_peer_port()
+
+
+async def _found(inviter: Inviter, own: Candidate, wait_seconds: float) -> None:
+    progress = Progress()
+    own.save(inviter.welcome.group)
+    progress("running this machine's first work")
+    await own.run_first_work()
+    try:
+        async with asyncio.timeout(wait_seconds), inviter:
+            if inviter.welcome.running is None:
+                own.keep(*await inviter.found(own.seat, own.sign, progress))
+            else:
+                own.keep(*inviter.running_chain())
+    except TimeoutError:
+        raise GroupError(
+            f"{inviter} has not started the network within {wait_seconds:g} s: run this command again"
+        ) from None

@@ -1,0 +1,110 @@
+"""A member's node: the node of `noria mine`, which also answers invitations and uses the group's fund."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import structlog
+
+from noria.cli.errors import CommandError, describe
+from noria.cli.group.folder import PID, STATE, Member, NodeState
+from noria.cli.group.using import select_own_network
+from noria.cli.mine import node_config, usable_cores
+from noria.cli.mine_folder import MineFolder, write_private
+from noria.cli.mine_network import NetworkTarget
+from noria.cli.mine_node import MinerNode
+from noria.cli.mine_report import EventReporter
+from noria.cli.mine_steps import MiningOptions
+from noria.node.devnet.processes import write_pid_file
+from noria.node.full import FullNode
+from noria.node.group.invitation import GroupKeys
+from noria.node.group.ports import listen
+from noria.node.group.reception import Reception
+from noria.node.node_folder import NodeFolder
+from noria.rpc.methods.group import group_registry
+from noria.rpc.registry import Registry
+from noria.rpc.server import RpcServer
+
+SUMMARY_SECONDS: Final = 300.0
+
+_log = structlog.get_logger(__name__)
+
+
+class _StateReporter(EventReporter):
+    """Logs events, and records the start-up for the command that waits for it."""
+
+    def __init__(self, folder: Path, *, is_quiet: bool) -> None:
+        super().__init__(as_json=False)
+        self._folder, self._is_quiet = folder, is_quiet
+        self.record(NodeState())
+
+    def record(self, state: NodeState) -> None:
+        self._state = state
+        write_private(self._folder / STATE, msgspec.json.encode(state))
+
+    def report(self, event: str, text: str, **values: object) -> None:
+        _log.info(f"miner_{event}", text=text)
+        if not self._is_quiet:
+            super().report(event, text, **values)
+        if self._state.event != "registered":
+            step = "alone" if event == "peers" and values["registered"] else event
+            is_funded = self._state.is_funded or values.get("what") == "register"
+            self.record(NodeState(step, text, is_funded))
+
+    def warn(self, text: str) -> None:
+        _log.warning("miner_warning", text=text)
+        if not self._is_quiet:
+            super().warn(text)
+
+
+@dataclass
+class _MemberNode(MinerNode):
+    member: Member
+    keys: GroupKeys
+    selects_network: bool
+
+    def methods(self, full: FullNode) -> Registry:
+        methods = super().methods(full)
+        methods.include(group_registry(Reception(full, self.keys, self.member.port)))
+        return methods
+
+    def started(self, full: FullNode, server: RpcServer) -> None:
+        if self.selects_network:
+            select_own_network(self.member, full.chain.rules.genesis_root)
+        super().started(full, server)
+
+
+def run_member(folder: Path, member: Member, *, is_quiet: bool) -> None:
+    """Run a member's node until a signal stops it. A quiet node writes only to its folder."""
+    with MineFolder(folder) as home:
+        os.chdir(home.path)
+        reporter = _StateReporter(home.path, is_quiet=is_quiet)
+        write_pid_file(home.path / PID, os.getpid())
+        try:
+            _node(home, member, reporter, selects_network=not is_quiet).run()
+        except Exception as error:
+            with suppress(CommandError):
+                reporter.record(NodeState("error", describe(error)))
+            raise
+
+
+def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_network: bool) -> MinerNode:
+    listen(member.host, member.port, "--port").close()
+    listen(member.host, member.rpc_port, "--rpc-port").close()
+    keys, identity = GroupKeys(member.code), home.identity()
+    spec = NodeFolder(home.node).specification(None)
+    target = NetworkTarget(None, spec, tuple(home.settings().bootstrap), None, keys.fund)
+    options = MiningOptions(ask=None, capacity=None, cores=usable_cores(member.cores), bond=None)
+    listening = [f"/ip4/{member.host}/tcp/{member.port}"]
+    config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
+    config = replace(config, rpc_host=member.host)
+    if member.is_creator:
+        config = replace(config, keep_blocks_days=0)
+    return _MemberNode(
+        home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, keys, selects_network
+    )

@@ -1,0 +1,102 @@
+"""`noria network status` and `down` for a group."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any
+
+from noria.cli.endpoint import Endpoint
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.formatting import count_of
+from noria.cli.group import process
+from noria.cli.group.folder import Member, command_for, has_chain, load_state, running_pid
+from noria.cli.group.output import say, warn
+from noria.cli.mine_folder import MineFolder
+from noria.cli.mine_network import host_and_port
+from noria.client.saved_network import GroupNetwork, forget_network, load_network
+
+
+def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
+    """Print the group's state as this machine's node sees it."""
+    pid, state = running_pid(folder), load_state(folder)
+    found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
+    if not has_chain(folder):
+        found["problems"] = ["the network has not started: repeat `create` or `join` unless it is waiting"]
+    elif pid is None:
+        reason = f" ({state.text})" if state.event == "error" else ""
+        found["problems"] = [f"the node has stopped{reason}: start it with {command_for('up', folder)}"]
+    else:
+        try:
+            found |= _ask(member.url)
+        except CommandError as error:
+            found["problems"] = [str(error)]
+        if state.event != "registered":
+            found["problems"].append(state.text)
+    _print(found, as_json)
+
+
+def user_status(network: GroupNetwork, *, as_json: bool) -> None:
+    """Print the group's state on a machine that has no node."""
+    import asyncio
+
+    from noria.cli.node_access import connected
+
+    async def answering() -> str:
+        async with connected(None) as access:
+            return access.url
+
+    _print({"name": network.name, "running": False, "pid": None} | _ask(asyncio.run(answering())), as_json)
+
+
+def down(folder: Path, member: Member, *, remove: bool, is_named: bool) -> None:
+    """Stop this machine's node, and delete its folder if `remove` is set and the user named it."""
+    if remove and not is_named:
+        # The same command removes a local network, which is disposable, in another working directory.
+        raise BadArgument(
+            f"--remove deletes this machine's keys for {member.name}: confirm with --dir {folder}"
+        )
+    process.stop(folder)
+    if not remove:
+        say(f"This machine's node of {member.name} has stopped. Start it with {command_for('up', folder)}.")
+        return
+    with MineFolder(folder):
+        shutil.rmtree(folder)
+    saved = load_network()
+    if saved is not None and saved.invitation.endswith(member.code):
+        forget_network()
+    say(f"This machine has left {member.name}. Its keys and data in {folder} are deleted.")
+
+
+def _ask(url: str) -> dict[str, Any]:
+    node = Endpoint(url)
+    at, miners = node.call("noria_status"), process.miner_count(url)
+    peers = [host_and_port(peer["address"]) for peer in node.call("noria_peers") if peer["headRoot"]]
+    return {
+        "rpc": url,
+        "miners": miners,
+        "peers": sorted(peers),
+        "head_height": at["headHeight"],
+        "head_root": at["headRoot"],
+        "epoch": at["epoch"],
+        "finalized_epoch": at["finalised"]["epoch"],
+        "bootstrap": at["addresses"],
+        "problems": at["problems"],
+    }
+
+
+def _print(found: dict[str, Any], as_json: bool) -> None:
+    if as_json:
+        print(json.dumps(found, indent=2))
+        return
+    if "rpc" in found:
+        say(
+            f"{found['name']}: {count_of(found['miners'], 'miner')}, block {found['head_height']}, "
+            f"epoch {found['epoch']}, final up to epoch {found['finalized_epoch']}."
+        )
+        say(f"The node at {found['rpc']} is connected to {', '.join(found['peers']) or 'no other machine'}.")
+    else:
+        say(f"{found['name']}: no node answers on this machine.")
+    for problem in found["problems"]:
+        warn(problem)

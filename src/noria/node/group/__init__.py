@@ -1,0 +1,1 @@
+"""A network on several machines that share an invitation: its founding, and the admission of members."""

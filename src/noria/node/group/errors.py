@@ -1,0 +1,19 @@
+"""Errors of founding and joining a group."""
+
+from noria.node.errors import NodeError
+
+
+class GroupError(NodeError):
+    """A machine cannot found, join or use a group. The message names the machine and the remedy."""
+
+
+class InvalidInvitation(GroupError):
+    """A line is not an invitation."""
+
+
+class WrongCode(GroupError):
+    """A message does not prove knowledge of the group's code."""
+
+
+class NoAnswer(GroupError):
+    """The inviting machine cannot be reached, or does not answer invitations."""

@@ -1,0 +1,70 @@
+"""A group's chain: its parameters, its specification, and the checks of a received specification."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from noria.execution.parameters import DEVNET
+from noria.execution.spec import ChainSpec, SpecError
+from noria.node.devnet.founding import Founder, founding_spec
+from noria.node.group.invitation import GroupKeys
+from noria.node.group.messages import Founded
+from noria.primitives.hashes import blake3
+from noria.primitives.types import NOR, Wei
+from noria.work.runtimes import pinned
+
+UNITS: Final = 4
+"""Units of genesis work per founder."""
+FUND: Final = Wei(10**10 * NOR)
+"""At the lowest price, this pays for a thousand busy cores for thirty years."""
+_EPOCH_SLOTS: Final = 32
+_DAY_EPOCHS: Final = 86_400 // (_EPOCH_SLOTS * DEVNET.slot_seconds)
+
+PARAMETERS: Final = replace(
+    DEVNET,
+    # A new member gets work from the next epoch, so epochs stay short.
+    epoch_slots=_EPOCH_SLOTS,
+    # A machine that runs cut off for longer than this finalises its own chain and can never return. A longer
+    # time would outgrow a node's cache of tallies and slow down fork choice while finality is stalled.
+    leak_epochs=_DAY_EPOCHS,
+    window_epochs=_DAY_EPOCHS,
+    # The minimum bond covers the capacity of the largest machine.
+    bond_per_capacity_wei=10**7,
+)
+
+
+def group_spec(name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Founder]) -> ChainSpec:
+    """Return a group's specification, or raise `SpecError`. Only the fund and the founders have money."""
+    return founding_spec(
+        founders,
+        name=name,
+        chain_id=keys.chain_id,
+        timestamp=timestamp,
+        extra_data=b"noria-group",
+        parameters=PARAMETERS,
+        funds={keys.fund.address: FUND},
+    )
+
+
+def founded_spec(name: str, keys: GroupKeys, founded: Founded, own: Founder | None) -> ChainSpec:
+    """Rebuild the lobby's specification. Raise `SpecError` if it differs or omits this founder."""
+    if own not in founded.founders:
+        raise SpecError("it omits or changes this machine's miner")
+    spec = group_spec(name, keys, founded.timestamp, founded.founders)
+    if blake3(spec.to_json()) != founded.spec_hash:
+        raise SpecError("it differs from the one that this machine computes")
+    return spec
+
+
+def received_spec(name: str, keys: GroupKeys, data: bytes) -> ChainSpec:
+    """Check a running group's specification, which an older version may have written. Raise `SpecError`."""
+    spec = ChainSpec.from_json(data)
+    if (spec.name, spec.chain_id) != (name, keys.chain_id):
+        raise SpecError("it belongs to another group")
+    if set(spec.alloc) != {keys.fund.address, *(miner.address for miner in spec.miners)}:
+        raise SpecError("its accounts are not the group's fund and the founders")
+    if pinned("python").program_id not in spec.programs:
+        raise SpecError("it pins another Python runtime")
+    return spec

@@ -1,0 +1,214 @@
+"""The lobby, in which a group's founders gather and sign their genesis."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import socket
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import msgspec
+from websockets.asyncio.server import Server, ServerConnection, serve
+from websockets.exceptions import ConnectionClosed
+
+from noria.execution.spec import ChainSpec, SpecError
+from noria.node.devnet.founding import Founder
+from noria.node.group import messages
+from noria.node.group.errors import GroupError, WrongCode
+from noria.node.group.genesis import group_spec
+from noria.node.group.invitation import GroupKeys
+from noria.node.group.inviter import SILENT
+from noria.node.group.messages import Enter, Founded, Hello, Poll, Reply, Request, Waiting, Welcome
+from noria.node.group.ports import port_problem
+from noria.primitives.hashes import blake3
+from noria.primitives.hexes import format_data, parse_data
+
+IDLE_SECONDS: Final = 10.0
+"""Time without a request after which a machine loses its seat. It also limits the wait for a signature."""
+START_SECONDS: Final = 3
+"""Delay from the signatures to genesis. A late node catches up."""
+TICK_SECONDS: Final = 0.05
+CONNECTIONS_MAX: Final = 256
+
+
+class _Call(msgspec.Struct):
+    method: str
+    params: tuple[str]
+
+
+@dataclass(eq=False, slots=True)
+class _Guest:
+    """One connection to the lobby."""
+
+    host: str
+    session: bytes = field(default_factory=lambda: secrets.token_bytes(messages.NONCE_BYTES))
+    founder: Founder | None = None
+
+
+class Lobby:
+    """Seats the machines that know the code and can be dialled. A seat lasts as long as its connection.
+
+    Parameters
+    ----------
+    name, keys
+        The group's name and keys.
+    own
+        The machine that runs the lobby.
+    tell
+        Receives a line for the user when a machine joins, leaves or is refused.
+
+    Attributes
+    ----------
+    reason
+        Why the network has not started. The waiting machines print it.
+    """
+
+    def __init__(self, name: str, keys: GroupKeys, own: Enter, tell: Callable[[str], None]) -> None:
+        self.reason = "the lobby is opening"
+        self._name, self._keys, self._own, self._tell = name, keys, own, tell
+        self._seats: dict[_Guest, Enter] = {}
+        self._timestamp: int | None = None
+        self._founded: Founded | None = None
+
+    @property
+    def machines(self) -> int:
+        """The number of founders, including this machine."""
+        return len(self._seats) + 1
+
+    async def open(self, listener: socket.socket) -> Server:
+        """Answer invitations on a socket, in the same way as a node's RPC server."""
+        return await serve(
+            self._serve,
+            sock=listener,
+            max_size=3 * messages.REQUEST_BYTES_MAX,
+            compression=None,
+            open_timeout=2,
+            close_timeout=1,
+            logger=SILENT,
+        )
+
+    async def found(
+        self, sign: Callable[[int], Founder], keep: Callable[[ChainSpec, tuple[str, ...]], None]
+    ) -> bool:
+        """Collect all signatures and hand out the genesis. Return False if a machine left before it signed.
+
+        `sign` returns this machine's signature for a genesis time. `keep` stores the specification and the
+        peers. It runs before any other machine learns them, so a restart cannot produce a second genesis.
+        """
+        expected = set(self._seats)
+        for guest in expected:
+            guest.founder = None
+        self._timestamp = timestamp = int(time.time()) + START_SECONDS
+        self.reason = "the machines are signing the first block"
+        await _until(lambda: all(guest.founder for guest in self._seats))
+        self._timestamp = None
+        for guest in [guest for guest in self._seats if guest.founder is None]:
+            self._unseat(guest)
+        if not expected <= self._seats.keys():
+            return False
+        founders = (sign(timestamp), *(guest.founder for guest in self._seats if guest.founder))
+        spec = group_spec(self._name, self._keys, timestamp, founders)
+        peers = tuple(seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items())
+        keep(spec, peers)
+        self._founded = Founded(timestamp, founders, blake3(spec.to_json()), peers)
+        # A founder that misses the result gets the specification from any running member.
+        await _until(lambda: not self._seats)
+        return True
+
+    async def _serve(self, connection: ServerConnection) -> None:
+        if len(connection.server.connections) > CONNECTIONS_MAX:
+            return
+        guest = _Guest(connection.remote_address[0])
+        try:
+            with suppress(ConnectionClosed, TimeoutError, ValueError, *messages.UNREADABLE):
+                while await self._answer_call(connection, guest):
+                    pass
+        finally:
+            self._unseat(guest)
+
+    async def _answer_call(self, connection: ServerConnection, guest: _Guest) -> bool:
+        """Answer one JSON-RPC call, and return whether the connection stays open."""
+        async with asyncio.timeout(IDLE_SECONDS):
+            call = msgspec.json.decode(await connection.recv(), type=_Call)
+            if call.method != messages.METHOD:
+                return False
+            response: dict[str, object] = {"jsonrpc": "2.0", "id": 1}
+            try:
+                request = parse_data(call.params[0])
+                reply = await messages.answer(self._keys, request, partial(self._reply, guest))
+                response["result"] = format_data(reply)
+            except WrongCode as error:
+                response["error"] = {"code": messages.WRONG_CODE, "message": str(error)}
+            await connection.send(msgspec.json.encode(response), text=True)
+        return "result" in response
+
+    async def _reply(self, guest: _Guest, request: Request) -> Reply:
+        if isinstance(request, Hello):
+            return Welcome(self._name, messages.VERSION, time.time(), self._own.machine, guest.session)
+        if request.session != guest.session:
+            raise GroupError("the request belongs to another connection: run this command again")
+        if isinstance(request, Poll):
+            self._take_signature(guest, request)
+        else:
+            machine = f"{request.machine.name} ({guest.host})"
+            try:
+                await self._seat(guest, request)
+            except GroupError as error:
+                self._tell(f"{machine} cannot join: {error}")
+                raise
+            self._tell(f"{machine} has joined: {self.machines} machines.")
+        return self._founded or Waiting(self.reason, self._timestamp)
+
+    async def _seat(self, guest: _Guest, request: Enter) -> None:
+        machine = request.machine
+        if problem := await port_problem(guest.host, machine.port, machine.peer_id):
+            raise GroupError(
+                f"other machines cannot reach port {machine.port} of {guest.host} ({problem}): open the port "
+                "in the firewall or forward it in the router, then join again"
+            )
+        for host, seat in [("the lobby", self._own), *((g.host, s) for g, s in self._seats.items())]:
+            if _identifiers(seat) & _identifiers(request):
+                raise GroupError(
+                    f"{seat.machine.name} ({host}, port {seat.machine.port}) already uses the same key: each "
+                    "machine needs its own folder, so join with a new --dir"
+                )
+        if self._founded is not None or self.machines >= messages.FOUNDERS_MAX:
+            raise GroupError("the lobby takes no more founders: join again once the network runs")
+        self._seats[guest] = request
+
+    def _take_signature(self, guest: _Guest, poll: Poll) -> None:
+        seat, founder = self._seats.get(guest), poll.founder
+        if seat is None:
+            raise GroupError("this machine has lost its seat in the lobby: join again")
+        if founder is None or self._timestamp is None or poll.timestamp != self._timestamp:
+            return
+        try:
+            if {founder.work.miner, founder.bls_key, founder.peer_id} != _identifiers(seat):
+                raise SpecError("it names other keys")
+            group_spec(self._name, self._keys, self._timestamp, [founder])
+        except SpecError as error:
+            self._unseat(guest)
+            raise GroupError(f"this machine's signature is invalid ({error!s:.300}): join again") from None
+        guest.founder = founder
+
+    def _unseat(self, guest: _Guest) -> None:
+        seat = self._seats.pop(guest, None)
+        if seat is not None and self._founded is None:
+            self._tell(f"{seat.machine.name} ({guest.host}) has left.")
+
+
+def _identifiers(seat: Enter) -> set[bytes | str]:
+    return {seat.account, seat.bls_key, seat.machine.peer_id}
+
+
+async def _until(condition: Callable[[], bool]) -> None:
+    """Wait until a condition holds, but at most `IDLE_SECONDS`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(IDLE_SECONDS):
+            while not condition():
+                await asyncio.sleep(TICK_SECONDS)

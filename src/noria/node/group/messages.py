@@ -1,0 +1,130 @@
+"""The messages between an invited machine and a member. The RPC method ``noria_group`` carries them.
+
+Both directions are authenticated with the group's code. They contain only public data, so they are not
+encrypted. A running member answers `Hello`; a lobby also answers `Enter` and `Poll`.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from importlib.metadata import version
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from noria.node.devnet.founding import Founder
+from noria.node.group.errors import GroupError
+from noria.node.group.invitation import GroupKeys
+
+METHOD: Final = "noria_group"
+WRONG_CODE: Final = -32041
+"""The JSON-RPC error code for a request that fails authentication."""
+VERSION: Final = version("noria")
+REQUEST_BYTES_MAX: Final = 1 << 13
+REPLY_BYTES_MAX: Final = 1 << 20
+FOUNDERS_MAX: Final = 64
+PEERS_MAX: Final = 64
+NONCE_BYTES: Final = 16
+NAME: Final = r"[a-z0-9][a-z0-9-]{0,31}"
+UNREADABLE: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
+
+Label = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._+!-]{1,64}\Z")]
+Port = Annotated[int, Meta(ge=1, le=65_535)]
+Timestamp = Annotated[int, Meta(ge=0, le=2**40)]
+
+
+class Machine(Struct, frozen=True):
+    """A machine's host name, its peer id and its port for peers."""
+
+    name: Label
+    peer_id: Label
+    port: Port
+
+    def multiaddress(self, host: str) -> str:
+        """Return the address that peers dial, given the machine's IP address."""
+        return f"/ip4/{host}/tcp/{self.port}/p2p/{self.peer_id}"
+
+
+class Hello(Struct, frozen=True, tag=True):
+    """Asks for a `Welcome`."""
+
+
+class Enter(Struct, frozen=True, tag=True):
+    """Asks for a seat in the lobby. `session` comes from the `Welcome`, so a recorded request is useless."""
+
+    session: bytes
+    machine: Machine
+    account: bytes
+    bls_key: bytes
+
+
+class Poll(Struct, frozen=True, tag=True):
+    """Keeps a seat, and delivers the machine's signature for the genesis time `timestamp`, if it has one."""
+
+    session: bytes
+    timestamp: Timestamp | None = None
+    founder: Founder | None = None
+
+
+class Running(Struct, frozen=True):
+    """A started network: its specification, and the addresses of the member's current peers."""
+
+    spec: bytes
+    genesis_root: Annotated[bytes, Meta(min_length=32, max_length=32)]
+    peers: Annotated[tuple[str, ...], Meta(max_length=PEERS_MAX)]
+
+
+class Welcome(Struct, frozen=True, tag=True):
+    """Describes the group and the inviting machine. `running` is None while the lobby is open."""
+
+    group: Annotated[str, Meta(pattern=rf"\A{NAME}\Z")]
+    version: Label
+    clock: float
+    machine: Machine
+    session: bytes = b""
+    running: Running | None = None
+
+
+class Waiting(Struct, frozen=True, tag=True):
+    """The reason why the network has not started, and the genesis time to sign once the lobby has set it."""
+
+    reason: Annotated[str, Meta(max_length=200)]
+    timestamp: Timestamp | None = None
+
+
+class Founded(Struct, frozen=True, tag=True):
+    """The lobby's result, from which each founder builds the specification. `peers` omits the lobby's own."""
+
+    timestamp: Timestamp
+    founders: Annotated[tuple[Founder, ...], Meta(min_length=1, max_length=FOUNDERS_MAX)]
+    spec_hash: bytes
+    peers: Annotated[tuple[str, ...], Meta(max_length=PEERS_MAX)]
+
+
+class Refused(Struct, frozen=True, tag=True):
+    """The reason for a refusal, and the remedy."""
+
+    reason: Annotated[str, Meta(max_length=1_000)]
+
+
+Request = Hello | Enter | Poll
+Reply = Welcome | Waiting | Founded | Refused
+
+
+def seal_request(keys: GroupKeys, request: Request) -> bytes:
+    """Encode and authenticate a request with a new nonce."""
+    return keys.seal(secrets.token_bytes(NONCE_BYTES) + msgspec.json.encode(request))
+
+
+async def answer(keys: GroupKeys, message: bytes, handler: Callable[[Request], Awaitable[Reply]]) -> bytes:
+    """Return the sealed reply to a sealed request, or raise `WrongCode`."""
+    body = keys.unseal(message[:REQUEST_BYTES_MAX])[NONCE_BYTES:]
+    try:
+        reply = await handler(msgspec.json.decode(body, type=Request))
+    except UNREADABLE:
+        reply = Refused(f"its noria {VERSION} cannot read the request: install the same version")
+    except GroupError as error:
+        reply = Refused(str(error))
+    return keys.seal(msgspec.json.encode(reply), message)

@@ -1,0 +1,41 @@
+"""A running member's answer to invitations."""
+
+from __future__ import annotations
+
+import time
+
+from noria.node.full import FullNode
+from noria.node.group import messages
+from noria.node.group.invitation import GroupKeys
+from noria.node.group.messages import Hello, Machine, Refused, Reply, Request, Running, Welcome
+from noria.node.group.ports import machine_name
+
+
+class Reception:
+    """Gives holders of the code the specification and some peers. `port` is the node's port for peers."""
+
+    def __init__(self, node: FullNode, keys: GroupKeys, port: int) -> None:
+        self._node, self._keys = node, keys
+        self._machine = Machine(machine_name(), node.transport.peer_id, port)
+        self._spec = node.spec.to_json()
+
+    async def answer(self, message: bytes) -> bytes:
+        """Return the sealed reply to a sealed request, or raise `WrongCode`."""
+        return await messages.answer(self._keys, message, self._reply)
+
+    async def _reply(self, request: Request) -> Reply:
+        if not isinstance(request, Hello):
+            return Refused("the network has started: run this command again")
+        node = self._node
+        peers = [info for info in node.transport.peers() if info.peer in node.sync.peers]
+        addresses = [
+            f"{address.partition('/p2p/')[0]}/p2p/{info.peer}"
+            for info in peers
+            for address in ((info.address,) if info.outbound else info.listens[:2])
+        ]
+        running = Running(
+            self._spec,
+            node.chain.rules.genesis_root,
+            tuple(addresses[: messages.PEERS_MAX]),
+        )
+        return Welcome(node.spec.name, messages.VERSION, time.time(), self._machine, running=running)

@@ -1,0 +1,193 @@
+"""A group's commands, with real processes on loopback and a home folder for each machine."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from noria.cli.group import process, service
+from noria.cli.mine_log import RotatingLog, last_lines
+from noria.work.folders import cache_folder
+from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
+
+LOCAL = ("--host", "127.0.0.1", "--port", "0", "--rpc-port", "0", "--cores", "1", "--no-service")
+
+
+@dataclass
+class Computer:
+    """A user's folders, and the processes that the test must end."""
+
+    home: Path
+    stack: ExitStack
+
+    @property
+    def folder(self) -> Path:
+        return self.home / "noria" / "group"
+
+    @property
+    def environment(self) -> dict[str, str]:
+        names = ("HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME")
+        return dict.fromkeys(names, str(self.home)) | {"NORIA_CACHE": str(cache_folder())}
+
+    def run(self, *words: str | Path) -> subprocess.CompletedProcess[str]:
+        return noria("network", *words, environment=self.environment)
+
+    def output(self, *words: str | Path) -> str:
+        done = self.run(*words)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def status(self) -> Any:
+        return json.loads(self.output("status", "--json"))
+
+    def start(self, *words: str, stdin: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
+        child = subprocess.Popen(
+            [*NORIA, "network", *words],
+            env=os.environ | self.environment,
+            text=True,
+            stdin=stdin,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
+        self.stack.enter_context(child)
+        self.stack.callback(child.kill)
+        return child
+
+
+Computers = Callable[[str], Computer]
+
+
+@pytest.fixture
+def computer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Computers]:
+    monkeypatch.chdir(tmp_path)
+    with ExitStack() as stack:
+
+        def make(name: str) -> Computer:
+            made = Computer(tmp_path / name, stack)
+            stack.callback(process.stop, made.folder)
+            return made
+
+        yield make
+
+
+def line_with(child: subprocess.Popen[str], words: str) -> str:
+    seen = []
+    for line in child.stdout or ():
+        if words in line:
+            return line
+        seen.append(line)
+    raise AssertionError(f"{words!r} is not in {seen}")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("runtime")
+def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_path: Path) -> None:
+    first, second, late, laptop = map(computer, ("first", "second", "late", "laptop"))
+    creating = first.start("create", "uni", "--machines", "3", *LOCAL)
+    line = line_with(creating, "noria network join").split()[-1]
+    joining = second.start("join", line, *LOCAL)
+    line_with(creating, "has joined: 2 machines")
+    creating.send_signal(signal.SIGINT)
+    assert "has stopped answering" in line_with(joining, "error: 127.0.0.1 (port ")
+    assert (creating.wait(LIMIT_SECONDS), joining.wait(LIMIT_SECONDS)) == (130, 1)
+
+    keyboard, terminal = os.openpty()
+    for descriptor in (keyboard, terminal):
+        first.stack.callback(os.close, descriptor)
+    creating = first.start("create", "uni", *LOCAL, stdin=terminal)
+    line_with(creating, line)
+    joining = second.start("join", line, *LOCAL)
+    line_with(creating, "has joined: 2 machines")
+    os.write(keyboard, b"\n")
+    for child in (creating, joining):
+        assert "run `noria network up`" in line_with(child, "uni is running on 2 machines.")
+        assert child.wait(LIMIT_SECONDS) == 0
+
+    # Any member admits machines and users.
+    line = second.output("invite").split()[-1]
+    joining = late.start("join", line, *LOCAL)
+    assert_one_line_error(laptop.run("use", line[:-1] + "0"), 1, "mistyped or old")
+    assert "Your wallet contains 100 NOR." in laptop.output("use", line)
+    line_with(joining, "The group's fund paid the bond.")
+    assert joining.wait(LIMIT_SECONDS) == 0
+    script = file_with(tmp_path / "script.py", "def main(x):\n    return x * 1111\n")
+    job = noria(
+        "job", "run", script, "--map", file_with(tmp_path / "in.jsonl", "7\n"), environment=laptop.environment
+    )
+    assert "7777" in job.stdout, job
+    assert laptop.status()["miners"] == 3
+
+    os.kill(late.status()["pid"], signal.SIGKILL)
+    assert "running on 3 machines" in late.output("up")
+    log = late.output("logs", "--lines", "9999")
+    assert log.count("node_started") == 2
+    assert line[-16:] not in log
+    assert_one_line_error(late.run("down", "--remove"), 2, "deletes this machine's keys")
+    late.output("down", "--remove", "--dir", late.folder)
+    assert_one_line_error(late.run("invite"), 1, "holds no group")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["create", "Uni!", *LOCAL], "lower-case"),
+        (["create", "uni", *LOCAL], "pass --machines"),
+        (["create", "uni", *LOCAL, "--host", "here"], "--host 'here'"),
+        (["join", "127.0.0.1", *LOCAL], "HOST[:PORT]/CODE"),
+        (["use", "127.0.0.1/abc"], "3 characters instead of 16"),
+    ],
+)
+def test_invalid_arguments_leave_no_folder(computer: Computers, words: list[str], message: str) -> None:
+    own = computer("own")
+    assert_one_line_error(own.run(*words), 2, message)
+    assert not own.folder.exists()
+
+
+@pytest.mark.slow
+def test_a_taken_port_is_named(computer: Computers) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = str(taken.getsockname()[1])
+        done = computer("own").run("create", "uni", "--machines", "2", *LOCAL, "--rpc-port", port)
+    assert_one_line_error(done, 1, f"port {port}", "--rpc-port")
+
+
+@pytest.mark.parametrize(
+    ("systemctl", "linger", "expected"),
+    [
+        ("true", "yes", "AT_BOOT"),
+        ("true", "no", "AT_LOGIN"),
+        ("false", "yes", "NEVER"),
+        ("[ $2 != enable ]", "yes", "NEVER"),
+    ],
+)
+def test_the_promised_restart_follows_what_systemd_accepts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, systemctl: str, linger: str, expected: str
+) -> None:
+    for name, text in (("systemctl", systemctl), ("loginctl", f"echo Linger={linger}")):
+        file_with(tmp_path / name, f"#!/bin/sh\n{text}\n").chmod(0o700)
+    for name in ("PATH", "XDG_CONFIG_HOME"):
+        monkeypatch.setenv(name, str(tmp_path))
+    folder = tmp_path / "100% $mine"
+    assert service.register(folder, "uni").name == expected
+    if expected != "NEVER":
+        assert f'"--dir" "{tmp_path}/100%% $$mine"\n' in service.unit_file(folder).read_text()
+        service.remove(folder)
+    assert not service.unit_file(folder).exists()
+
+
+def test_a_log_keeps_only_its_latest_lines(tmp_path: Path) -> None:
+    with RotatingLog(tmp_path / "log", bytes_max=100) as log:
+        for number in range(1000):
+            print(number, file=log, flush=True)
+    kept = last_lines(tmp_path / "log.1", 1000) + last_lines(tmp_path / "log", 1000)
+    assert 25 <= len(kept) <= 52
+    assert kept == [str(number) for number in range(1000 - len(kept), 1000)]
