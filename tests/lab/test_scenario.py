@@ -1,0 +1,130 @@
+"""A group on four workstations, with a laptop and a machine at home, as in docs/several-machines.md."""
+
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from noria.work.folders import cache_folder
+from noria.work.runtimes import RuntimeMissing, installed
+from tests.lab.group import (
+    FOLDER,
+    add_workstations,
+    finish_job,
+    invitation_of,
+    miner_of,
+    start_founding,
+    start_job,
+    wait_for_final,
+)
+from tests.lab.machines import Machine, wait_for
+from tests.lab.wiring import ROUTER, Lab
+
+CLOSED = "does not accept connections from this machine on port"
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    try:
+        installed()
+    except RuntimeMissing as error:
+        pytest.skip(str(error))
+    with Lab(tmp_path, cache_folder()) as lab:
+        yield lab
+        print(lab.transcript())
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_a_group_works_through_everyday_faults(lab: Lab) -> None:
+    ws1, ws2, ws3, ws4 = founders = add_workstations(lab, 4)
+    laptop, home = lab.add("laptop", "10.77.0.20"), lab.add_behind_router("home")
+
+    line, commands = start_founding(founders)
+    for command in commands:
+        assert "uni is running on 4 machines" in command.finish()
+    refuse_wrong_invitation(laptop)
+    assert "Your wallet contains 100 NOR" in laptop.noria(f"network use {line}").finish()
+    run_jobs_until_used(laptop)
+
+    join_behind_router(lab, home, ws1, line)
+    refuse_copied_key(lab.add("clone", "10.77.0.15"), ws3, "10.77.0.13")
+    new_line = change_address(lab, ws2, laptop)
+
+    # The laptop and the machine at home were given only the address of ws1.
+    with lab.unplugged(ws1):
+        epoch = ws3.ask("noria_epoch")
+        name_blocked_port(lab, laptop, new_line)
+        run_jobs_until_used(laptop, ws2, home)
+        wait_for_final([ws2, ws3, ws4, home], epoch)
+        assert ws1.ask("noria_finality")["finalised"]["epoch"] < max(1, epoch)
+    wait_for_final([*founders, home], epoch)
+
+    assert "uni: 5 miners" in laptop.noria("network status").finish()
+    for member in (*founders, home):
+        assert not ws1.ask("noria_miner", miner_of(member))["slashedEpoch"]
+        assert line.partition("/")[2] not in (member.home / FOLDER / "node.log").read_text()
+
+
+def run_jobs_until_used(laptop: Machine, *machines: Machine) -> None:
+    """Run jobs until two miners have agreed on a result, and each of `machines` has worked.
+
+    One job usually suffices. But the draw can miss a miner, and fast miners can leave no call for a slow one.
+    """
+    missing = {miner_of(machine) for machine in machines}
+
+    def run() -> bool:
+        worked = finish_job(start_job(laptop, "--miners 5" if machines else ""))
+        missing.difference_update(worked)
+        return len(worked) >= 2 and not missing
+
+    wait_for(f"a verified job, with work for {[machine.name for machine in machines]}", run)
+
+
+def refuse_wrong_invitation(laptop: Machine) -> None:
+    refusal = laptop.noria("network use 10.77.0.11/hbqy7rk2va6hm3xe").finish(1)
+    assert "10.77.0.11 (port 8545) does not know this code" in refusal
+
+
+def join_behind_router(lab: Lab, home: Machine, member: Machine, line: str) -> None:
+    refusal = home.noria(f"network join {line} --cores 1").finish(1)
+    assert f"cannot reach port 30400 of this machine at {ROUTER}: forward the port" in refusal
+    height = member.ask("eth_blockNumber")
+
+    lab.forward(30400)
+    output = home.noria(f"network join {line}").finish()
+    assert "The group's fund paid the bond" in output
+    assert "uni is running on 5 machines" in output
+    # The refused attempt had neither received nor spent money.
+    assert member.ask("eth_getBalance", miner_of(home), height) == "0x0"
+    assert member.ask("eth_getTransactionCount", miner_of(home), height) == "0x0"
+
+
+def refuse_copied_key(clone: Machine, original: Machine, address: str) -> None:
+    # A copy of a running node's stores could be inconsistent.
+    changing = shutil.ignore_patterns("store", "*.sqlite*", ".*", "*.partial", "*.tmp")
+    shutil.copytree(original.home / FOLDER, clone.home / FOLDER, ignore=changing)
+    assert f"already runs on {address}, port 30400" in clone.noria("network up").finish(1)
+    with pytest.raises(ConnectionRefusedError):
+        clone.ask("noria_status")
+
+
+def change_address(lab: Lab, ws2: Machine, laptop: Machine) -> str:
+    """Move ws2 while its node runs, and return its new invitation."""
+    lab.set_address(ws2, "10.77.0.42")
+    line = invitation_of(ws2.noria("network invite"))
+    host, code = line.split("/")
+    assert host == "10.77.0.42"
+    assert f"10.77.0.12 {CLOSED} 8545" in laptop.noria(f"network use 10.77.0.12/{code}").finish(1)
+    return line
+
+
+def name_blocked_port(lab: Lab, laptop: Machine, line: str) -> None:
+    with lab.blocked(laptop, 30400):
+        use, job = laptop.noria(f"network use {line}"), start_job(laptop)
+        assert f"10.77.0.42 {CLOSED} 30400" in use.finish(1)
+        assert re.search(
+            rf"no miner of the job can be reached: .*10\.77\.0\.\d+ {CLOSED} 30400", job.finish(1)
+        )
