@@ -90,6 +90,7 @@ class Chain:
         self.nodes: dict[Hash32, BlockNode] = {}
         self.tree = self
         self.final = Checkpoint(1, root_of(blocks[final - 1]) if final else GENESIS)
+        self.final_slot = final
         self.slot = 10**9
         self.disliked = ""
         self.liked, self.liked_from = "", 0
