@@ -22,6 +22,8 @@ const BANS_MAX: usize = 4096;
 const EXCESS_PENALTY_MAX: f64 = 0.1;
 /// Ban time for a peer of another network.
 const FOREIGN_BAN: Duration = Duration::from_secs(60);
+/// Two connections that open within this time come from simultaneous dials, not from a reconnection.
+const SIMULTANEOUS: Duration = Duration::from_secs(2);
 
 impl Service {
     pub(crate) fn on_connected(
@@ -33,7 +35,7 @@ impl Service {
     ) {
         let (now, address) = (Instant::now(), addresses::bare(endpoint.get_remote_address()));
         self.pings.answered(connection, now);
-        self.endpoints.insert(connection, (peer, endpoint.clone()));
+        self.endpoints.insert(connection, (peer, endpoint.clone(), now));
         if endpoint.is_dialer() {
             self.dialer.learn(peer, &address);
         }
@@ -64,11 +66,17 @@ impl Service {
 
     /// Forget a closed connection. If the peer has another one, show that address: the peer may have moved.
     pub(crate) fn forget_endpoint(&mut self, peer: PeerId, connection: ConnectionId) {
-        self.endpoints.remove(&connection);
-        let Some((_, endpoint)) = self.endpoints.values().find(|(other, _)| *other == peer) else { return };
+        let Some((.., opened)) = self.endpoints.remove(&connection) else { return };
+        let remaining = self.endpoints.iter().find(|(_, (other, ..))| *other == peer);
+        let Some((&remaining, (_, endpoint, since))) = remaining else { return };
         if let Some(view) = self.view.lock().peers.get_mut(&peer) {
             view.address = addresses::bare(endpoint.get_remote_address());
             view.outbound = endpoint.is_dialer();
+        }
+        // The peer reconnected before this node noticed the loss. Gossipsub sends its subscriptions only on a first
+        // connection, so the peer could never publish to this node. A fresh connection restores them.
+        if *since > opened + SIMULTANEOUS && self.swarm.behaviour().gossip.topics().next().is_some() {
+            self.close_connection(remaining, CloseReason::GossipStopped);
         }
     }
 

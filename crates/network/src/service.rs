@@ -67,8 +67,8 @@ pub struct Service {
     pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
-    /// The peer and the endpoint of each open connection.
-    pub endpoints: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
+    /// The peer, the endpoint and the start of each open connection.
+    pub endpoints: HashMap<ConnectionId, (PeerId, ConnectedPoint, Instant)>,
     pub pings: Pings,
     /// The connections that this node is closing, with the reason.
     pub closing: HashMap<ConnectionId, CloseReason>,
