@@ -127,6 +127,14 @@ async def test_a_connected_miner_needs_no_card(tmp_path: Path) -> None:
         assert list(contact.addresses) == miner.transport.addresses
 
 
+async def test_a_miner_with_another_address_is_not_offered_on_loopback(tmp_path: Path) -> None:
+    external = "/ip4/192.0.2.1/tcp/30400"
+    async with node_of(replace(Machines(tmp_path).miner("miner"), external=(external,))) as miner:
+        contact = await miner.access.contact(address(0))
+    assert contact is not None
+    assert contact.addresses == (f"{external}/p2p/{contact.peer}",)
+
+
 async def test_a_restarted_node_dials_a_peer_that_the_user_never_named(tmp_path: Path) -> None:
     machines = Machines(tmp_path)
     async with node_of(machines.follower("other")) as other:

@@ -24,6 +24,7 @@ from noria.market.access import (
     TransactionResult,
 )
 from noria.market.contracts import read_miner_terms
+from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.directory import MinerDirectory
@@ -244,6 +245,8 @@ class NodeAccess:
         found = self._addresses(terms.peer)
         if self.directory is not None:
             found = await self.directory.addresses(miner, terms.peer, asks_peers=not found) + found
+        # A requester on another machine would dial itself at a loopback address.
+        found = [text for text in found if (at := socket_of(text)) and not at.ip.is_loopback] or found
         return MinerContact(terms.peer, tuple(dict.fromkeys(found))[:ADDRESSES_MAX])
 
     def _addresses(self, peer: str) -> list[str]:
