@@ -109,25 +109,6 @@ def test_prices_are_the_registrys_and_the_miners_own(run: Run) -> None:
     assert_one_line_error(run("price", "--fuel", "x"), 2, "whole number")
 
 
-def test_a_laptop_needs_no_address_no_runtime_and_no_package_index(
-    user: User, no_node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    url = user.network.nodes[1].rpc_url
-    root = bytes.fromhex(rpc(url, "noria_parameters")["genesisRoot"][2:])
-    fund = dev_accounts()[7]
-    environment = {name: str(tmp_path / name) for name in ("XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_CACHE")}
-    monkeypatch.setenv("XDG_STATE_HOME", environment["XDG_STATE_HOME"])
-    save_network(GroupNetwork("uni", root, (f"http://{no_node}", url), "invitation", fund.private_key))
-    (tmp_path / "script.py").write_text("def main(): return 'computed'\n")
-    environment |= {"NORIA_NODE": "", "PIP_NO_INDEX": "1"}
-    done = noria("job", "run", tmp_path / "script.py", environment=environment)
-    assert (done.returncode, "computed" in done.stdout) == (0, True), done
-    assert "only 2 of the 4 requested miners" in done.stderr
-    assert "compiling" not in done.stderr
-    assert installed(folder=tmp_path / "NORIA_CACHE" / "runtimes").program_id == python_runtime().program_id
-    assert rpc(url, "eth_getTransactionCount", "0x" + fund.address.hex(), "latest") == "0x1"
-
-
 def test_programs_are_published_and_listed(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     module = tmp_path / "program.wasm"
     module.write_bytes(
@@ -231,6 +212,25 @@ def test_the_path_tracer_renders_on_miners(
     assert f"{SMALL_FUEL:,} fuel" in capsys.readouterr().out
     with Image.open(path) as image:
         assert hashlib.sha256(image.tobytes()).hexdigest() == SMALL_SHA256
+
+
+def test_a_laptop_needs_no_address_no_runtime_and_no_package_index(
+    user: User, no_node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = user.network.nodes[1].rpc_url
+    root = bytes.fromhex(rpc(url, "noria_parameters")["genesisRoot"][2:])
+    fund = dev_accounts()[7]
+    environment = {name: str(tmp_path / name) for name in ("XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_CACHE")}
+    monkeypatch.setenv("XDG_STATE_HOME", environment["XDG_STATE_HOME"])
+    save_network(GroupNetwork("uni", root, (f"http://{no_node}", url), "invitation", fund.private_key))
+    (tmp_path / "script.py").write_text("def main(): return 'computed'\n")
+    environment |= {"NORIA_NODE": "", "PIP_NO_INDEX": "1"}
+    done = noria("job", "run", tmp_path / "script.py", environment=environment)
+    assert (done.returncode, "computed" in done.stdout) == (0, True), done
+    assert "only 2 of the 4 requested miners" in done.stderr
+    assert "compiling" not in done.stderr
+    assert installed(folder=tmp_path / "NORIA_CACHE" / "runtimes").program_id == python_runtime().program_id
+    assert rpc(url, "eth_getTransactionCount", "0x" + fund.address.hex(), "latest") == "0x1"
 
 
 def test_a_job_without_miners_is_explained_and_ended(user: User, run: Run, tmp_path: Path) -> None:
