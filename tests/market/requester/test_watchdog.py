@@ -79,3 +79,14 @@ def test_a_close_that_times_out_has_a_reason() -> None:
         assert "yet: no node confirmed the transaction within 20 s" in job.runner.problem
 
     run_virtually(scenario())
+
+
+def test_a_slow_draw_is_not_a_shortage_of_miners() -> None:
+    async def scenario() -> None:
+        runs = TruthfulRuns()
+        async with running_job(miners(True, True), local_runs=runs) as job:
+            job.chain.block_seconds = 20
+            await job.order(b"unit")[0].future
+        assert runs.runs == 0
+
+    run_virtually(scenario())

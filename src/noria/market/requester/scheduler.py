@@ -177,7 +177,8 @@ class Scheduler:
     def _fill(self) -> None:
         usable = self._table.usable()
         now = self._clock()
-        if len(usable) >= self.replicas or not self.live:
+        # The wait starts with the first ready miner, so that a slow draw does not count as a shortage.
+        if not usable or len(usable) >= self.replicas or not self.live:
             self._short_since = None
         elif self._short_since is None:
             self._short_since = now
