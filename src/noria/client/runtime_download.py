@@ -13,7 +13,7 @@ from typing import Final
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.miner_list import PAGE, read_miner_addresses
 from noria.market.requester.connection import NotReachable, dial_miner
-from noria.market.requester.errors import plain_text
+from noria.market.requester.errors import first_of, plain_text
 from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import PROTOCOL, BlobKind, BlobName
 from noria.network.config import TransportConfig
@@ -130,7 +130,7 @@ async def _from_any(
         await dials.stop()
     if failure:
         raise DownloadFailed(failure)
-    raise NoSource("; ".join(sorted(unreachable)[:4]) or "no miner is registered")
+    raise NoSource(first_of(unreachable) or "no miner is registered")
 
 
 async def _from_peer(

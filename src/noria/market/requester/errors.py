@@ -66,3 +66,8 @@ def closed_port(host: str, port: int | str, reason: str) -> str:
 def plain_text(text: str, length: int = 200) -> str:
     """Shorten another machine's text to one line without control characters."""
     return "".join(each if each.isprintable() else "?" for each in " ".join(text[:length].split()))
+
+
+def first_of(reasons: set[str]) -> str:
+    """Return one reason and the number of others, so that a message stays short."""
+    return min(reasons, default="") + (f", and {len(reasons) - 1} more" if len(reasons) > 1 else "")

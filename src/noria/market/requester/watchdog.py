@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
 from noria.market.requester.assignment import AssignmentState
-from noria.market.requester.errors import JobStalled, MinersUnreachable, plain_text
+from noria.market.requester.errors import JobStalled, MinersUnreachable, first_of, plain_text
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.status import JobView, explain
 from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
@@ -78,7 +78,7 @@ class Watchdog:
         if not any(each.workers or each.state == "greeting" for each in self._view().places):
             self._scheduler.fail_all(
                 MinersUnreachable(
-                    f"no miner of the job can be reached: {'; '.join(sorted(reasons)[:4])}. Check that the "
+                    f"no miner of the job can be reached: {first_of(reasons)}. Check that the "
                     "miners run and that no firewall blocks these ports; `noria price` tests the connections"
                 )
             )
