@@ -5,7 +5,7 @@ and times are in Unix seconds. Methods that end in ``_json`` return UTF-8 JSON i
 embed in an RPC response. Every call that may take more than a few microseconds releases the GIL.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from os import PathLike
 from typing import Any, final
 
