@@ -7,7 +7,7 @@ import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,8 @@ import pytest
 
 from noria.cli.group import process, service
 from noria.cli.mine_log import RotatingLog, last_lines
+from noria.execution.spec import ChainSpec
+from noria.primitives.types import ZERO_HASH
 from noria.work.folders import cache_folder
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
 
@@ -48,9 +50,11 @@ class Computer:
     def status(self) -> Any:
         return json.loads(self.output("status", "--json"))
 
-    def start(self, *words: str, stdin: int = subprocess.DEVNULL) -> subprocess.Popen[str]:
+    def start(
+        self, *words: str, command: str = "network", stdin: int = subprocess.DEVNULL
+    ) -> subprocess.Popen[str]:
         child = subprocess.Popen(
-            [*NORIA, "network", *words],
+            [*NORIA, command, *words],
             env=os.environ | self.environment,
             text=True,
             stdin=stdin,
@@ -153,6 +157,20 @@ def test_invalid_arguments_leave_no_folder(computer: Computers, words: list[str]
 
 
 @pytest.mark.slow
+def test_ctrl_c_stops_a_miner_that_waits_for_its_programs(
+    computer: Computers, spec: ChainSpec, no_node: str, tmp_path: Path
+) -> None:
+    (tmp_path / "chain.json").write_bytes(replace(spec, programs=(ZERO_HASH,)).to_json())
+    peer = f"/ip4/{no_node.replace(':', '/tcp/')}"
+    mining = computer("own").start("--spec", "chain.json", "--bootstrap", peer, command="mine")
+    line_with(mining, "programs from peers")
+    mining.send_signal(signal.SIGINT)
+    line_with(mining, "stopped")
+    assert mining.wait(LIMIT_SECONDS) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("runtime")
 def test_a_taken_port_is_named(computer: Computers) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])

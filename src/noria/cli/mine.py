@@ -11,7 +11,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
-from noria.cli.mine_folder import DEFAULT_FOLDER
+from noria.cli.mine_folder import DEFAULT_FOLDER, GROUP_SETTINGS
 from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
 
@@ -123,6 +123,8 @@ def mine(
         cores=usable_cores(cores),
         bond=None if bond is None else amount_option(bond, "--bond"),
     )
+    if (folder / GROUP_SETTINGS).exists():
+        raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:
         target = find_target(home, network, spec, bootstrap)

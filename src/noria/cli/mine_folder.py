@@ -28,6 +28,7 @@ KEY: Final = "miner.key.json"
 NODE: Final = "node"
 LOG: Final = "node.log"
 SETTINGS: Final = "mine.json"
+GROUP_SETTINGS: Final = "group.json"
 LOCK: Final = "lock"
 SETTINGS_BYTES_MAX: Final = 1 << 16
 SCRYPT_N, ROUNDS = 4096, 16_384
@@ -194,9 +195,10 @@ def running_url(folder: Path) -> str:
         with (folder / NODE / "address.json").open("rb") as file:
             return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=_Address).rpc
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        verb = "network up" if (folder / GROUP_SETTINGS).exists() else "mine"
         raise BadArgument(
-            f"no miner is running in {folder}: start it with `noria mine --dir {folder}`, or select another "
-            "with --dir or --rpc"
+            f"no miner is running in {folder}: start it with `noria {verb} --dir {folder}`, or select "
+            "another with --dir or --rpc"
         ) from None
 
 

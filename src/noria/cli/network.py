@@ -75,7 +75,9 @@ def up(
     """
     folder, member = _find(given if nodes is None else given or DEFAULT_FOLDER)
     if member is not None:
-        group.start_and_select(folder, member, foreground=foreground)
+        from noria.cli.group import process
+
+        process.start(folder, member, foreground=foreground)
         return
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")

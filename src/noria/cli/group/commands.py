@@ -33,7 +33,10 @@ DirOption = Annotated[
         "--dir", help="Folder for this machine's keys and data.", show_default="~/.local/share/noria/group"
     ),
 ]
-HostOption = Annotated[str | None, typer.Option(help="IPv4 address to listen on.", show_default="all")]
+HostOption = Annotated[
+    str | None,
+    typer.Option(help="IPv4 address to listen on; outgoing connections must use it too.", show_default="all"),
+]
 PortOption = Annotated[
     int | None,
     typer.Option(min=0, max=65_535, help="Port for peers and work; 0 picks one.", show_default="30400"),
@@ -90,6 +93,7 @@ def create(
 
     **Keep the invitation within the group.** Its holders can spend the group's fund.
     """
+    from noria.cli.group import process
     from noria.cli.group.creating import create_group
     from noria.cli.group.folder import Member, has_chain
     from noria.node.group.invitation import new_code
@@ -115,7 +119,7 @@ def create(
     else:
         with MineFolder(folder) as home:
             member = asyncio.run(create_group(home, member, machines, wait_seconds))
-    start_and_select(folder, member, foreground=foreground)
+    process.start(folder, member, foreground=foreground)
 
 
 @app.command(epilog=examples(f"noria network join {_LINE}", f"noria network join {_LINE} --cores 4"))
@@ -158,7 +162,7 @@ def join(
         _stop_for_restart(folder)
         with MineFolder(folder) as home:
             member = asyncio.run(join_group(home, member, invited, wait_seconds))
-    start_and_select(folder, member, foreground=foreground)
+    process.start(folder, member, foreground=foreground)
 
 
 @app.command(epilog=examples(f"noria network use {_LINE}"))
@@ -213,20 +217,6 @@ def serve(folder: DirOption = None) -> None:
         raise MustStayStopped(f"{folder} holds no group: run `noria network join`")
     if running_pid(folder) is None:
         run_member(folder, member, is_quiet=True)
-
-
-def start_and_select(folder: Path, member: Member, *, foreground: bool) -> None:
-    """Start a member's node, and make it the first node for this user's clients."""
-    from noria.cli.endpoint import Endpoint
-    from noria.cli.group import process
-    from noria.cli.group.using import select_own_network
-    from noria.primitives.hexes import parse_data
-
-    process.start(folder, member, foreground=foreground)
-    if not foreground:
-        node = Endpoint(member.url)
-        root = parse_data(node.call("noria_status")["genesisRoot"])
-        select_own_network(member, root, node.call("noria_nodes"))
 
 
 def _load(folder: Path | None) -> tuple[Path, Member | None]:
@@ -297,5 +287,5 @@ def _stop_for_restart(folder: Path) -> None:
     from noria.cli.group.folder import running_pid
 
     if running_pid(folder) is not None:
-        say("Stopping this machine's node, to start it with the new settings.")
+        say("Stopping this machine's node to set it up again.")
         process.stop(folder)

@@ -27,11 +27,11 @@ from noria.work.runtimes import RuntimeProblem, installed
 
 async def create_group(home: MineFolder, member: Member, machines: int | None, wait_seconds: float) -> Member:
     """Run the lobby until it has `machines` founders or the user presses Enter, and store the genesis."""
-    async with Candidate(home, member) as own:
-        invitation = own.member.invitation()
-        own.save(member.name)
-        lobby = Lobby(member.name, own.keys, own.seat, say)
-        with _installing_runtime(home.path / OUTPUT) as has_runtime:
+    with _installing_runtime(home.path / OUTPUT) as has_runtime:
+        async with Candidate(home, member) as own:
+            invitation = own.member.invitation()
+            own.save(member.name)
+            lobby = Lobby(member.name, own.keys, own.seat, say)
             async with await lobby.open(own.rpc_listener):
                 say(f"This machine is {invitation.host}. On each other machine of the group, run:")
                 print(f"\n    noria network join {invitation.line}\n", flush=True)

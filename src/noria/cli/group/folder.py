@@ -9,13 +9,12 @@ import msgspec
 from platformdirs import user_data_path
 
 from noria.cli.errors import CommandError
-from noria.cli.mine_folder import NODE, SETTINGS_BYTES_MAX, write_private
+from noria.cli.mine_folder import GROUP_SETTINGS, NODE, SETTINGS_BYTES_MAX, write_private
 from noria.cli.mine_network import SPEC
 from noria.node.devnet.processes import read_pid_file
 from noria.node.group.invitation import PEER_PORT, RPC_PORT, Invitation
 from noria.node.group.ports import EVERYWHERE, own_address
 
-SETTINGS: Final = "group.json"
 STATE: Final = "state.json"
 PID: Final = "node.pid"
 OUTPUT: Final = "crash.log"
@@ -82,19 +81,19 @@ def default_folder() -> Path:
 def load_member(folder: Path) -> Member | None:
     """Return the settings in a folder, or None if it belongs to no group."""
     try:
-        with (folder / SETTINGS).open("rb") as file:
+        with (folder / GROUP_SETTINGS).open("rb") as file:
             return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=Member)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise CommandError(
-            f"{folder / SETTINGS} cannot be read ({error}): delete it and join again"
+            f"{folder / GROUP_SETTINGS} cannot be read ({error}): delete it and join again"
         ) from None
 
 
 def save_member(folder: Path, member: Member) -> None:
     """Store a member's settings."""
-    write_private(folder / SETTINGS, msgspec.json.format(msgspec.json.encode(member)))
+    write_private(folder / GROUP_SETTINGS, msgspec.json.format(msgspec.json.encode(member)))
 
 
 def has_chain(folder: Path) -> bool:

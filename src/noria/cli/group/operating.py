@@ -14,7 +14,6 @@ from noria.cli.group import process
 from noria.cli.group.folder import Member, command_for, has_chain, load_state, running_pid
 from noria.cli.group.output import say, warn
 from noria.cli.mine_folder import MineFolder
-from noria.cli.mine_network import host_and_port
 from noria.client.saved_network import GroupNetwork, forget_network, load_network
 
 
@@ -72,7 +71,7 @@ def down(folder: Path, member: Member, *, remove: bool, is_named: bool) -> None:
 def _ask(url: str) -> dict[str, Any]:
     node = Endpoint(url)
     at, miners = node.call("noria_status"), process.miner_count(url)
-    peers = [host_and_port(peer["address"]) for peer in node.call("noria_peers") if peer["headRoot"]]
+    peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     return {
         "rpc": url,
         "miners": miners,

@@ -26,8 +26,10 @@ from noria.cli.group.folder import (
 )
 from noria.cli.group.output import Progress, say, warn
 from noria.cli.group.service import Autostart
+from noria.cli.group.using import select_own_network
 from noria.cli.mine_log import last_lines
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
+from noria.primitives.hexes import parse_data
 
 STALL_SECONDS: Final = 150.0
 """Time limit for one step of a node's start. The node's own limits are shorter and give better reasons."""
@@ -37,7 +39,10 @@ _ROUTINE: Final = ("node", "synced", "faucet")
 
 
 def start(folder: Path, member: Member, *, foreground: bool) -> None:
-    """Start the node unless it runs, and wait until it mines. A failure or Ctrl-C leaves no node."""
+    """Start the node unless it runs, wait until it mines, and select it for this user's clients.
+
+    A failure or Ctrl-C stops the node that this call has started.
+    """
     if not has_chain(folder):
         again = f"create {member.name}" if member.is_creator else "join INVITATION"
         raise CommandError(f"{member.name} has not started here yet: run {command_for(again, folder)} again")
@@ -56,6 +61,8 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
         if is_ours:
             stop(folder)
         raise
+    node = Endpoint(member.url)
+    select_own_network(member, parse_data(node.call("noria_status")["genesisRoot"]), node.call("noria_nodes"))
     if state.is_funded and is_ours:
         say(f"Joined {member.name}. The group's fund paid the bond. Work can arrive within a minute.")
     restart = {
