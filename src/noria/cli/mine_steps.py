@@ -184,18 +184,22 @@ class MiningRun:
 
     async def _wake_if_inactive(self) -> None:
         """Reactivate a miner whose machine was suspended for longer than the inactivity window."""
-        from noria.cli.registration import registry_call
-        from noria.market.access import ChainAccessError
-
         view = self._full.chain.tree.view(self._full.chain.head.root)
         if view is None or self._full.sync.is_far_behind:
             return
         contracts = view.state.contracts
         if contracts.inactive & contracts.index_bits([self._account.address]):
-            try:
-                await self._send(registry_call("wake()"), 0, "wake")
-            except ChainAccessError as error:
-                self._reporter.warn(f"this miner is inactive and will try again to wake: {error}")
+            await self._wake()
+
+    async def _wake(self) -> None:
+        """Restart the inactivity window. A failure must not stop the node: the chain needs its blocks."""
+        from noria.cli.registration import registry_call
+        from noria.market.access import ChainAccessError
+
+        try:
+            await self._send(registry_call("wake()"), 0, "wake")
+        except ChainAccessError as error:
+            self._reporter.warn(f"this miner could not wake, and tries again if it is inactive: {error}")
 
     async def _summarise(self, status: MarketStatus, now: MinerSnapshot) -> None:
         at, totals = self._full.chain.status, now.totals
@@ -328,7 +332,7 @@ class MiningRun:
 
     async def _resume(self, terms: MinerTerms) -> None:
         """Resume a registered miner, updating its terms and reactivating it if necessary."""
-        from noria.cli.registration import registry_call, update_call
+        from noria.cli.registration import update_call
 
         if terms.bond < self._parameters.bond_min_wei:
             self._reporter.warn(
@@ -345,7 +349,7 @@ class MiningRun:
             await self._change_terms()
         if await self._needs_reactivation():
             await self._fund(0)
-            await self._send(registry_call("wake()"), 0, "wake")
+            await self._wake()
 
     async def _change_terms(self) -> None:
         """Send any pending update of the terms. The registry accepts one per epoch."""
