@@ -3,6 +3,7 @@
 import re
 import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -49,14 +50,14 @@ def test_a_group_works_through_everyday_faults(lab: Lab) -> None:
     assert "Your wallet contains 100 NOR" in laptop.noria(f"network use {line}").finish()
     run_jobs_until_used(laptop)
 
-    join_behind_router(lab, home, ws1, line)
-    refuse_copied_key(lab.add("clone", "10.77.0.15"), ws3, "10.77.0.13")
-    new_line = change_address(lab, ws2, laptop)
+    with failing_on_blocked_port(lab, laptop, line):
+        join_behind_router(lab, home, ws1, line)
+        refuse_copied_key(lab.add("clone", "10.77.0.15"), ws3, "10.77.0.13")
 
     # The laptop and the machine at home were given only the address of ws1.
     with lab.unplugged(ws1):
         epoch = ws3.ask("noria_epoch")
-        name_blocked_port(lab, laptop, new_line)
+        change_address(lab, ws2, laptop)
         run_jobs_until_used(laptop, ws2, home)
         wait_for_final([ws2, ws3, ws4, home], epoch)
         assert ws1.ask("noria_finality")["finalised"]["epoch"] < max(1, epoch)
@@ -111,20 +112,19 @@ def refuse_copied_key(clone: Machine, original: Machine, address: str) -> None:
         clone.ask("noria_status")
 
 
-def change_address(lab: Lab, ws2: Machine, laptop: Machine) -> str:
-    """Move ws2 while its node runs, and return its new invitation."""
+def change_address(lab: Lab, ws2: Machine, laptop: Machine) -> None:
     lab.set_address(ws2, "10.77.0.42")
     line = invitation_of(ws2.noria("network invite"))
     host, code = line.split("/")
     assert host == "10.77.0.42"
     assert f"10.77.0.12 {CLOSED} 8545" in laptop.noria(f"network use 10.77.0.12/{code}").finish(1)
-    return line
 
 
-def name_blocked_port(lab: Lab, laptop: Machine, line: str) -> None:
+@contextmanager
+def failing_on_blocked_port(lab: Lab, laptop: Machine, line: str) -> Iterator[None]:
+    """Let the laptop's commands wait for their time limits while the test does other things."""
     with lab.blocked(laptop, 30400):
         use, job = laptop.noria(f"network use {line}"), start_job(laptop)
-        assert f"10.77.0.42 {CLOSED} 30400" in use.finish(1)
-        assert re.search(
-            rf"no miner of the job can be reached: .*10\.77\.0\.\d+ {CLOSED} 30400", job.finish(1)
-        )
+        yield
+        assert f"10.77.0.11 {CLOSED} 30400" in use.finish(1)
+        assert re.search(rf"error: no miner .*10\.77\.0\.\d+ {CLOSED} 30400.*firewall", job.finish(1))
