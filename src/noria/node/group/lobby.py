@@ -162,6 +162,7 @@ class Lobby:
                 self._tell(f"{machine} cannot join: {error}")
                 raise
             self._tell(f"{machine} has joined: {self.machines} machines.")
+            return Waiting(f"this machine is founder {self.machines} of {self._name}")
         return self._founded or Waiting(self.reason, self._timestamp)
 
     async def _seat(self, guest: _Guest, request: Enter) -> None:
