@@ -65,7 +65,10 @@ def down(folder: Path, member: Member, *, remove: bool, is_named: bool) -> None:
     saved = load_network()
     if saved is not None and saved.invitation.endswith(member.code):
         forget_network()
-    say(f"This machine has left {member.name}. Its keys and data in {folder} are deleted.")
+    say(
+        f"This machine has left {member.name}. Its keys and data in {folder} are deleted. Its miner stays"
+        " registered, and finality counts it as an absent machine for a day."
+    )
 
 
 def _ask(url: str) -> dict[str, Any]:
