@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -31,7 +32,9 @@ def test_ctrl_c_ends_the_program_and_everything_that_it_started(started: list[Pr
     code, lines, complaint = program.finish()
     assert (code, lines) == (-signal.SIGINT, [])
     assert complaint.count("KeyboardInterrupt") == 1
-    assert "noria" not in complaint.replace("noria/client", "")[-200:]
+    # The checkout's own folder may be named noria.
+    relative = complaint.replace(str(Path(__file__).resolve().parents[2]), "")
+    assert "noria" not in relative.replace("noria/client", "")[-200:]
     for worker in workers:
         assert_gone(worker)
 

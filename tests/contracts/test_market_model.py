@@ -391,10 +391,13 @@ class Trade(RuleBasedStateMachine):
         """Some batches, mostly of one assignment, possibly with duplicates."""
         first = self.batches[picks[0] % len(self.batches)]
         own = [batch for batch in self.batches if (batch.job, batch.k) == (first.job, first.k)]
-        return [
+        picked = [
             own[pick % len(own)] if pick % 11 != 10 else self.batches[pick % len(self.batches)]
             for pick in picks
         ]
+        # Calls name batches by root, so another miner's copy of a root means this assignment's batch.
+        by_root = {batch.made.root: batch for batch in own}
+        return [by_root.get(batch.made.root, batch) for batch in picked]
 
     def of_one_assignment(self, batches: list[Batch]) -> bool:
         return len({(batch.job, batch.k) for batch in batches}) == 1
