@@ -163,6 +163,10 @@ class BlockTree:
                 self._views.popitem(last=False)
         return view
 
+    def state_at(self, payload_hash: bytes) -> ContractView:
+        """Return the contracts' state after a stored payload, even if its block is not in the tree yet."""
+        return self._contracts(Hash32(payload_hash))
+
     def add(self, block: Block, state: BlockState) -> KnownBlock:
         """Add an executed block whose parent is in the tree."""
         header = block.header

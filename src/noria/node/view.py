@@ -167,13 +167,16 @@ class NodeView:
     def miner(self, address: bytes) -> dict[str, Any] | None:
         """Return a miner's registration and credit at the head, or `None` if it is not registered."""
         view = self._head()
-        record = None if view is None else view.state.miner(Address(address))
+        # The execution head moves first. A client that has seen a receipt must also see its effect here.
+        chain = self._node.chain
+        state = chain.tree.state_at(chain.execution.engine.head.hash)
+        record = state.miner(Address(address))
         if view is None or record is None:
             return None
         epoch = self.epoch()
         snapshot = view.snapshot(epoch)
         row = snapshot.row(Address(address)) if isinstance(snapshot, Snapshot) else None
-        credits = view.state.credits(Address(address))
+        credits = state.credits(Address(address))
         return {
             "address": format_data(address),
             "blsKey": format_data(record.bls_key),
