@@ -37,6 +37,8 @@ from tests.consensus.world import World, aggregate_all, payload_bytes
 WORLD = World(4, work={number: [7, 9, 11] for number in range(4)}, grant=1)
 PARENT = WORLD.extend(WORLD.genesis, 16)
 SLOT, MINER = WORLD.winner(PARENT, PARENT.block.slot + 1)
+while WORLD.certificate(PARENT, MINER, SLOT) is None:
+    SLOT, MINER = WORLD.winner(PARENT, SLOT + 1)
 PLAIN = WORLD.block(PARENT, SLOT, MINER)
 DOUBLE = ProposalEvidence(PLAIN.signed_header, WORLD.block(PARENT, SLOT, MINER, extra=b"x").signed_header)
 FULL = WORLD.block(PARENT, SLOT, MINER, votes=aggregate_all(WORLD, PARENT, 1), evidence=(DOUBLE,))
