@@ -3,6 +3,7 @@
 Usage: ``python -m tests.network.node_process NUMBER [BOOTSTRAP …] [listen=ADDRESS]``. Each input line is a
 JSON list of a command and its arguments. Each output line is a JSON list of an event name and its details.
 The node rejects messages that begin with ``bad``, ignores those with ``skip`` and accepts all others.
+It reports a message ``probe NAME …`` as an event of its own, and does not forward it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from typing import Any
 
 import structlog
 
+from noria.network.peers import PeerEvent
 from noria.network.transport import Message, Request, Transport, Verdict
+from noria.primitives.subscriptions import Subscription
 from tests.network.settings import ECHO, SLOW, config, seed
 
 VERDICTS = {b"bad": Verdict.REJECT, b"skip": Verdict.IGNORE}
@@ -25,6 +28,9 @@ def emit(*words: Any) -> None:
 
 
 def validate(message: Message) -> Verdict:
+    if message.data.startswith(b"probe"):
+        emit("probe", message.source, message.data.split()[1].decode())
+        return Verdict.IGNORE
     emit("message", message.topic, message.source, len(message.data), message.data[:24].decode("latin-1"))
     return next((VERDICTS[start] for start in VERDICTS if message.data.startswith(start)), Verdict.ACCEPT)
 
@@ -38,8 +44,8 @@ async def hang(_: Request) -> bytes:
     return b""
 
 
-async def watch(node: Transport) -> None:
-    async with node.events() as events:
+async def watch(events: Subscription[PeerEvent]) -> None:
+    async with events:
         async for event in events:
             emit(event.kind.value, event.peer, event.reason)
 
@@ -50,7 +56,7 @@ async def run(number: int, bootstrap: list[str]) -> None:
     if listen:
         own = config(*own.bootstrap, listen=(listen[0].removeprefix("listen="),))
     async with await Transport.start(seed(number), own) as node:
-        watching = asyncio.create_task(watch(node))
+        watching = asyncio.create_task(watch(node.events()))
         for topic in own.topics:
             node.subscribe(topic.name, validate)
         node.serve(ECHO, echo)

@@ -11,8 +11,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
-from tests.network.settings import wait
+from tests.network.settings import BASE, wait
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -93,16 +94,33 @@ class Node:
             await self._reading
 
 
+async def gossiping(hub: Node, node: Node) -> None:
+    """Wait until two nodes are connected and know each other's subscriptions.
+
+    Subscriptions can arrive after the identification, and gossip does not repeat earlier messages for a new
+    subscriber. Nodes subscribe to the probes' topic last.
+    """
+    for sender, receiver in ((hub, node), (node, hub)):
+        await sender.next("identified", receiver.peer_id)
+        name = uuid4().hex
+        heard = asyncio.create_task(receiver.next("probe", sender.peer_id, name))
+        while not heard.done():
+            await sender.ask(
+                "publish", BASE.topics[-1].name, f"probe {name} {uuid4()}", 0, answer="published"
+            )
+            await asyncio.wait([heard], timeout=0.05)
+        await heard
+
+
 @asynccontextmanager
 async def nodes(count: int) -> AsyncIterator[list[Node]]:
-    """Run `count` nodes that bootstrap from the first one, and wait until all are connected to it."""
+    """Run `count` nodes that bootstrap from the first one, and wait until all gossip with it."""
     running = [Node(number) for number in range(1, count + 1)]
     try:
         await running[0].start()
         await asyncio.gather(*(node.start(running[0].address) for node in running[1:]))
         for node in running[1:]:
-            await running[0].next("identified", node.peer_id)
-            await node.next("identified", running[0].peer_id)
+            await gossiping(running[0], node)
         yield running
     finally:
         await asyncio.gather(*(node.kill() for node in running))

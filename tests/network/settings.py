@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -10,7 +11,7 @@ from typing import Any
 
 from noria.network.config import ProtocolSpec, TopicSpec, TransportConfig, TransportLimits
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId
-from noria.network.transport import Transport
+from noria.network.transport import Transport, Verdict
 from noria.primitives.subscriptions import Subscription
 
 WAIT_SECONDS = 30.0
@@ -101,4 +102,15 @@ async def publish_until_heard(node: Transport, topic: str, data: bytes) -> None:
     """Publish as soon as a peer has subscribed. Subscriptions arrive shortly after the connection."""
     async with asyncio.timeout(WAIT_SECONDS):
         while not await node.publish(topic, data):
+            await asyncio.sleep(0.02)
+
+
+async def subscriptions_known(author: Transport, *peers: Transport) -> None:
+    """Wait until `author` knows the peers' subscriptions so far, by probing a later one, ``votes``."""
+    missing = set(peers)
+    for peer in peers:
+        peer.subscribe("votes", lambda _, peer=peer: missing.discard(peer) or Verdict.IGNORE)
+    async with asyncio.timeout(WAIT_SECONDS):
+        while missing:
+            await author.publish("votes", os.urandom(8))
             await asyncio.sleep(0.02)

@@ -11,12 +11,13 @@ from noria.network.config import Budget, TopicSpec
 from noria.network.errors import MessageTooLong, UnknownName
 from noria.network.peers import PeerEventKind
 from noria.network.transport import Message, Verdict
-from tests.network.nodes import nodes
+from tests.network.nodes import gossiping, nodes
 from tests.network.settings import (
     config,
     connected,
     eventually,
     publish_until_heard,
+    subscriptions_known,
     transport,
     until,
 )
@@ -96,7 +97,7 @@ async def test_a_killed_process_comes_back_under_its_name() -> None:
         await hub.next("disconnected", name)
         await killed.start(hub.address)
         assert killed.peer_id == name
-        await hub.next("identified", name)
+        await gossiping(hub, killed)
         await other.publish("blocks", "news")
         assert (await killed.next("message", "blocks"))[4] == "news"
 
@@ -110,7 +111,7 @@ async def test_a_killed_hub_is_dialled_until_it_is_back() -> None:
             await node.next("disconnected", hub.peer_id)
         await hub.start(f"listen={address}")
         for node in others:
-            await node.next("identified", hub.peer_id)
+            await gossiping(hub, node)
         await hub.publish("blocks", "back")
         for node in others:
             assert (await node.next("message", "blocks"))[4] == "back"
@@ -126,8 +127,9 @@ async def test_a_message_from_several_peers_is_validated_once() -> None:
     async with connected(config(), config(), config()) as (first, second, third):
         # All three know each other.
         await second.dial(third.addresses[0])
-        for node in (first, second, third):
+        for node in (first, third, second):
             node.subscribe("blocks", validate)
+        await subscriptions_known(second, first, third)
         for number in range(20):
             await publish_until_heard(second, "blocks", b"%d" % number)
         await eventually(lambda: len(heard) >= 40)
@@ -182,7 +184,7 @@ async def test_a_validator_may_take_its_time_and_no_more() -> None:
         validating.subscribe("blocks", validate)
         listener.subscribe("blocks", listen)
         author.subscribe("blocks", listen)
-        await eventually(lambda: len(validating.peers()) == 2)
+        await subscriptions_known(validating, author, listener)
         for text in (b"slow", b"broken"):
             await publish_until_heard(author, "blocks", text)
         await eventually(lambda: validating.statistics()["messages_ignored"] == 2)
