@@ -45,6 +45,21 @@ def logged(logs: list[Any]) -> list[float]:
     return [line["ahead_seconds"] for line in logs if line["event"] == "clock_differs"]
 
 
+def test_delayed_answers_are_not_mistaken_for_a_wrong_clock(tmp_path: Path) -> None:
+    async def story() -> None:
+        network = Networked(tmp_path)
+        for number in range(2):
+            await network.join(number, mines=False)
+        network.memory.delay = (0.0, 4.0)
+        with capture_logs() as logs:
+            await network.run_to(100)
+        assert logged(logs) == []
+        assert [node.sync.clocks.ahead_seconds for node in network.speakers] == [0, 0]
+        await network.stop()
+
+    run_virtually(story())
+
+
 @pytest.mark.parametrize("ahead", [AHEAD_SECONDS, -AHEAD_SECONDS])
 def test_a_clock_that_differs_from_most_peers_is_logged_once(tmp_path: Path, ahead: float) -> None:
     async def story() -> None:

@@ -13,7 +13,7 @@ from noria.network.peers import PeerId
 CLOCK_SHARE: Final = 0.5
 """The median clock offset, as a fraction of a slot, above which the node logs a warning."""
 PROBLEM_SECONDS: Final = 2.0
-"""The smallest offset that the node shows to the user. A busy peer's late answer looks like a smaller one."""
+"""The smallest offset that the node shows to the user."""
 
 _log = structlog.get_logger(__name__)
 

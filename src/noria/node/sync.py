@@ -214,8 +214,9 @@ class Sync:
         if status.genesis_root != self._chain.rules.genesis_root:
             self._penalties.apply(peer, INVALID_PENALTY, f"it is on chain 0x{status.genesis_root.hex()}")
             return
-        # Assume that the peer read its clock halfway through the round trip.
-        ahead = (begun + self._chain.clock.milliseconds()) / 2 - status.milliseconds
+        # The peer read its clock at some time during the round trip, which is long after an outage. Record
+        # only the part of the offset that this delay cannot explain.
+        ahead = min(max(status.milliseconds, begun), self._chain.clock.milliseconds()) - status.milliseconds
         self.clocks.record(peer, ahead, self.peers)
         self._record_status(peer, status)
 
