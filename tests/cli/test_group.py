@@ -112,7 +112,7 @@ def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_pat
     line_with(creating, "has joined: 2 machines")
     os.write(keyboard, b"\n")
     for child in (creating, joining):
-        assert "run `noria network up`" in line_with(child, "uni is running on 2 machines.")
+        assert "run `noria network up`" in line_with(child, "uni is running here and has 2 miners.")
         assert child.wait(LIMIT_SECONDS) == 0
 
     # Any member admits machines and users.
@@ -130,7 +130,7 @@ def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_pat
     assert laptop.status()["miners"] == 3
 
     os.kill(late.status()["pid"], signal.SIGKILL)
-    assert "running on 3 machines" in late.output("up")
+    assert "running here and has 3 miners" in late.output("up")
     log = late.output("logs", "--lines", "9999")
     assert log.count("node_started") == 2
     assert line[-16:] not in log

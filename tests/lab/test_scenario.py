@@ -45,7 +45,7 @@ def test_a_group_works_through_everyday_faults(lab: Lab) -> None:
 
     line, commands = start_founding(founders)
     for command in commands:
-        assert "uni is running on 4 machines" in command.finish()
+        assert "uni is running here and has 4 miners" in command.finish()
     refuse_wrong_invitation(laptop)
     assert "Your wallet contains 100 NOR" in laptop.noria(f"network use {line}").finish()
     run_jobs_until_used(laptop)
@@ -97,7 +97,7 @@ def join_behind_router(lab: Lab, home: Machine, member: Machine, line: str) -> N
     lab.forward(30400)
     output = home.noria(f"network join {line}").finish()
     assert "The group's fund paid the bond" in output
-    assert "uni is running on 5 machines" in output
+    assert "uni is running here and has 5 miners" in output
     # The refused attempt had neither received nor spent money.
     assert member.ask("eth_getBalance", miner_of(home), height) == "0x0"
     assert member.ask("eth_getTransactionCount", miner_of(home), height) == "0x0"

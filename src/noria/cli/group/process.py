@@ -74,7 +74,7 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
         warn(f"{state.text}; if their addresses changed, join again with a member's current invitation")
         say(f"{member.name} is running on this machine and keeps dialling the others. {restart}")
     else:
-        say(f"{member.name} is running on {count_of(miner_count(member.url), 'machine')}. {restart}")
+        say(f"{member.name} is running here and has {count_of(miner_count(member.url), 'miner')}. {restart}")
 
 
 def stop(folder: Path) -> None:
