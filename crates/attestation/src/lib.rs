@@ -1,0 +1,1 @@
+//! Verifies Intel SGX and TDX quotes.

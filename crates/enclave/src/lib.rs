@@ -1,0 +1,1 @@
+//! Sealed units and the worker that runs them in an enclave.
