@@ -1,9 +1,9 @@
 """Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
 The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
-`Collect`, `Read` and `Ask`; each docstring names the response. Only the requester sends requests, and it
-long-polls for results with `Collect`. A `Hello` signed by the job's session key authorises the sending peer
-until another peer sends a valid `Hello`.
+`Collect`, `Read`, `Ask` and `Attest`; each docstring names the response. Only the requester sends requests,
+and it long-polls for results with `Collect`. A `Hello` signed by the job's session key authorises the sending
+peer until another peer sends a valid `Hello`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -18,6 +18,8 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Meta
+
+from noria.work.ids import blob_id
 
 T = TypeVar("T")
 
@@ -43,6 +45,13 @@ WORK_SECONDS: Final = 30.0
 DETAILS_BYTES_MAX: Final = 1024
 LOG_BYTES_MAX: Final = 64 << 10
 REASON_CHARACTERS_MAX: Final = 500
+QUOTE_BYTES_MAX: Final = 8 << 10
+COLLATERAL_BYTES_MAX: Final = 16 << 10
+
+CONFIDENTIAL_DETAILS: Final = b"confidential"
+"""The `Hello.details` of a job whose units run in an enclave."""
+KEY_MISSING: Final = "key-missing"
+"""The reason of a refusal or failure if the enclave lacks the job key. Send the key and order again."""
 
 Hash: TypeAlias = Annotated[bytes, Meta(min_length=32, max_length=32)]
 Miner: TypeAlias = Annotated[bytes, Meta(min_length=20, max_length=20)]
@@ -116,7 +125,7 @@ class Refused(_Message, frozen=True):
 
     `reason` is ``full`` (the window is full; retry later), ``unpaid`` (send a higher voucher first),
     ``blob-missing`` (upload the blob and order again), ``blob-size`` (the declared size is wrong),
-    ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program`` or ``closing``.
+    ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program``, `KEY_MISSING` or ``closing``.
     """
 
     number: Count
@@ -131,7 +140,7 @@ class ResultCommitment(_Message, frozen=True):
     seal: Hash
 
 
-class Result(_Message, frozen=True):
+class Result(_Message, frozen=True, omit_defaults=True):
     """The outcome of a unit, with the miner's receipt.
 
     Attributes
@@ -154,6 +163,9 @@ class Result(_Message, frozen=True):
         Run time on the miner.
     signature
         Signature of the miner's account over the receipt's leaf hash.
+    enclave
+        The enclave's signature of the run. Only confidential jobs have this field on the wire, because
+        requesters without support for them reject it.
     """
 
     number: Count
@@ -168,12 +180,13 @@ class Result(_Message, frozen=True):
     log: Annotated[bytes, Meta(max_length=LOG_BYTES_MAX)]
     milliseconds: Count
     signature: Signed
+    enclave: Signed | None = None
 
 
 class Failure(_Message, frozen=True):
     """A unit that this miner could not run, or that was cancelled: no receipt, no price.
 
-    `reason` is ``machine``, ``cancelled``, ``program`` or ``closing``.
+    `reason` is ``machine``, ``cancelled``, ``program``, `KEY_MISSING` or ``closing``.
     """
 
     number: Count
@@ -196,6 +209,10 @@ class BatchOffer(_Message, frozen=True):
 
 class Ask(_Message, frozen=True, tag="ask"):
     """Request the miner's price and load. Any peer may send it. The response is `Quote`."""
+
+
+class Attest(_Message, frozen=True, tag="attest"):
+    """Request the evidence for the miner's enclave. Any peer may send it. The response is `Attestation`."""
 
 
 class Hello(_Message, frozen=True, tag="hello"):
@@ -224,7 +241,8 @@ class Hello(_Message, frozen=True, tag="hello"):
 class Put(_Message, frozen=True, tag="put"):
     """Upload the next piece of a blob, or query the progress with empty `data`. The response is `Stored`.
 
-    `kind` is ``input`` (`blob` is a `noria.work.ids.blob_id`) or ``program`` (`blob` is a `program_id`).
+    `kind` is ``input`` (`blob` is a `noria.work.ids.blob_id`), ``program`` (`blob` is a `program_id`) or
+    ``key`` (see `key_upload`).
     """
 
     job: Count
@@ -234,6 +252,11 @@ class Put(_Message, frozen=True, tag="put"):
     size: Annotated[int, Meta(ge=0, le=BLOB_BYTES_MAX)]
     offset: Count
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
+
+
+def key_upload(job: int, k: int, wrapped_key: bytes) -> Put:
+    """Return the request that gives a job key, encrypted to `Attestation.seal_key`, to a miner's enclave."""
+    return Put(job, k, blob_id(wrapped_key), "key", len(wrapped_key), 0, wrapped_key)
 
 
 class Order(_Message, frozen=True, tag="order"):
@@ -298,6 +321,31 @@ class Quote(_Message, frozen=True, tag="quote"):
     workers: Count
     running: Count
     queued: Count
+
+
+class Attestation(_Message, frozen=True, tag="attestation"):
+    """The evidence for a miner's enclave. The receiver must verify all of it.
+
+    Attributes
+    ----------
+    kind
+        0 for SGX, 1 for TDX.
+    block_number
+        The block whose hash is in the quote's report data.
+    signer
+        Address of the key with which the enclave signs results.
+    seal_key
+        The X25519 key to which requesters encrypt job keys.
+    quote, collateral
+        The hardware's quote, and the encoded collateral that verifies it.
+    """
+
+    kind: Annotated[int, Meta(ge=0, le=1)]
+    block_number: Count
+    signer: Miner
+    seal_key: Hash
+    quote: Annotated[bytes, Meta(max_length=QUOTE_BYTES_MAX)]
+    collateral: Annotated[bytes, Meta(max_length=COLLATERAL_BYTES_MAX)]
 
 
 class Welcome(_Message, frozen=True, tag="welcome"):
@@ -385,8 +433,8 @@ class Piece(_Message, frozen=True, tag="piece"):
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)]
 
 
-WorkRequest: TypeAlias = Ask | Hello | Put | Order | Collect | Read
-WorkAnswer: TypeAlias = Quote | Welcome | Stored | Ordered | Collected | Piece
+WorkRequest: TypeAlias = Ask | Attest | Hello | Put | Order | Collect | Read
+WorkAnswer: TypeAlias = Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _REQUESTS: Final[msgspec.msgpack.Decoder[WorkRequest]] = msgspec.msgpack.Decoder(WorkRequest)
