@@ -159,6 +159,7 @@ __all__ = [
     "read_assignment",
     "read_assignments",
     "read_batch",
+    "read_eligible_price",
     "read_floor_price",
     "read_job",
     "read_job_count",
@@ -290,6 +291,14 @@ async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | 
         bond=Wei(fields[3]),
         jailed_until_epoch=fields[9],
     )
+
+
+async def read_eligible_price(access: ChainAccess, miner: Address) -> int | None:
+    """Return the ask price of a bonded miner that a job can hire now; None for any other account."""
+    _, price, is_eligible = await _read(
+        access, MINER_REGISTRY, "terms(address)", "(address,uint256,bool)", miner
+    )
+    return int(price) if is_eligible else None
 
 
 async def read_owed(access: ChainAccess, contract: Address, account: Address) -> Wei:
