@@ -417,10 +417,11 @@ class Program:
     @property
     def id(self) -> bytes:
         """``H("noria/program/1" ‖ module bytes)``."""
-    def run(self, input: bytes, fuel_limit: int) -> Outcome:
+    def run(self, input: bytes, fuel_limit: int, job_key: bytes | None = None) -> Outcome:
         """Run one unit with the GIL released. May raise `MachineFailure`.
 
         Only fuel limits the run. For a time limit, run the unit in a process that can be killed.
+        With ``job_key``, the input is sealed and the outcome is that of an enclave. May then raise `SealBroken`.
         """
 
 @final
@@ -428,7 +429,8 @@ class Sandbox:
     """An engine and its cache of compiled code, which all processes of one user share.
 
     ``engine`` is ``"wasmtime"`` (machine code), ``"baseline"`` (machine code without optional processor features),
-    ``"pulley"`` or ``"wasmi"`` (interpreters; the latter without exceptions). All give a unit the same outcome.
+    ``"sgx"`` (machine code for enclaves), ``"pulley"`` or ``"wasmi"`` (interpreters; the latter without
+    exceptions). All give a unit the same outcome.
     ``cache_dir`` is created if missing. May raise `CacheFailure`, `MachineFailure`, or `ValueError` for an
     unknown engine.
     """
@@ -451,6 +453,35 @@ class Sandbox:
         The stages are ``"idle"``, ``"instrumenting"``, ``"compiling"``, ``"waiting"`` (for another process)
         and ``"loading"``.
         """
+
+class SealBroken(NoriaError):
+    """The job key does not open these bytes, or an enclave's seal key is unusable."""
+
+def wrap_job_key(
+    key: bytes, seal_key: bytes, genesis_root: bytes, job: int, signer: bytes, program: bytes
+) -> bytes:
+    """Encrypt a job key for one enclave, job and program. May raise `SealBroken`."""
+
+def seal_part(key: bytes, data: bytes, preceding: Sequence[bytes]) -> bytes:
+    """Seal the part of an input that follows the sealed parts ``preceding``. Raises `ValueError` above 62 MiB."""
+
+def closing_part(key: bytes, preceding: Sequence[bytes], fuel_limit: int) -> bytes:
+    """Return the part that authenticates a unit's sealed parts and its fuel limit."""
+
+def unseal(key: bytes, unit_id: bytes, sealed: bytes, is_log: bool) -> bytes:
+    """Decrypt a unit's output or log, or raise `SealBroken`."""
+
+def sealed_part_bytes(size: int) -> int:
+    """Return the size of the sealed part for ``size`` bytes of data. Raises `ValueError` above 62 MiB."""
+
+def rounded_fuel(fuel: int, fuel_limit: int) -> int:
+    """Return the fuel that an enclave reports: rounded up to four binary digits, but within the limit."""
+
+def run_digest(genesis_root: bytes, unit_id: bytes, output_id: bytes, status: int, fuel: int) -> bytes:
+    """Return the digest that an enclave signs for a result."""
+
+def enclave_main(arguments: Sequence[str]) -> int:
+    """Run the command ``noria-enclave`` and return its exit code. It takes over the process and may end it."""
 
 def instrument(module: bytes) -> bytes:
     """Return the module with fuel and stack counters added, or raise `InvalidProgram`."""

@@ -8,7 +8,7 @@ import pytest
 from noria import _core
 from noria.primitives.types import FUEL_MAX
 
-ENGINES = ("wasmtime", "baseline", "pulley", "wasmi")
+ENGINES = ("wasmtime", "baseline", "sgx", "pulley", "wasmi")
 
 
 def _section(number: int, *entries: bytes) -> bytes:

@@ -1,1 +1,19 @@
-//! Sealed units and the worker that runs them in an enclave.
+//! Sealed units and the worker that runs them in an enclave. `docs/enclave-formats.md` specifies the bytes.
+//!
+//! Requesters and enclaves share [`sealing`], [`wrapping`] and [`run`]. The other modules are the worker, which starts
+//! in [`command`]. It treats its host as hostile: no reply and no message contains anything derived from plaintext,
+//! except the status, the rounded fuel and the padded sizes of a result.
+
+#![warn(missing_docs)]
+
+pub mod command;
+mod compiled;
+mod frames;
+pub mod keyring;
+pub mod refusal;
+pub mod run;
+pub mod sealing;
+mod secrets;
+mod server;
+mod worker;
+pub mod wrapping;

@@ -1,5 +1,6 @@
 //! Python exceptions of the engines.
 
+use noria_enclave::sealing::SealError;
 use noria_evm::errors::{BlockError, RequestError, TransactionError};
 use noria_network::{Failure, StartError};
 use noria_sandbox::snapshot::SnapshotError;
@@ -25,6 +26,12 @@ create_exception!(_core, StoreTruncated, StoreError, "The data file is shorter t
 create_exception!(_core, StoreUnsettled, StoreError, "The machine stopped while disk syncs were deferred.");
 create_exception!(_core, StoreFull, StoreError, "The disk or the maximum size is exhausted.");
 create_exception!(_core, InvalidProgram, NoriaError, "A program that cannot be run: (kind, message).");
+create_exception!(
+    _core,
+    SealBroken,
+    NoriaError,
+    "Sealed bytes that the job key does not open, or an unusable seal key."
+);
 create_exception!(_core, CacheFailure, NoriaError, "The cache of compiled code cannot be used.");
 create_exception!(_core, MachineFailure, NoriaError, "This machine failed; never the result of a unit.");
 create_exception!(_core, NetworkError, NoriaError, "A network operation failed: (kind, message).");
@@ -48,6 +55,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("StoreUnsettled", py.get_type::<StoreUnsettled>())?;
     module.add("StoreFull", py.get_type::<StoreFull>())?;
     module.add("InvalidProgram", py.get_type::<InvalidProgram>())?;
+    module.add("SealBroken", py.get_type::<SealBroken>())?;
     module.add("CacheFailure", py.get_type::<CacheFailure>())?;
     module.add("MachineFailure", py.get_type::<MachineFailure>())?;
     module.add("NetworkError", py.get_type::<NetworkError>())
@@ -132,6 +140,14 @@ pub fn snapshot(error: SnapshotError) -> PyErr {
 /// Convert a failure of the host machine.
 pub fn machine(error: MachineError) -> PyErr {
     MachineFailure::new_err(error.to_string())
+}
+
+/// Convert a failure to seal or unseal.
+pub fn seal(error: SealError) -> PyErr {
+    match error {
+        SealError::TooLarge(_) => PyValueError::new_err(error.to_string()),
+        _ => SealBroken::new_err(error.to_string()),
+    }
 }
 
 /// Convert a failure to start the sandbox.

@@ -3,6 +3,7 @@
 mod block;
 mod convert;
 mod crypto;
+mod enclave;
 mod engine;
 mod errors;
 mod network;
@@ -21,5 +22,6 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     block::register(module)?;
     engine::register(module)?;
     sandbox::register(module)?;
+    enclave::register(module)?;
     network::register(module)
 }

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use noria_enclave::run::OpenUnit;
+use noria_enclave::sealing::SealedUnit;
 use noria_sandbox::snapshot::{self, Recipe, Word};
 use noria_sandbox::wasi::Files;
 use noria_sandbox::{EngineKind, FUEL_MAX, INSTRUMENTER_VERSION, MemoryLimits, TableLimits};
@@ -12,7 +14,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyDict};
 
-use crate::{convert, errors};
+use crate::{convert, enclave, errors};
 
 /// The result of a unit.
 #[pyclass(frozen, get_all, module = "noria._core")]
@@ -42,8 +44,14 @@ impl Program {
         convert::bytes(py, self.0.id())
     }
 
-    fn run(&self, py: Python<'_>, input: PyBackedBytes, fuel_limit: u64) -> PyResult<Outcome> {
-        let outcome = py.detach(|| self.0.run(Arc::from(&*input), fuel_limit)).map_err(errors::machine)?;
+    #[pyo3(signature = (input, fuel_limit, job_key = None))]
+    fn run(&self, py: Python<'_>, input: PyBackedBytes, fuel_limit: u64, job_key: Option<&[u8]>) -> PyResult<Outcome> {
+        let key = job_key.map(enclave::job_key).transpose()?;
+        let outcome = py.detach(|| {
+            let Some(key) = &key else { return self.0.run(Arc::from(&*input), fuel_limit).map_err(errors::machine) };
+            let sealed = SealedUnit::parse(self.0.id(), input.to_vec(), fuel_limit).map_err(errors::seal)?;
+            OpenUnit::new(key, sealed).map_err(errors::seal)?.run(|unit| self.0.run_unit(unit)).map_err(errors::machine)
+        })?;
         Ok(Outcome {
             status: outcome.status as u8,
             output: convert::bytes(py, outcome.output).unbind(),

@@ -111,6 +111,10 @@ impl Cache {
         Ok(Self { directory, quota: QUOTA })
     }
 
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Sets the size limit in bytes. The newest entry is kept even if it alone exceeds the limit.
     #[must_use]
     pub fn with_quota(self, quota: u64) -> Self {

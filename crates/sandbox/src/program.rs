@@ -1,12 +1,13 @@
 //! Loads and runs programs. Each module is validated, instrumented and compiled once per machine.
 
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use noria_crypto::B256;
 
 use crate::cache::{BuildError, Cache, CacheError};
-use crate::engine::{CompileError, Compiled, Engine, EngineKind, MachineError};
+use crate::engine::{CompileError, Compiled, Engine, EngineKind, Instance, MachineError, Wasmtime};
 use crate::info::{Import, ModuleInfo};
 use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with};
 use crate::profile::ProfileError;
@@ -130,6 +131,19 @@ impl Sandbox {
         entry.map(|entry| self.ready(*id, entry, files)).transpose()
     }
 
+    /// Returns a module's compiled code for [`Program::from_code`], compiling it unless it is cached.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub fn export(&self, module: &[u8]) -> Result<Vec<u8>, LoadError> {
+        let entry = self.cache.get_or_build(&self.key(&program_id(module)), || (), || self.build(module));
+        self.progress.enter(Stage::Idle);
+        let (entry, mut code) = (entry?, Vec::new());
+        let read = entry.file.take(entry.length).read_to_end(&mut code);
+        read.map_err(|error| CacheError::Io { path: self.cache.directory().to_owned(), error })?;
+        Ok(code)
+    }
+
     fn ready(&self, id: B256, entry: crate::cache::Entry, files: Arc<Files>) -> Result<Program, LoadError> {
         let compiled = match entry.length {
             0 => None,
@@ -179,6 +193,27 @@ fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
 }
 
 impl Program {
+    /// Loads a program without a cache and without files.
+    ///
+    /// # Errors
+    /// [`CompileError`] if the code is for another engine or is not a WASI command.
+    ///
+    /// # Safety
+    /// `code` must be the unmodified output of [`Sandbox::export`].
+    pub unsafe fn from_code(engine: &Wasmtime, id: B256, code: &[u8]) -> Result<Self, CompileError> {
+        // SAFETY: the caller guarantees the contents.
+        Ok(Self { id, compiled: Some(unsafe { engine.load_bytes(code) }?), files: Arc::default() })
+    }
+
+    /// Creates an instance before its unit is known. The calling thread needs the stack that [`Instance::run`] needs.
+    ///
+    /// # Errors
+    /// [`MachineError`] if this machine fails or the program is too large to run.
+    pub fn prepare(&self) -> Result<Instance, MachineError> {
+        let too_large = || MachineError::Engine("the program's initial memory or table exceeds the limit".into());
+        self.compiled.as_ref().ok_or_else(too_large)?.prepare(&self.files)
+    }
+
     /// The program id.
     #[must_use]
     pub fn id(&self) -> B256 {
@@ -190,9 +225,16 @@ impl Program {
     /// # Errors
     /// [`MachineError`] if this machine fails, which implies nothing about the unit.
     pub fn run(&self, input: Arc<[u8]>, fuel_limit: u64) -> Result<Outcome, MachineError> {
-        let unit = Unit { program_id: self.id, input, fuel_limit };
+        self.run_unit(&Unit { program_id: self.id, input, fuel_limit, seed: None })
+    }
+
+    /// Runs a unit of this program.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_unit(&self, unit: &Unit) -> Result<Outcome, MachineError> {
         match &self.compiled {
-            Some(compiled) => compiled.run(&unit, &self.files),
+            Some(compiled) => compiled.run(unit, &self.files),
             None => Ok(Outcome { status: Status::TooLarge, output: Vec::new(), log: Vec::new(), fuel: 0 }),
         }
     }

@@ -36,6 +36,8 @@ pub struct Unit {
     pub input: Arc<[u8]>,
     /// The most fuel that the call may use.
     pub fuel_limit: u64,
+    /// Replaces the unit id as the key of the random numbers, which a confidential unit must keep secret.
+    pub seed: Option<B256>,
 }
 
 impl Unit {
@@ -86,7 +88,7 @@ mod tests {
     fn ids_are_hashes_of_tag_and_content() {
         assert_eq!(program_id(b"\0asm"), blake3(b"noria/program/1\0asm"));
         assert_eq!(blob_id(b""), blake3(b"noria/blob/1"));
-        let unit = Unit { program_id: program_id(b"p"), input: Arc::from(&b"i"[..]), fuel_limit: 0x0102 };
+        let unit = Unit { program_id: program_id(b"p"), input: Arc::from(&b"i"[..]), fuel_limit: 0x0102, seed: None };
         let mut preimage = b"noria/unit/1".to_vec();
         preimage.extend_from_slice(&blake3(b"noria/program/1p").0);
         preimage.extend_from_slice(&blake3(b"noria/blob/1i").0);

@@ -36,7 +36,7 @@ proptest! {
         mut memory in proptest::collection::vec(prop_oneof![3 => Just(0_u8), 1 => 0_u8..5, 1 => Just(b'a'), 1 => any::<u8>()], 0..4_096),
         limit in 0_u64..2_000_000,
     ) {
-        let unit = Unit { program_id: program_id(b""), input: Arc::from(&b"some input"[..]), fuel_limit: limit };
+        let unit = Unit { program_id: program_id(b""), input: Arc::from(&b"some input"[..]), fuel_limit: limit, seed: None };
         let mut host = Host::new(&unit.id(), unit.input.clone(), files());
         let mut used = 0;
         for (function, arguments) in calls {

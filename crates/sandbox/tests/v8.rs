@@ -62,7 +62,7 @@ fn record(folder: &Path, name: &str, wasm: &[u8], entry: &str, input: &[u8], lim
     settings.wasm_exceptions(true).max_wasm_stack(64 << 20).async_stack_size(65 << 20);
     let engine = Engine::new(&settings)?;
     let module = Module::new(&engine, &instrumented.bytes)?;
-    let unit = Unit { program_id: program_id(wasm), input: Arc::from(input), fuel_limit: limit };
+    let unit = Unit { program_id: program_id(wasm), input: Arc::from(input), fuel_limit: limit, seed: None };
     let host = Host::new(&unit.id(), unit.input.clone(), Arc::default());
     let mut store = Store::new(&engine, State { host, limit, calls: Vec::new(), stopped: false });
     let mut linker = Linker::new(&engine);

@@ -9,7 +9,8 @@ from typing import Generic, Protocol, TypeVar
 
 from noria.work.ids import BlobId, UnitId, blob_id, unit_id
 from noria.work.receipts import Status
-from noria.work.worker_handle import Outcome, ProgramSource, WorkerProcess
+from noria.work.sealing import JobKey
+from noria.work.worker_handle import Outcome, ProgramSource, Worker
 
 T = TypeVar("T")
 
@@ -61,6 +62,10 @@ class UnitFuture(Future[T], Generic[T]):
         The unit to run.
     conclude
         Converts the outcome to the future's result, or raises its exception. It runs in a pool thread.
+    job
+        For an `EnclavePool`: the job whose key opens the sealed input.
+    job_key
+        For a `WorkerPool`: the key that opens the sealed input.
 
     Attributes
     ----------
@@ -69,12 +74,21 @@ class UnitFuture(Future[T], Generic[T]):
     """
 
     def __init__(
-        self, program: ProgramSource, input: bytes, fuel_limit: int, conclude: Callable[[Outcome], T]
+        self,
+        program: ProgramSource,
+        input: bytes,
+        fuel_limit: int,
+        conclude: Callable[[Outcome], T],
+        *,
+        job: int | None = None,
+        job_key: JobKey | None = None,
     ) -> None:
         super().__init__()
         self.program = program
         self.input = input
         self.fuel_limit = fuel_limit
+        self.job = job
+        self.job_key = job_key
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
         # The pool's lock guards the following fields.
@@ -82,7 +96,7 @@ class UnitFuture(Future[T], Generic[T]):
         self.is_queued = False
         self.is_stopping = False
         self.is_finished = False
-        self.process: WorkerProcess | None = None
+        self.process: Worker | None = None
 
     def cancel(self) -> bool:
         """Cancel the unit if it has not started, and return whether it is cancelled.

@@ -13,23 +13,31 @@ from typing import Final, NamedTuple
 
 RUN: Final = 1
 """Pool: run a unit. ``number`` is the fuel limit, ``other`` 1 if the worker may ask for a fresh process;
-parts: program id, path of the module, input."""
+parts: program id, path of the module, input. For a sealed unit, a worker process gets the job key after the
+program id, and an enclave gets the job's number instead of the path."""
 PROGRESS: Final = 2
 """Worker: a program is being loaded. ``number`` of ``other`` functions are compiled; parts: stage."""
 RUNNING: Final = 3
 """Worker: the program is loaded and the unit runs."""
 DONE: Final = 4
-"""Worker: the unit ended with ``status`` after ``seconds``; ``number`` is its fuel. Parts: output, log."""
+"""Worker: the unit ended with ``status`` after ``seconds``; ``number`` is its fuel. Parts: output, log,
+and an enclave's signature."""
 FRESH: Final = 5
 """Worker: compilation used a lot of memory, so the unit should run in a fresh process."""
 REFUSED: Final = 6
-"""Worker: the program cannot run. Parts: kind, message."""
+"""Worker: the program cannot run, or an enclave refuses the request. Parts: kind, message."""
 MISSING: Final = 7
 """Worker: the module's file is missing or wrong. Parts: empty, message."""
 CACHE: Final = 8
 """Worker: the cache of compiled code cannot be used. Parts: empty, message."""
 FAILED: Final = 9
 """Worker: this process cannot run the unit. Parts: empty, message."""
+BROKEN: Final = 10
+"""Worker: the job key does not open the unit. Parts: empty, message."""
+QUOTE: Final = 11
+"""Pool: attest a new seal key. Parts: miner, genesis root, block hash. Enclave: signer, seal key, quote."""
+ADMIT: Final = 12
+"""Pool: accept a job key. Parts: job, program id, wrapped key. Enclave: no parts."""
 
 PART_BYTES_MAX: Final = 256 << 20
 """Maximum size of one part of a message, such as a unit's input."""
@@ -63,7 +71,7 @@ class MalformedFrame(Exception):
 
 
 class Channel:
-    """One end of a socket pair. The channel takes ownership of `descriptor`."""
+    """One end of a connection. The channel takes ownership of `descriptor`."""
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor

@@ -13,13 +13,14 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, Protocol
 
 import noria
-from noria._core import CacheFailure, InvalidProgram
+from noria._core import CacheFailure, InvalidProgram, SealBroken
 from noria.work import worker_channel as messages
 from noria.work.ids import ProgramId
 from noria.work.receipts import InvalidReceipt, Status, status_of
+from noria.work.sealing import JobKey
 from noria.work.worker_channel import Channel, ChannelClosed, Frame, MalformedFrame
 
 START: Final = (
@@ -69,6 +70,8 @@ class Outcome:
         The fuel that it burned.
     seconds
         Its running time on this machine.
+    signature
+        The signature of the enclave that ran it, or empty.
     """
 
     status: Status
@@ -76,6 +79,7 @@ class Outcome:
     log: bytes
     fuel: int
     seconds: float
+    signature: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +125,38 @@ class WorkerSettings:
     load_seconds: float
 
 
+class UnitOrder(Protocol):
+    """The fields of a `UnitFuture` that a worker needs."""
+
+    program: ProgramSource
+    input: bytes
+    fuel_limit: int
+    job: int | None
+    job_key: JobKey | None
+
+
+class Worker(Protocol):
+    """Runs one unit at a time for a pool: a `WorkerProcess`, or a connection to an enclave."""
+
+    @property
+    def refusals(self) -> tuple[type[Exception], ...]:
+        """The errors of `run` after which the worker is still usable."""
+
+    def is_alive(self) -> bool:
+        """Whether the worker can take a unit."""
+
+    def kill(self) -> None:
+        """Make a pending `run` raise `WorkerLost`. Any thread may call this."""
+
+    def close(self, *, gently: bool = False) -> None:
+        """Release the worker."""
+
+    def run(
+        self, unit: UnitOrder, *, may_be_replaced: bool, loading: Callable[[Loading | None], None]
+    ) -> Outcome | None:
+        """Run a unit, as `WorkerProcess.run` does."""
+
+
 class WorkerProcess:
     """A running worker. Only one thread may use it, but any thread may `kill` it.
 
@@ -129,6 +165,8 @@ class WorkerProcess:
     WorkerLost
         If the process cannot be started.
     """
+
+    refusals: Final = (InvalidProgram, ProgramMissing, CacheFailure, SealBroken)
 
     def __init__(self, settings: WorkerSettings) -> None:
         self.settings = settings
@@ -179,9 +217,7 @@ class WorkerProcess:
 
     def run(
         self,
-        program: ProgramSource,
-        input: bytes,
-        fuel_limit: int,
+        unit: UnitOrder,
         *,
         may_be_replaced: bool,
         loading: Callable[[Loading | None], None],
@@ -190,7 +226,7 @@ class WorkerProcess:
 
         Parameters
         ----------
-        program, input, fuel_limit
+        unit
             The unit to run.
         may_be_replaced
             Whether the worker may ask for a fresh process after a memory-intensive compilation.
@@ -203,12 +239,16 @@ class WorkerProcess:
             If the worker died, hung or could not run the unit.
         InvalidProgram, ProgramMissing, CacheFailure
             If this machine cannot run the program.
+        SealBroken
+            If the unit's job key does not open it.
         """
+        program = unit.program
         is_loaded = program.id in self._loaded
         limit = self.settings.unit_seconds if is_loaded else self.settings.load_seconds
         path = os.fsencode(program.path)
+        first = program.id + (unit.job_key.secret if unit.job_key else b"")
         request = Frame(
-            messages.RUN, 0, fuel_limit, int(may_be_replaced), first=program.id, second=path, third=input
+            messages.RUN, 0, unit.fuel_limit, int(may_be_replaced), first=first, second=path, third=unit.input
         )
         try:
             deadline = time.monotonic() + limit
@@ -224,7 +264,7 @@ class WorkerProcess:
                     is_loaded, limit = True, self.settings.unit_seconds
                     deadline = time.monotonic() + limit
                 else:
-                    return _outcome(answer)
+                    return outcome_of(answer)
         except TimeoutError:
             what = "the unit ran" if is_loaded else "starting and compiling took"
             raise WorkerLost(f"{what} longer than {limit:g} seconds") from None
@@ -274,21 +314,23 @@ def _start(settings: WorkerSettings, descriptor: int, stderr: IO[bytes]) -> subp
     )
 
 
-def _outcome(answer: Frame) -> Outcome | None:
+def outcome_of(answer: Frame) -> Outcome | None:
     """Convert a worker's reply to an outcome, or raise the error that it reports."""
-    message = answer.second.decode(errors="replace")
     if answer.kind == messages.DONE:
         try:
             status = status_of(answer.status)
         except InvalidReceipt as error:
             raise WorkerLost(f"a worker sent an invalid reply: {error}") from None
-        return Outcome(status, answer.first, answer.second, answer.number, answer.seconds)
+        return Outcome(status, answer.first, answer.second, answer.number, answer.seconds, answer.third)
     if answer.kind == messages.FRESH:
         return None
+    message = answer.second.decode(errors="replace")
     if answer.kind == messages.REFUSED:
         raise InvalidProgram(answer.first.decode(errors="replace"), message)
     if answer.kind == messages.CACHE:
         raise CacheFailure(message)
     if answer.kind == messages.MISSING:
         raise ProgramMissing(message)
+    if answer.kind == messages.BROKEN:
+        raise SealBroken(message)
     raise WorkerLost(message)

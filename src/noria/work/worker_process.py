@@ -97,18 +97,19 @@ class _Worker:
     def run(self, request: Frame) -> Frame:
         """Run a unit."""
         self.start()
-        program = self.programs.get(request.first)
+        program_id, job_key = request.first[:32], request.first[32:] or None
+        program = self.programs.get(program_id)
         if program is None:
-            program, compiled = self.load(request.first, request.second.decode(errors="surrogateescape"))
+            program, compiled = self.load(program_id, request.second.decode(errors="surrogateescape"))
             if compiled and request.other and _peak_memory_bytes() > self.compiler_bytes:
                 return Frame(messages.FRESH)
-            self.programs[request.first] = program
+            self.programs[program_id] = program
             if len(self.programs) > PROGRAMS_KEPT:
                 self.programs.popitem(last=False)
             self.channel.send(Frame(messages.RUNNING))
-        self.programs.move_to_end(request.first)
+        self.programs.move_to_end(program_id)
         begin = time.perf_counter()
-        outcome = program.run(request.third, request.number)
+        outcome = program.run(request.third, request.number, job_key)
         seconds = time.perf_counter() - begin
         return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
 
@@ -172,6 +173,8 @@ def _attempt(task: Callable[[], Frame]) -> Frame:
         return _error_frame(messages.REFUSED, message, kind)
     except _core.CacheFailure as error:
         return _error_frame(messages.CACHE, str(error))
+    except _core.SealBroken as error:
+        return _error_frame(messages.BROKEN, str(error))
     except _Missing as error:
         return _error_frame(messages.MISSING, str(error))
     except ChannelClosed:

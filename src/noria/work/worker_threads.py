@@ -8,28 +8,31 @@ import os
 import threading
 import time
 import weakref
+from collections.abc import Callable
 from concurrent.futures import CancelledError
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from typing import Any, Final
 
-from noria._core import CacheFailure, InvalidProgram, MachineFailure
+from noria._core import MachineFailure
 from noria.primitives.interpreter_exit import interruptible
+from noria.primitives.types import UINT64_MAX
+from noria.work.ids import InvalidFuelLimit
 from noria.work.receipts import Status
 from noria.work.unit_future import UnitFuture
-from noria.work.worker_handle import (
-    Loading,
-    Outcome,
-    ProgramMissing,
-    WorkerLost,
-    WorkerProcess,
-    WorkerSettings,
-)
+from noria.work.worker_channel import PART_BYTES_MAX
+from noria.work.worker_handle import Loading, Outcome, Worker, WorkerLost, WorkerProcess
 
 LOGGER: Final = logging.getLogger("noria.workers")
 
+QUEUE_UNITS: Final = 10_000
+QUEUE_BYTES: Final = 512 << 20
 ATTEMPTS: Final = 2
 STAGES_BY_INTEREST: Final = ("compiling", "instrumenting", "loading", "waiting")
+
+
+class InputTooLarge(ValueError):
+    """A unit's input exceeds the workers' size limit."""
 
 
 class QueueFull(RuntimeError):
@@ -88,8 +91,10 @@ class PoolStats:
 class PoolState:
     """A pool's threads and their shared queue. It stays alive until the last unit has finished."""
 
-    def __init__(self, workers: int, settings: WorkerSettings, queue_limit: int, queue_bytes: int) -> None:
-        self.settings = settings
+    def __init__(
+        self, workers: int, start_worker: Callable[[], Worker], queue_limit: int, queue_bytes: int
+    ) -> None:
+        self.start_worker = start_worker
         self.owner = os.getpid()
         self.queue_limit, self.queue_bytes = queue_limit, queue_bytes
         self.lock = threading.Lock()
@@ -113,6 +118,12 @@ class PoolState:
 
     def add(self, unit: UnitFuture[Any], priority: int, wait_seconds: float | None, is_bounded: bool) -> None:
         """Queue a unit, waiting for space if necessary."""
+        if not 0 <= unit.fuel_limit <= UINT64_MAX:
+            raise InvalidFuelLimit(f"fuel limit {unit.fuel_limit} does not fit in 64 bits")
+        if len(unit.input) > PART_BYTES_MAX:
+            raise InputTooLarge(
+                f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
+            )
         self.check_owner()
         deadline = None if wait_seconds is None else time.monotonic() + wait_seconds
         size = len(unit.input)
@@ -168,7 +179,7 @@ class PoolState:
     def process_ids(self) -> list[int]:
         """Return the ids of the live worker processes."""
         processes = [worker.process for worker in self.workers]
-        return [process.pid for process in processes if process is not None and process.is_alive()]
+        return [each.pid for each in processes if isinstance(each, WorkerProcess) and each.is_alive()]
 
     def loading(self) -> Loading | None:
         """Return the most informative loading progress among the workers."""
@@ -241,7 +252,7 @@ class _WorkerThread:
 
     def __init__(self, pool: PoolState) -> None:
         self.pool = pool
-        self.process: WorkerProcess | None = None
+        self.process: Worker | None = None
 
     def serve(self) -> None:
         """Run units until the pool closes."""
@@ -271,7 +282,7 @@ class _WorkerThread:
                 self.discard(unit)
             except Exception as reason:
                 error = reason
-                if not isinstance(reason, InvalidProgram | ProgramMissing | CacheFailure):
+                if self.process is not None and not isinstance(reason, self.process.refusals):
                     # A bug in the pool: replace the worker and pass the error to the future.
                     self.discard(unit)
             finally:
@@ -285,20 +296,14 @@ class _WorkerThread:
         if self.process is not None and not self.process.is_alive():
             self.discard(unit)
         if self.process is None:
-            self.process = WorkerProcess(self.pool.settings)
+            self.process = self.pool.start_worker()
             with self.pool.lock:
                 self.pool.count(processes=1)
         with self.pool.lock:
             if unit.is_stopping:
                 return None
             unit.process = self.process
-        return self.process.run(
-            unit.program,
-            unit.input,
-            unit.fuel_limit,
-            may_be_replaced=may_be_replaced,
-            loading=self.record_loading,
-        )
+        return self.process.run(unit, may_be_replaced=may_be_replaced, loading=self.record_loading)
 
     def finish(
         self, unit: UnitFuture[Any], outcome: Outcome | None, error: Exception | None, lost: list[str]

@@ -18,15 +18,29 @@ import threading
 import weakref
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Protocol, Self, TypeVar
 
 from noria._core import CacheFailure, InvalidProgram, MachineFailure
-from noria.primitives.types import UINT64_MAX
-from noria.work.ids import InvalidFuelLimit
+from noria.work.sealing import JobKey
 from noria.work.unit_future import UnitFuture, UnitRecord
-from noria.work.worker_channel import PART_BYTES_MAX
-from noria.work.worker_handle import Loading, Outcome, ProgramMissing, ProgramSource, WorkerSettings
-from noria.work.worker_threads import PoolClosed, PoolForked, PoolState, PoolStats, QueueFull
+from noria.work.worker_handle import (
+    Loading,
+    Outcome,
+    ProgramMissing,
+    ProgramSource,
+    WorkerProcess,
+    WorkerSettings,
+)
+from noria.work.worker_threads import (
+    QUEUE_BYTES,
+    QUEUE_UNITS,
+    InputTooLarge,
+    PoolClosed,
+    PoolForked,
+    PoolState,
+    PoolStats,
+    QueueFull,
+)
 
 __all__ = [
     "CacheFailure",
@@ -42,13 +56,14 @@ __all__ = [
     "ProgramSource",
     "QueueFull",
     "UnitFuture",
+    "UnitPool",
     "UnitRecord",
     "WorkerPool",
 ]
 
 _Unit = TypeVar("_Unit", bound=UnitFuture[Any])
 
-ENGINES: Final = ("wasmtime", "baseline", "pulley")
+ENGINES: Final = ("wasmtime", "baseline", "sgx", "pulley")
 """`wasmi` is excluded: it serves only for differential tests, and has crashed a process."""
 MEMORY_BYTES: Final = 3 << 30
 """Covers a unit's 1 GiB of memory, plus its stack, input, output and the process itself."""
@@ -56,8 +71,20 @@ MEMORY_BYTES_MIN: Final = 2 << 30
 """With less, a unit could hit the worker's memory limit before the protocol's."""
 
 
-class InputTooLarge(ValueError):
-    """A unit's input exceeds the workers' size limit."""
+class UnitPool(Protocol):
+    """What `WorkerPool` and `noria.work.enclave_pool.EnclavePool` have in common."""
+
+    def put(self, unit: _Unit, *, is_bounded: bool = False) -> _Unit:
+        """Queue a unit."""
+
+    def stats(self) -> PoolStats:
+        """Return the pool's current counters."""
+
+    def loading(self) -> Loading | None:
+        """Return the loading progress of a program, if there is any."""
+
+    def close(self, *, wait: bool = True, cancel_queued: bool = False, stop_running: bool = False) -> None:
+        """Stop accepting units and release the workers."""
 
 
 class WorkerPool:
@@ -92,8 +119,8 @@ class WorkerPool:
         *,
         cache: Path,
         engine: str = "wasmtime",
-        queue_limit: int = 10_000,
-        queue_bytes: int = 512 << 20,
+        queue_limit: int = QUEUE_UNITS,
+        queue_bytes: int = QUEUE_BYTES,
         wall_seconds: float = 3600.0,
         load_seconds: float = 1800.0,
         memory_bytes: int = MEMORY_BYTES,
@@ -114,7 +141,7 @@ class WorkerPool:
         if not sys.executable:
             raise ValueError("sys.executable is empty: a pool needs to know which Python starts its workers")
         settings = WorkerSettings(Path(cache).absolute(), engine, memory_bytes, wall_seconds, load_seconds)
-        self._state = PoolState(workers, settings, queue_limit, queue_bytes)
+        self._state = PoolState(workers, lambda: WorkerProcess(settings), queue_limit, queue_bytes)
         # A garbage-collected pool finishes its units and shuts down.
         weakref.finalize(self, self._state.close).atexit = False
 
@@ -126,6 +153,7 @@ class WorkerPool:
         *,
         priority: int = 0,
         wait_seconds: float | None = None,
+        job_key: JobKey | None = None,
     ) -> UnitFuture[Outcome]:
         """Queue a unit.
 
@@ -141,6 +169,9 @@ class WorkerPool:
             Higher values run first, and equal ones in submission order. Running units are never pre-empted.
         wait_seconds
             How long to wait if the queue is full. The default is no limit.
+        job_key
+            The key of a sealed input. The outcome then equals an enclave's, without the signature. The unit
+            fails with `SealBroken` if the key does not open it.
 
         Returns
         -------
@@ -158,7 +189,9 @@ class WorkerPool:
             If the input or the fuel limit is out of range.
         """
         return self.put(
-            UnitFuture(program, input, fuel_limit, _identity), priority=priority, wait_seconds=wait_seconds
+            UnitFuture(program, input, fuel_limit, _identity, job_key=job_key),
+            priority=priority,
+            wait_seconds=wait_seconds,
         )
 
     def put(
@@ -176,12 +209,8 @@ class WorkerPool:
         Set `is_bounded` if the caller limits its own queued units. Such a unit never waits for space, and a
         pool thread may add it even during shutdown.
         """
-        if not 0 <= unit.fuel_limit <= UINT64_MAX:
-            raise InvalidFuelLimit(f"fuel limit {unit.fuel_limit} does not fit in 64 bits")
-        if len(unit.input) > PART_BYTES_MAX:
-            raise InputTooLarge(
-                f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
-            )
+        if unit.job is not None:
+            raise ValueError(f"only an enclave has the key of job {unit.job}; use an EnclavePool")
         self._state.add(unit, priority, wait_seconds, is_bounded)
         return unit
 

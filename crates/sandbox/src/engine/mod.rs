@@ -6,12 +6,15 @@
 //! |---|---|---|
 //! | [`EngineKind::Wasmtime`] | machine code for this processor | production |
 //! | [`EngineKind::Baseline`] | machine code for any processor of this architecture | checking that processor features do not affect results |
+//! | [`EngineKind::Sgx`] | baseline code that needs no signals, guard pages or copy-on-write | enclaves |
 //! | [`EngineKind::Pulley`] | wasmtime's portable interpreter, with the same compiler front end | cross-checking any module |
 //! | [`EngineKind::Wasmi`] | an independent interpreter | cross-checking modules without exceptions; tests only, because it has crashed on random modules |
 //!
 //! Only fuel bounds a unit. There is no timeout, because deadline checks would slow down every loop. To limit
-//! wall-clock time, run units in a worker process and kill it.
+//! wall-clock time, run units in a worker process and kill it. An enclave cannot do that, so its engine alone has
+//! such checks: see [`Interrupt`].
 
+mod reserved;
 pub(crate) mod state;
 mod wasmi;
 mod wasmtime;
@@ -29,8 +32,8 @@ use crate::wasi::Files;
 
 pub(crate) use self::state::define_imports;
 pub use self::wasmi::Wasmi;
-pub use self::wasmtime::Wasmtime;
-pub(crate) use self::wasmtime::{THREAD_STACK, snapshot_settings};
+pub(crate) use self::wasmtime::snapshot_settings;
+pub use self::wasmtime::{Instance, Interrupt, THREAD_STACK, Wasmtime};
 
 /// The available engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,6 +42,8 @@ pub enum EngineKind {
     Wasmtime,
     /// wasmtime with Cranelift, without optional processor features.
     Baseline,
+    /// Like `Baseline`, with explicit bounds checks, reserved memory and interruption.
+    Sgx,
     /// wasmtime's Pulley interpreter.
     Pulley,
     /// The wasmi interpreter.
@@ -47,7 +52,7 @@ pub enum EngineKind {
 
 impl EngineKind {
     /// All engines, fastest first.
-    pub const ALL: [Self; 4] = [Self::Wasmtime, Self::Baseline, Self::Pulley, Self::Wasmi];
+    pub const ALL: [Self; 5] = [Self::Wasmtime, Self::Baseline, Self::Sgx, Self::Pulley, Self::Wasmi];
 
     /// The engine's name.
     #[must_use]
@@ -55,6 +60,7 @@ impl EngineKind {
         match self {
             Self::Wasmtime => "wasmtime",
             Self::Baseline => "baseline",
+            Self::Sgx => "sgx",
             Self::Pulley => "pulley",
             Self::Wasmi => "wasmi",
         }
@@ -63,7 +69,7 @@ impl EngineKind {
     /// Whether the engine runs native code rather than an interpreter.
     #[must_use]
     pub fn runs_machine_code(self) -> bool {
-        matches!(self, Self::Wasmtime | Self::Baseline)
+        matches!(self, Self::Wasmtime | Self::Baseline | Self::Sgx)
     }
 
     /// Creates the engine.
@@ -72,7 +78,7 @@ impl EngineKind {
     /// [`MachineError`] if the operating system cannot provide the resources it needs.
     pub fn start(self) -> Result<Arc<dyn Engine>, MachineError> {
         Ok(match self {
-            Self::Wasmtime | Self::Baseline | Self::Pulley => Arc::new(Wasmtime::new(self)?),
+            Self::Wasmtime | Self::Baseline | Self::Sgx | Self::Pulley => Arc::new(Wasmtime::new(self)?),
             Self::Wasmi => Arc::new(Wasmi::new()?),
         })
     }
@@ -86,7 +92,7 @@ impl fmt::Display for EngineKind {
 
 /// An unrecognised engine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown engine {0:?}; choose wasmtime, baseline, pulley or wasmi")]
+#[error("unknown engine {0:?}; choose wasmtime, baseline, sgx, pulley or wasmi")]
 pub struct UnknownEngine(pub String);
 
 impl FromStr for EngineKind {
@@ -135,6 +141,14 @@ pub trait Compiled: Send + Sync {
     /// # Errors
     /// [`MachineError`] if this machine fails. A retry or another machine may succeed.
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError>;
+
+    /// Creates an instance before its unit is known.
+    ///
+    /// # Errors
+    /// [`MachineError`] if this machine fails or the engine is not one of wasmtime's.
+    fn prepare(&self, _files: &Arc<Files>) -> Result<Instance, MachineError> {
+        Err(MachineError::Engine("only wasmtime can prepare an instance".into()))
+    }
 }
 
 /// The reason an engine cannot run a program.
@@ -172,6 +186,9 @@ pub enum MachineError {
     /// The native stack overflowed before the program reached the protocol's stack limit.
     #[error("the native stack overflowed before the protocol's stack limit; this is a bug in the engine")]
     Stack,
+    /// An [`Interrupt`] stopped the unit.
+    #[error("the unit was interrupted")]
+    Interrupted,
     /// The engine failed in a way that no unit can cause.
     #[error("the engine failed: {0}")]
     Engine(String),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use noria_crypto::B256;
+
 use crate::engine::MachineError;
 use crate::instrument::{fuel_of, set_fuel, stack_of, with_fuel};
 use crate::unit::{Outcome, Status, Unit};
@@ -30,11 +32,21 @@ pub(super) enum End {
 impl Run {
     pub(super) fn new(unit: &Unit, files: &Arc<Files>) -> Self {
         Self {
-            host: Host::new(&unit.id(), unit.input.clone(), files.clone()),
+            host: Host::new(&unit.seed.unwrap_or_else(|| unit.id()), unit.input.clone(), files.clone()),
             limit: unit.fuel_limit.min(FUEL_MAX).cast_signed(),
             stop: None,
             failure: None,
         }
+    }
+
+    /// The state of an instance that has no unit.
+    pub(super) fn idle(files: &Arc<Files>) -> Self {
+        Self { host: Host::new(&B256::ZERO, Arc::default(), files.clone()), limit: 0, stop: None, failure: None }
+    }
+
+    /// Removes and returns the recorded machine failure.
+    pub(super) fn take_failure(&mut self) -> Option<MachineError> {
+        self.failure.take()
     }
 
     /// The amount to add to the counter after instantiation.

@@ -4,15 +4,17 @@ use std::any::Any;
 use std::fs::File;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::thread;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{mem, thread};
 
 use cranelift_codegen::timing::{Pass, Profiler, set_thread_profiler};
 use wasmtime::{
     Caller, Config, Engine as Compiler, Error, Extern, GcHeapOutOfMemory, Global, InstancePre, Linker, Memory, Module,
-    OptLevel, ResourceLimiter, Store, Strategy, Trap, TypedFunc, Val,
+    OptLevel, ResourceLimiter, Store, Strategy, Trap, TypedFunc, UpdateDeadline, Val,
 };
 
-use super::state::{End, Run, define_imports};
+use super::reserved::Reservations;
+use super::state::{End, MEMORY_MAX, Run, define_imports};
 use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
@@ -27,7 +29,7 @@ const GUEST_STACK: usize = 256 << 20;
 /// Additional bytes of stack for host functions.
 const HOST_STACK: usize = 1 << 20;
 /// Stack size of a thread that runs guest code.
-pub(crate) const THREAD_STACK: usize = GUEST_STACK + HOST_STACK;
+pub const THREAD_STACK: usize = GUEST_STACK + HOST_STACK;
 /// Stack size of a compiler thread: enough for the deepest nesting that the profile allows.
 const COMPILER_STACK: usize = 64 << 20;
 
@@ -47,6 +49,28 @@ impl Wasmtime {
         Ok(Self { kind, compiler: Compiler::new(&settings).map_err(engine_failed)? })
     }
 
+    /// Like [`Engine::load`], from memory.
+    ///
+    /// # Safety
+    /// `code` must be the unmodified output of [`Engine::compile`].
+    pub(crate) unsafe fn load_bytes(&self, code: &[u8]) -> Result<Arc<dyn Compiled>, CompileError> {
+        // SAFETY: the caller guarantees the contents; wasmtime checks their version and settings.
+        let module = unsafe { Module::deserialize(&self.compiler, code) }.map_err(|error| self.failed(&error))?;
+        self.link_command(&module)
+    }
+
+    fn link_command(&self, module: &Module) -> Result<Arc<dyn Compiled>, CompileError> {
+        let mut linker = Linker::new(&self.compiler);
+        link(&mut linker).map_err(|error| self.failed(&error))?;
+        let instance =
+            linker.instantiate_pre(module).map_err(|error| CompileError::NotACommand(format!("{error:#}")))?;
+        let start = module.get_export("_start").and_then(|export| export.func().cloned());
+        if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
+            return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
+        }
+        Ok(Arc::new(Program { instance }))
+    }
+
     fn failed(&self, error: &Error) -> CompileError {
         CompileError::Failed { engine: self.kind, reason: format!("{error:#}") }
     }
@@ -62,7 +86,7 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
     match kind {
         EngineKind::Pulley => config.target(if cfg!(target_endian = "big") { "pulley64be" } else { "pulley64" })?,
         // An explicit target disables optional processor features.
-        EngineKind::Baseline => config.target(&baseline())?,
+        EngineKind::Baseline | EngineKind::Sgx => config.target(&baseline())?,
         EngineKind::Wasmtime | EngineKind::Wasmi => &mut config,
     };
     config
@@ -88,6 +112,22 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
         .wasm_backtrace_max_frames(None)
         .generate_address_map(false)
         .native_unwind_info(false);
+    if kind == EngineKind::Sgx {
+        // The host controls an enclave's signals and page tables, so the code must check every access itself. Without
+        // signals, wasmtime also omits its Spectre guards, which rely on a fault at address 0.
+        config
+            .signals_based_traps(false)
+            .memory_init_cow(false)
+            .memory_guard_size(0)
+            .memory_reservation(MEMORY_MAX as u64)
+            .memory_may_move(false)
+            .gc_heap_guard_size(0)
+            .gc_heap_reservation(0)
+            .gc_heap_reservation_for_growth(0)
+            .gc_heap_may_move(true)
+            .with_host_memory(Arc::new(Reservations::default()))
+            .epoch_interruption(true);
+    }
     Ok(config)
 }
 
@@ -144,15 +184,7 @@ impl Engine for Wasmtime {
         // SAFETY: the caller guarantees the file's contents; wasmtime checks its version and settings.
         let module =
             unsafe { Module::deserialize_open_file(&self.compiler, code) }.map_err(|error| self.failed(&error))?;
-        let mut linker = Linker::new(&self.compiler);
-        link(&mut linker).map_err(|error| self.failed(&error))?;
-        let instance =
-            linker.instantiate_pre(&module).map_err(|error| CompileError::NotACommand(format!("{error:#}")))?;
-        let start = module.get_export("_start").and_then(|export| export.func().cloned());
-        if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
-            return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
-        }
-        Ok(Arc::new(Program { instance }))
+        self.link_command(&module)
     }
 }
 
@@ -248,38 +280,97 @@ struct Program {
 
 impl Compiled for Program {
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
-        let run = Run::new(unit, files);
         // Guest code needs a larger stack than the caller's thread has.
         thread::scope(|scope| {
             let thread = thread::Builder::new()
                 .name("unit".into())
                 .stack_size(THREAD_STACK)
-                .spawn_scoped(scope, || self.run_here(run))
+                .spawn_scoped(scope, || self.prepare(files)?.run(unit))
                 .map_err(|error| MachineError::NoMemory(error.to_string()))?;
             thread.join().unwrap_or_else(|_| Err(MachineError::Engine("the engine panicked".into())))
         })
     }
+
+    fn prepare(&self, files: &Arc<Files>) -> Result<Instance, MachineError> {
+        let engine = self.instance.module().engine();
+        let state = State { run: Run::idle(files), counter: None, memory: None, memory_is_due: false };
+        let mut store = Store::new(engine, state);
+        store.limiter(|state| state);
+        let interrupt = Interrupt { engine: engine.clone(), is_raised: Arc::default() };
+        let is_raised = interrupt.is_raised.clone();
+        // All instances of an engine share its epoch, so each checks whether the interrupt is its own.
+        store.epoch_deadline_callback(move |mut store| {
+            if is_raised.load(Ordering::SeqCst) {
+                store.data_mut().run.fail(MachineError::Interrupted);
+                return Err(Stopped.into());
+            }
+            Ok(UpdateDeadline::Continue(1))
+        });
+        let instance = self.instance.instantiate(&mut store).map_err(|error| end(Err(error), store.data_mut()));
+        match store.data_mut().run.take_failure() {
+            Some(failure) => Err(failure),
+            None => Ok(Instance { store, unused: Some(instance), files: files.clone(), interrupt }),
+        }
+    }
 }
 
-impl Program {
-    fn run_here(&self, run: Run) -> Result<Outcome, MachineError> {
+/// Stops the unit of one [`Instance`] from another thread. Only [`EngineKind::Sgx`] reacts to it.
+#[derive(Clone)]
+pub struct Interrupt {
+    engine: Compiler,
+    is_raised: Arc<AtomicBool>,
+}
+
+impl Interrupt {
+    /// Makes the unit fail with [`MachineError::Interrupted`]. Repeat the call until the unit has ended: the unit can
+    /// miss it while it checks the interrupt of another instance.
+    pub fn raise(&self) {
+        self.is_raised.store(true, Ordering::SeqCst);
+        self.engine.increment_epoch();
+    }
+}
+
+/// A fresh instance for one unit. Without copy-on-write, creating and dropping it take milliseconds, which the caller
+/// can spend while nobody waits.
+pub struct Instance {
+    store: Store<State>,
+    /// An out-of-bounds active segment ends the program before its first instruction.
+    unused: Option<Result<wasmtime::Instance, End>>,
+    files: Arc<Files>,
+    interrupt: Interrupt,
+}
+
+impl Instance {
+    /// The handle that stops this instance.
+    #[must_use]
+    pub fn interrupt(&self) -> Interrupt {
+        self.interrupt.clone()
+    }
+
+    /// Runs a unit on the calling thread, which needs a stack of [`THREAD_STACK`] bytes.
+    ///
+    /// # Errors
+    /// [`MachineError`] if this machine fails or the instance has already run a unit.
+    pub fn run(&mut self, unit: &Unit) -> Result<Outcome, MachineError> {
+        let instance = self.unused.take().ok_or_else(|| MachineError::Engine("an instance was used twice".into()))?;
+        let run = Run::new(unit, &self.files);
         let granted = run.granted();
-        let state = State { run, counter: None, memory: None, memory_is_due: false };
-        let mut store = Store::new(self.instance.module().engine(), state);
-        store.limiter(|state| state);
-        let instance = match self.instance.instantiate(&mut store) {
-            Ok(instance) => instance,
-            // An out-of-bounds active segment traps before the first instruction.
-            Err(error) => {
-                let end = end(Err(error), store.data_mut());
-                return store.into_data().run.finish(&end, granted);
-            }
+        let idle = mem::replace(&mut self.store.data_mut().run, run);
+        let (end, left) = match instance {
+            Ok(instance) => self.start(instance, granted)?,
+            Err(end) => (end, granted),
         };
+        mem::replace(&mut self.store.data_mut().run, idle).finish(&end, left)
+    }
+
+    /// Calls the program. Returns how it ended, and the final counter.
+    fn start(&mut self, instance: wasmtime::Instance, granted: i64) -> Result<(End, i64), MachineError> {
+        let mut store = &mut self.store;
         let missing = || MachineError::Engine(format!("the instrumented module has no {COUNTER_EXPORT}"));
         let counter = instance.get_global(&mut store, COUNTER_EXPORT).ok_or_else(missing)?;
         let at_start = granted + counter.get(&mut store).i64().unwrap_or(0);
         if at_start < 0 {
-            return store.into_data().run.finish(&End::Trapped, at_start);
+            return Ok((End::Trapped, at_start));
         }
         counter.set(&mut store, Val::I64(at_start)).map_err(engine_failed)?;
         store.data_mut().counter = Some(counter);
@@ -295,8 +386,7 @@ impl Program {
             }
         }
         let left = counter.get(&mut store).i64().unwrap_or(-1);
-        let end = end(result, store.data_mut());
-        store.into_data().run.finish(&end, left)
+        Ok((end(result, store.data_mut()), left))
     }
 }
 

@@ -11,7 +11,7 @@
 //! | stderr | the log, silently truncated to [`LOG_MAX`] bytes |
 //! | files | the program's [`Files`], read-only, preopened as `/` at descriptor 3 |
 //! | clocks | all read [`EPOCH_NS`] plus one nanosecond per fuel used so far |
-//! | randomness | one BLAKE3 output stream keyed by `unit_id`, continued across calls |
+//! | randomness | one BLAKE3 output stream keyed by `unit_id` or the unit's seed, continued across calls |
 //! | sleeping | `poll_oneoff` completes clock subscriptions immediately, without advancing the clocks |
 //! | other functions | have their preview 1 signature and return `ENOSYS` |
 //!
@@ -96,16 +96,16 @@ pub struct Host {
 }
 
 impl Host {
-    /// Creates the host for one unit.
+    /// Creates the host for one unit. `seed` is the key of its random numbers.
     #[must_use]
-    pub fn new(unit_id: &B256, input: Arc<[u8]>, files: Arc<Files>) -> Self {
+    pub fn new(seed: &B256, input: Arc<[u8]>, files: Arc<Files>) -> Self {
         Self {
             input,
             files,
             descriptors: Descriptors::new(),
             output: Vec::new(),
             log: Vec::new(),
-            random: blake3::Hasher::new_keyed(&unit_id.0).finalize_xof(),
+            random: blake3::Hasher::new_keyed(&seed.0).finalize_xof(),
         }
     }
 
