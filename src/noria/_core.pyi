@@ -119,6 +119,28 @@ def bls_verify_many(signed: Sequence[tuple[bytes, bytes, bytes]], seed: bytes) -
     ``seed`` must be 32 secret bytes that are used only once.
     """
 
+# ---------------------------------------------------------------- quotes (crates/attestation)
+
+INTEL_ROOT: bytes
+TEST_ROOT: bytes
+MAX_QUOTE_BYTES: int
+MAX_COLLATERAL_BYTES: int
+
+class QuoteError(NoriaError):
+    """A quote or its collateral is not valid. ``args`` is (kind, message)."""
+
+def quote_verify(quote: bytes, collateral: bytes, root: bytes, time: int) -> dict[str, Any]:
+    """Verify a quote and return its claims, with kind and status as numbers. Releases the GIL."""
+
+def quote_origin(quote: bytes) -> tuple[int, bytes, str, bytes]:
+    """Return the unverified kind, FMSPC, PCK issuer ("processor" or "platform") and last certificate."""
+
+def quote_trim(quote: bytes) -> bytes:
+    """Remove zeros after the end of a quote. Any other input is returned unchanged."""
+
+def quote_outdated(quote: bytes, collateral: bytes) -> list[str]:
+    """Describe each component that is older than the collateral requires."""
+
 # ---------------------------------------------------------------- transactions (crates/evm)
 @final
 class Transaction:

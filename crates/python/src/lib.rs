@@ -1,5 +1,6 @@
 //! Python bindings of the engines: conversions and errors, nothing else.
 
+mod attestation;
 mod block;
 mod convert;
 mod crypto;
@@ -18,6 +19,7 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     errors::register(module)?;
     crypto::register(module)?;
+    attestation::register(module)?;
     transaction::register(module)?;
     block::register(module)?;
     engine::register(module)?;

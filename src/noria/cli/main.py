@@ -15,6 +15,7 @@ from noria.cli import (
     config,
     dev,
     doctor,
+    enclave,
     evm,
     job,
     mine,
@@ -56,6 +57,7 @@ app.add_typer(program.app, name="program")
 app.command("price", epilog=price.EXAMPLES)(price.price)
 app.add_typer(wallet.app, name="wallet")
 app.add_typer(receipt.app, name="receipt")
+app.add_typer(enclave.app, name="enclave")
 app.command("doctor", epilog=doctor.EXAMPLES)(doctor.doctor)
 app.add_typer(evm.app, name="evm")
 app.add_typer(runtime.app, name="runtime")
