@@ -25,6 +25,11 @@ interface MinerRegistry:
     def draw(seed: bytes32) -> Drawn: view
     def terms(miner: address) -> Drawn: view
 
+# fork enclaves
+interface AttestationRegistry:
+    def offer(miner: address) -> Drawn: view
+
+# end fork
 interface ProgramRegistry:
     def program(program_id: bytes32) -> (address, uint256): view
 
@@ -109,6 +114,9 @@ CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 MINER_REGISTRY: constant(address) = 0x4E6f726961000000000000000000000000000002
 SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
 PROGRAM_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000007
+# fork enclaves
+ATTESTATION_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000009
+# end fork
 
 MINERS_MAX: constant(uint256) = 16
 PLACES_MAX: constant(uint256) = 64
@@ -217,6 +225,10 @@ def open_directed(
     for miner: address in named:
         assert miner not in taken, "JobMarket: a miner is named twice"
         offer: Drawn = staticcall MinerRegistry(MINER_REGISTRY).terms(miner)
+        # fork enclaves
+        if not offer.eligible:
+            offer = staticcall AttestationRegistry(ATTESTATION_REGISTRY).offer(miner)
+        # end fork
         assert offer.eligible, "JobMarket: a named miner cannot be hired"
         assert offer.ask_price <= most, "JobMarket: a named miner asks for more than the highest price"
         self._hire(job, len(taken), miner, offer.ask_price)

@@ -1,27 +1,48 @@
-"""Compile the system contracts into ``src/noria/execution/artifacts``, one JSON file each.
+"""Compile the system contracts into ``src/noria/execution/artifacts``, one JSON file per version.
 
 The artefacts are committed, so a node needs no compiler. ``--check`` verifies that they match the sources.
+
+A source file is the newest version of its contract. The lines from ``# fork NAME`` to ``# end fork`` exist
+only from that hard fork on, so the file also defines all earlier versions.
 """
 
 import argparse
 import hashlib
 import json
+import re
 import sys
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+from noria.execution.forks import FORKS
+
 CONTRACTS = Path(__file__).resolve().parent
 ARTIFACTS = CONTRACTS.parent / "src" / "noria" / "execution" / "artifacts"
 COMPILER = "0.4.3"
+FORK_BLOCK = re.compile(r"^ *# fork (\S+)\n.*?^ *# end fork\n", re.MULTILINE | re.DOTALL)
 
 
-def compile_contract(source: Path) -> dict[str, Any]:
-    """Return the artefact of one contract; the settings come from the pragmas at its top."""
+def versions(source: Path) -> dict[str, str]:
+    """Return the text of each version by its artefact's name: ``NAME`` first, then ``NAME.FORK``."""
+    text = source.read_text(encoding="utf-8")
+    marked = set(FORK_BLOCK.findall(text))
+    if unknown := marked - set(FORKS):
+        sys.exit(f"{source.name}: unknown fork {min(unknown)}: add it to noria.execution.forks")
+
+    def with_forks(active: list[str]) -> str:
+        return FORK_BLOCK.sub(lambda block: block[0] if block[1] in active else "", text)
+
+    forks = [fork for fork in FORKS if fork in marked]
+    later = {f"{source.stem}.{fork}": with_forks(forks[: i + 1]) for i, fork in enumerate(forks)}
+    return {source.stem: with_forks([]), **later}
+
+
+def compile_contract(source: Path, text: str) -> dict[str, Any]:
+    """Return the artefact of one version of a contract; the settings come from the pragmas at its top."""
     from vyper.compiler import compile_from_file_input
     from vyper.compiler.input_bundle import FileInput
 
-    text = source.read_text(encoding="utf-8")
     # A relative path keeps the output independent of this machine.
     path = Path(source.name)
     output: dict[str, Any] = compile_from_file_input(
@@ -57,25 +78,29 @@ def main() -> int:
     if (installed := version("vyper")) != COMPILER:
         print(f"vyper {installed} is installed, {COMPILER} is needed: make build", file=sys.stderr)
         return 1
-    sources = sorted(CONTRACTS.glob("*.vy"))
-    stale = {path.name for path in ARTIFACTS.glob("*.json")} - {f"{source.stem}.json" for source in sources}
+    sources = {
+        f"{name}.json": (source, text)
+        for source in sorted(CONTRACTS.glob("*.vy"))
+        for name, text in versions(source).items()
+    }
+    stale = {path.name for path in ARTIFACTS.glob("*.json")} - set(sources)
     for name in sorted(stale):
         if check:
             print(f"artefact {name} has no contract: delete it", file=sys.stderr)
             return 1
         (ARTIFACTS / name).unlink()
-    for source in sources:
-        target = ARTIFACTS / f"{source.stem}.json"
-        text = encode(compile_contract(source))
+    for name, (source, code) in sources.items():
+        target = ARTIFACTS / name
+        text = encode(compile_contract(source, code))
         if target.exists() and target.read_text(encoding="utf-8") == text:
-            print(f"{source.name}: up to date")
+            print(f"{target.stem}: up to date")
         elif check:
             print(f"{source.name}: its artefact is out of date: make contracts", file=sys.stderr)
             return 1
         else:
             ARTIFACTS.mkdir(parents=True, exist_ok=True)
             target.write_text(text, encoding="utf-8")
-            print(f"{source.name}: compiled")
+            print(f"{target.stem}: compiled")
     return 0
 
 

@@ -9,6 +9,7 @@ from noria.node.devnet.layout import load_network
 from noria.node.node_folder import NodeFolder
 from tests.client.runtime import python_runtime
 from tests.compatibility import stored as reading
+from tests.compatibility.forking import assert_crosses_the_fork
 from tests.fixtures import require_released
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -51,3 +52,7 @@ def test_each_node_opens_its_keys_journals_and_work(stored: Path, monkeypatch: p
         assert read(stored)
     chain = NodeFolder(stored / "noria-miner" / "node").specification(None)
     assert reading.miner_folder(stored)["chain"] == chain.name
+
+
+def test_the_chain_can_schedule_a_fork(stored: Path, tmp_path: Path) -> None:
+    assert_crosses_the_fork(stored, tmp_path)

@@ -16,6 +16,7 @@ from noria.work.functions import capture, decode_result
 from tests.cli.command import noria, rpc
 from tests.client.runtime import python_runtime
 from tests.compatibility.calls import CALLS, FACTOR
+from tests.compatibility.forking import assert_crosses_the_fork
 from tests.compatibility.stored import FORMATS, NETWORK, USER
 from tests.node.served import served
 
@@ -70,3 +71,7 @@ def test_the_output_of_a_call_is_its_result(name: str) -> None:
         assert caught.value.args == ("not this", FACTOR)
     else:
         assert decode_result(output, classes) == function(*positional, **named)
+
+
+def test_the_chain_can_schedule_a_fork(stored: Path, tmp_path: Path) -> None:
+    assert_crosses_the_fork(stored, tmp_path)

@@ -89,3 +89,9 @@ def test_a_contract_that_does_not_compile_changes_nothing(copy: Path) -> None:
     with pytest.raises(SyntaxException):
         build(copy)
     assert target.read_text() == before
+
+
+def test_a_block_of_an_unknown_fork_is_refused(copy: Path) -> None:
+    source = copy / "contracts" / "JobMarket.vy"
+    source.write_text(source.read_text().replace("# fork enclaves", "# fork enclave", 1))
+    assert "JobMarket.vy: unknown fork enclave:" in str(build(copy).returncode)

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from eth_abi.abi import encode
 
+from contracts.build import versions
 from noria._core import Engine
 from noria.execution.genesis import GenesisMiner, GenesisWork
 from noria.execution.parameters import ChainParameters
@@ -206,7 +207,7 @@ def test_the_code_at_genesis_is_what_a_deployment_leaves(tmp_path: Path) -> None
     try:
         for contract in genesis_contracts(parameters, GENESIS_SECONDS)[: len(NORIA_CONTRACTS)]:
             path = REPOSITORY / "contracts" / f"{contract.name}.vy"
-            creation = compiled(Path(path.name), path.read_text())["bytecode"]
+            creation = compiled(Path(path.name), versions(path)[contract.name])["bytecode"]
             arguments = values[contract.name]
             data = creation + encode(["uint256"] * len(arguments), arguments).hex()
             request = {"from": "0x" + "11" * 20, "data": data}

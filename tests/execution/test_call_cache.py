@@ -13,6 +13,7 @@ from noria.primitives.types import Address
 @dataclass
 class Account:
     storage_root: bytes
+    code_hash: bytes
 
 
 @dataclass
@@ -26,11 +27,12 @@ class Chain:
 
     def __init__(self) -> None:
         self.roots: dict[tuple[bytes, bytes], bytes] = {}
+        self.code_hash = bytes(32)
         self.calls = 0
         self.size = 1
 
     def account(self, block_hash: bytes, address: bytes) -> Any:
-        return Account(self.roots.get((block_hash, address), bytes(32)))
+        return Account(self.roots.get((block_hash, address), bytes(32)), self.code_hash)
 
     def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> Any:
         self.calls += 1
@@ -66,6 +68,14 @@ def test_another_state_is_asked_anew() -> None:
         assert second is not first
         # Returning to an earlier state hits the cache.
         assert kept.call(b"one", request(asked), gas_cap=1) is first
+
+
+def test_replaced_code_is_asked_anew() -> None:
+    chain = Chain()
+    kept = CallCache(chain)
+    first = kept.call(b"one", request(MINER_REGISTRY), gas_cap=1)
+    chain.code_hash = b"\x01" * 32
+    assert kept.call(b"two", request(MINER_REGISTRY), gas_cap=1) is not first
 
 
 def test_what_changes_with_every_block_is_never_kept() -> None:

@@ -108,7 +108,11 @@ pub struct Parent<'a> {
 
 /// Rules in force for a block with this header.
 pub fn rules(spec: &ChainSpec, header: &Header) -> Rules {
-    Rules { spec: spec.rules_at(header.timestamp), chain_id: spec.chain_id, noria_precompiles: spec.noria_precompiles }
+    Rules {
+        spec: spec.rules_at(header.timestamp),
+        chain_id: spec.chain_id,
+        noria_precompiles: spec.precompiles_at(header.timestamp),
+    }
 }
 
 /// Base fee of a child of this header, in wei per gas.
@@ -116,7 +120,7 @@ pub fn next_base_fee(parent: &Header) -> u64 {
     parent.next_block_base_fee(BaseFeeParams::ethereum()).unwrap_or_default()
 }
 
-/// Creates the EVM for a block and runs its system calls.
+/// Creates the EVM for a block, activates the forks that are due and runs the system calls.
 pub fn open_block<S: StateSource>(
     spec: &ChainSpec,
     source: S,
@@ -126,7 +130,10 @@ pub fn open_block<S: StateSource>(
 ) -> Result<Machine<S>, BlockError> {
     let rules = rules(spec, header);
     let config = rules.config();
-    let overlay = Overlay::new(source, parent.state, parent.hash, header.number, true);
+    let mut overlay = Overlay::new(source, parent.state, parent.hash, header.number, true);
+    for fork in spec.forks_at(header.timestamp).filter(|fork| fork.time > parent.header.timestamp) {
+        fork.install(&mut overlay)?;
+    }
     let block = block_env(header, &config);
     let mut machine = machine(overlay, config, block, rules.noria_precompiles);
     let beacon_root = header.parent_beacon_block_root.unwrap_or_default();

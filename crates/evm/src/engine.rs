@@ -273,24 +273,26 @@ pub fn to_json<T: serde::Serialize>(value: &T) -> Vec<u8> {
 const RULES_KEY: &[u8] = b"rules";
 
 /// Rejects a store whose blocks were executed with a different chain id, precompiles or hardforks, which the genesis
-/// hash does not cover. Hardforks scheduled after the head may still change.
+/// hash does not cover. Forks scheduled after all stored blocks may still change.
 fn check_rules(spec: &ChainSpec, store: &Store) -> Result<(), RequestError> {
     let reader = store.reader()?;
-    let head = reader.head()?.ok_or(StoreError::NoGenesis)?;
-    let now = sealed(&reader, head)?.header.timestamp;
     let found: RulesRecord = match reader.extra(RULES_KEY)? {
         Some(json) => serde_json::from_slice(json).map_err(|error| StoreError::Damaged(format!("rules: {error}")))?,
         None => return Err(StoreError::Damaged("the rules are missing".into()).into()),
     };
     let wanted = spec.rules_record();
-    if found.until(now) != wanted.until(now) {
-        let path = store.path().to_owned();
-        let reason = "holds a chain with another chain id, other precompiles or other past hardforks".to_owned();
-        return Err(StoreError::Foreign { path, reason }.into());
+    if found == wanted {
+        return Ok(());
     }
-    if found != wanted {
-        store.put_extra(&[(RULES_KEY.to_vec(), Some(to_json(&wanted)))])?;
+    // A side branch can be later than the head, and can become canonical without being executed again.
+    let mut latest = 0;
+    for hash in reader.block_hashes()? {
+        latest = latest.max(sealed(&reader, hash?)?.header.timestamp);
     }
+    if let Some(reason) = found.conflict(&wanted, latest) {
+        return Err(StoreError::Foreign { path: store.path().to_owned(), reason }.into());
+    }
+    store.put_extra(&[(RULES_KEY.to_vec(), Some(to_json(&wanted)))])?;
     Ok(())
 }
 
@@ -305,6 +307,9 @@ fn genesis_block(spec: &ChainSpec) -> Result<NewBlock, RequestError> {
         let slots =
             account.storage.iter().map(|(slot, value)| (U256::from_be_bytes(slot.0), U256::from_be_bytes(value.0)));
         overlay.set_slots(*address, slots, false)?;
+    }
+    for fork in spec.forks_at(spec.timestamp) {
+        fork.install(&mut overlay)?;
     }
     let change = overlay.finish()?;
     let header = spec.genesis_header(change.root.hash);

@@ -6,6 +6,7 @@ pub mod call;
 pub mod engine;
 pub mod errors;
 pub mod evm;
+pub mod fork;
 pub mod history;
 pub mod json;
 pub mod machine;

@@ -13,7 +13,7 @@ use revm::{Database, ExecuteCommitEvm, MainContext, SystemCallEvm};
 use crate::errors::{BlockError, ReadError, TransactionError};
 use crate::evm::Machine;
 use crate::overlay::{Overlay, StateSource};
-use crate::precompiles::Precompiles;
+use crate::precompiles::{Precompile, Precompiles};
 
 /// Rules of one block.
 #[derive(Debug, Clone)]
@@ -22,8 +22,8 @@ pub struct Rules {
     pub spec: SpecId,
     /// EIP-155 chain id.
     pub chain_id: u64,
-    /// Whether Noria's precompiles are enabled.
-    pub noria_precompiles: bool,
+    /// Noria's enabled precompiles.
+    pub noria_precompiles: Vec<Precompile>,
 }
 
 impl Rules {
@@ -63,7 +63,7 @@ pub fn machine<S: StateSource>(
     state: Overlay<S>,
     config: CfgEnv,
     block: BlockEnv,
-    noria_precompiles: bool,
+    noria_precompiles: Vec<Precompile>,
 ) -> Machine<S> {
     let precompiles = Precompiles::new(config.spec, noria_precompiles);
     let instruction = EthInstructions::new_mainnet_with_spec(config.spec);

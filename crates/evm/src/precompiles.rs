@@ -1,6 +1,6 @@
-//! Ethereum's precompiles and Noria's two additions: BLAKE3 and BLS signature verification.
+//! Ethereum's precompiles and Noria's additions: BLAKE3, and verification of BLS signatures and enclave quotes.
 
-use alloy_primitives::{Address, Bytes, address};
+use alloy_primitives::{Address, Bytes, U256, address};
 use revm::context::Cfg;
 use revm::context_interface::ContextTr;
 use revm::handler::{EthPrecompiles, PrecompileProvider, precompile_output_to_interpreter_result};
@@ -8,17 +8,22 @@ use revm::interpreter::{CallInputs, InterpreterResult};
 use revm::precompile::{PrecompileHalt, PrecompileOutput};
 use revm::primitives::AddressSet;
 use revm::primitives::hardfork::SpecId;
+use serde::{Deserialize, Serialize};
 
 /// BLAKE3-256 of the input.
 pub const BLAKE3_ADDRESS: Address = address!("4e6f726961000000000000000000000000000101");
 /// BLS12-381 signature verification.
 pub const BLS_VERIFY_ADDRESS: Address = address!("4e6f726961000000000000000000000000000102");
+/// Verification of an SGX or TDX quote.
+pub const QUOTE_ADDRESS: Address = address!("4e6f726961000000000000000000000000000103");
 
 const BLAKE3_GAS: u64 = 60;
 const BLS_VERIFY_GAS: u64 = 120_000;
+const QUOTE_GAS: u64 = 150_000;
 const WORD_GAS: u64 = 6;
 const PUBLIC_KEY_BYTES: usize = 48;
 const SIGNATURE_BYTES: usize = 96;
+const QUOTE_INPUT_BYTES: std::ops::RangeInclusive<usize> = 12..=32 * 1024;
 
 fn words(bytes: usize) -> u64 {
     (bytes as u64).div_ceil(32)
@@ -53,24 +58,85 @@ fn bls_verify(input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput 
     })
 }
 
-/// The precompiles of a chain.
+/// `time (8) ‖ quote length (4) ‖ quote ‖ collateral -> ten words, or the word 0`, 150,000 + 6 gas per word.
+fn verify_quote(root: &[u8], input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput {
+    if !QUOTE_INPUT_BYTES.contains(&input.len()) {
+        return PrecompileOutput::halt(PrecompileHalt::other("quote: input is not 12 to 32768 bytes"), reservoir);
+    }
+    finish(QUOTE_GAS + WORD_GAS * words(input.len()), gas_limit, reservoir, || {
+        quote_claims(root, input).unwrap_or(Bytes::from_static(&[0; 32]))
+    })
+}
+
+/// The output for a valid quote.
+fn quote_claims(root: &[u8], input: &[u8]) -> Option<Bytes> {
+    let (time, rest) = input.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let (quote, collateral) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+    let claims = noria_attestation::verify(quote, collateral, root, u64::from_be_bytes(*time)).ok()?;
+    let word = |number: u64| U256::from(number).to_be_bytes::<32>();
+    let fields: [&[u8]; 9] = [
+        &word(1),
+        &word(claims.kind as u64),
+        &word(claims.status as u64),
+        &claims.code,
+        &claims.report_data,
+        &claims.platform,
+        &word(claims.evaluation.into()),
+        &word(claims.issued),
+        &word(claims.expires),
+    ];
+    Some(fields.concat().into())
+}
+
+/// One of Noria's precompiles, with its settings.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "name", rename_all = "snake_case", deny_unknown_fields)]
+pub enum Precompile {
+    /// At [`BLAKE3_ADDRESS`].
+    Blake3,
+    /// At [`BLS_VERIFY_ADDRESS`].
+    BlsVerify,
+    /// At [`QUOTE_ADDRESS`].
+    Quote {
+        /// The trusted root certificate, in DER.
+        root: Bytes,
+    },
+}
+
+impl Precompile {
+    fn address(&self) -> Address {
+        match self {
+            Self::Blake3 => BLAKE3_ADDRESS,
+            Self::BlsVerify => BLS_VERIFY_ADDRESS,
+            Self::Quote { .. } => QUOTE_ADDRESS,
+        }
+    }
+
+    fn run(&self, input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput {
+        match self {
+            Self::Blake3 => blake3(input, gas_limit, reservoir),
+            Self::BlsVerify => bls_verify(input, gas_limit, reservoir),
+            Self::Quote { root } => verify_quote(root, input, gas_limit, reservoir),
+        }
+    }
+}
+
+/// The precompiles of a block.
 #[derive(Debug, Clone)]
 pub struct Precompiles {
     ethereum: EthPrecompiles,
-    noria: bool,
+    noria: Vec<Precompile>,
     warm: AddressSet,
 }
 
 impl Precompiles {
-    /// Ethereum's precompiles for the hardfork, plus Noria's if `noria` is set.
-    pub fn new(rules: SpecId, noria: bool) -> Self {
+    /// Ethereum's precompiles for the hardfork, plus Noria's. Of two at one address, the later one applies.
+    pub fn new(rules: SpecId, noria: Vec<Precompile>) -> Self {
         let ethereum = EthPrecompiles::new(rules);
         let mut warm = AddressSet::default();
         warm.clone_from(ethereum.warm_addresses());
-        if noria {
-            warm.insert(BLAKE3_ADDRESS);
-            warm.insert(BLS_VERIFY_ADDRESS);
-        }
+        warm.extend(noria.iter().map(Precompile::address));
         Self { ethereum, noria, warm }
     }
 }
@@ -81,22 +147,15 @@ impl<C: ContextTr<Cfg: Cfg<Spec = SpecId>>> PrecompileProvider<C> for Precompile
     fn set_spec(&mut self, spec: SpecId) -> bool {
         let changed = <EthPrecompiles as PrecompileProvider<C>>::set_spec(&mut self.ethereum, spec);
         if changed {
-            *self = Self::new(spec, self.noria);
+            *self = Self::new(spec, std::mem::take(&mut self.noria));
         }
         changed
     }
 
     fn run(&mut self, context: &mut C, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
-        if self.noria {
-            let run = match inputs.bytecode_address {
-                BLAKE3_ADDRESS => Some(blake3 as fn(&[u8], u64, u64) -> PrecompileOutput),
-                BLS_VERIFY_ADDRESS => Some(bls_verify as fn(&[u8], u64, u64) -> PrecompileOutput),
-                _ => None,
-            };
-            if let Some(run) = run {
-                let output = run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir);
-                return Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)));
-            }
+        if let Some(precompile) = self.noria.iter().rfind(|each| each.address() == inputs.bytecode_address) {
+            let output = precompile.run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir);
+            return Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)));
         }
         self.ethereum.run(context, inputs)
     }

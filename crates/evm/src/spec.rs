@@ -10,6 +10,8 @@ use revm::primitives::hardfork::SpecId;
 use serde::{Deserialize, Serialize};
 
 use crate::errors::RequestError;
+use crate::fork::Fork;
+use crate::precompiles::Precompile;
 
 /// One account of the genesis state.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -33,6 +35,9 @@ pub struct ChainSpec {
     pub chain_id: u64,
     /// (name, activation timestamp), ascending.
     pub hardforks: Vec<(String, u64)>,
+    /// Noria's hard forks, oldest first.
+    #[serde(default)]
+    pub forks: Vec<Fork>,
     /// Genesis time, Unix seconds.
     pub timestamp: u64,
     /// Genesis gas limit.
@@ -64,14 +69,31 @@ pub struct RulesRecord {
     chain_id: u64,
     noria_precompiles: bool,
     hardforks: Vec<(String, u64)>,
+    /// Name, time and content hash of Noria's forks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    forks: Vec<(String, u64, B256)>,
 }
 
 impl RulesRecord {
-    /// A copy without the hardforks that activate after `timestamp`.
-    pub fn until(&self, timestamp: u64) -> Self {
+    /// A copy without the forks that activate after `timestamp`.
+    fn until(&self, timestamp: u64) -> Self {
         let mut past = self.clone();
         past.hardforks.retain(|(_, time)| *time <= timestamp);
+        past.forks.retain(|(_, time, _)| *time <= timestamp);
         past
+    }
+
+    /// The reason why a store with these rules and with blocks up to `timestamp` cannot adopt `wanted`, if any.
+    pub fn conflict(&self, wanted: &Self, timestamp: u64) -> Option<String> {
+        let (found, wanted) = (self.until(timestamp), wanted.until(timestamp));
+        if let Some((name, time, _)) = found.forks.iter().find(|fork| !wanted.forks.contains(fork)) {
+            return Some(format!("has applied the fork {name} since {time}, so its time and settings must stay"));
+        }
+        if let Some((name, time, _)) = wanted.forks.iter().find(|fork| !found.forks.contains(fork)) {
+            return Some(format!("has blocks up to {timestamp} without the fork {name}, so it cannot start at {time}"));
+        }
+        (found != wanted)
+            .then(|| "holds a chain with another chain id, other precompiles or other past hardforks".into())
     }
 }
 
@@ -117,6 +139,9 @@ impl ChainSpec {
         if spec.schedule.first().is_none_or(|(time, _)| *time > spec.timestamp) {
             return Err(RequestError::invalid("chain specification: no hardfork is active at genesis"));
         }
+        if !spec.forks.is_sorted_by_key(|fork| fork.time) {
+            return Err(RequestError::invalid("chain specification: forks must ascend"));
+        }
         if spec.extra_data.len() > 32 {
             return Err(RequestError::invalid("chain specification: extra_data is longer than 32 bytes"));
         }
@@ -125,16 +150,29 @@ impl ChainSpec {
 
     /// The rules in their stored form.
     pub fn rules_record(&self) -> RulesRecord {
+        let record = |fork: &Fork| (fork.name.clone(), fork.time.max(self.timestamp), fork.content_hash());
         RulesRecord {
             chain_id: self.chain_id,
             noria_precompiles: self.noria_precompiles,
             hardforks: self.hardforks.iter().map(|(name, time)| (name.to_ascii_lowercase(), *time)).collect(),
+            forks: self.forks.iter().map(record).collect(),
         }
     }
 
     /// Rules in force at this timestamp.
     pub fn rules_at(&self, timestamp: u64) -> SpecId {
         self.schedule.iter().rev().find(|(time, _)| *time <= timestamp).map_or(SpecId::CANCUN, |(_, id)| *id)
+    }
+
+    /// Noria's forks in force at this timestamp, oldest first.
+    pub fn forks_at(&self, timestamp: u64) -> impl Iterator<Item = &Fork> {
+        self.forks.iter().filter(move |fork| fork.time <= timestamp)
+    }
+
+    /// Noria's precompiles at this timestamp, oldest first.
+    pub fn precompiles_at(&self, timestamp: u64) -> Vec<Precompile> {
+        let original = [Precompile::Blake3, Precompile::BlsVerify].into_iter().filter(|_| self.noria_precompiles);
+        original.chain(self.forks_at(timestamp).flat_map(|fork| &fork.precompiles).cloned()).collect()
     }
 
     /// The genesis header over this state root.

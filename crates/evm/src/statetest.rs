@@ -167,11 +167,11 @@ fn run_case(test: &Test, fork: &str, case: &Post) -> (B256, Result<(), String>) 
     // The suite defines the hash of block n as the hash of n written in decimal.
     overlay.block_hash_rule = Some(|number| keccak256(number.to_string()));
     let chain_id = test.env.current_chain_id.map_or(1, |id| id.saturating_to());
-    let rules = Rules { spec, chain_id, noria_precompiles: false };
+    let rules = Rules { spec, chain_id, noria_precompiles: Vec::new() };
     let config = rules.config();
     let block = block_env(&test.env, spec, config.blob_base_fee_update_fraction());
     let gas_limit = block.gas_limit;
-    let mut machine = machine(overlay, config, block, false);
+    let mut machine = machine(overlay, config, block, rules.noria_precompiles);
     let executed = transaction_env(test, case).and_then(|tx| {
         if tx.gas_limit > gas_limit {
             return Err("exceeds block gas limit".to_owned());

@@ -11,7 +11,7 @@ use crate::errors::{StateError, StoreError};
 use crate::items::Items;
 use crate::node::{NodeId, NodeSource};
 use crate::prune::Horizon;
-use crate::schema::{MAX_EXTRA_KEY_BYTES, Part, Tables, addresses_of, damaged, hashes_of, parse_location};
+use crate::schema::{MAX_EXTRA_KEY_BYTES, Part, Tables, addresses_of, damaged, hash_of, hashes_of, parse_location};
 use crate::store::Shared;
 
 /// An immutable snapshot of a [`crate::Store`].
@@ -71,6 +71,11 @@ impl Reader {
     /// The header of a stored block.
     pub fn header(&self, hash: B256) -> Result<Option<StoredHeader<'_>>, StoreError> {
         self.tables.header(&self.txn, hash)
+    }
+
+    /// The hashes of all stored blocks, including side branches.
+    pub fn block_hashes(&self) -> Result<impl Iterator<Item = Result<B256, StoreError>>, StoreError> {
+        Ok(self.tables.headers.iter(&self.txn)?.map(|entry| hash_of(entry?.0, "header key")))
     }
 
     /// Hash of the canonical block with this number.

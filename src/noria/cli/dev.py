@@ -66,6 +66,12 @@ def dev(
         int | None,
         typer.Option(min=1_000_000, max=2**63 - 1, help="Block gas limit.", show_default="36000000"),
     ] = None,
+    simulated_enclaves: Annotated[
+        bool,
+        typer.Option(
+            "--simulated-enclaves", help="Accept quotes of simulated enclaves instead of real ones."
+        ),
+    ] = False,
     cors_origin: Annotated[
         list[str] | None,
         typer.Option(help="Allowed CORS origin, or * for any. May be repeated.", metavar="ORIGIN"),
@@ -100,6 +106,7 @@ def dev(
             block_time_seconds=block_time,
             chain_id=chain_id,
             gas_limit=gas_limit,
+            simulated_enclaves=simulated_enclaves,
             mnemonic=mnemonic or DEV_MNEMONIC,
         )
         server = RpcConfig(
@@ -153,6 +160,7 @@ def client_version() -> str:
 
 def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
     """Print the accounts, keys and endpoints."""
+    from noria.attestation.quotes import SIMULATED_NOTICE
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
     from noria.rpc.config import LOCAL_HOSTS
@@ -173,6 +181,7 @@ def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
         f"Gas limit  {node.spec.gas_limit}",
         f"Head       block {head.number}, 0x{head.hash.hex()}",
         f"Storage    {storage}",
+        *([f"Enclaves   {SIMULATED_NOTICE}"] if node.spec.simulated_enclaves else []),
         "",
     ]
     if host not in LOCAL_HOSTS:

@@ -72,7 +72,7 @@ def find_target(
     local = network or _find_local_folder()
     if local is not None:
         found = _local(local)
-        if known is None or known.to_json() == found.chain.to_json():
+        if known is None or known.is_same_chain(found.chain):
             return found
         if network is not None:
             raise BadArgument(
@@ -99,7 +99,7 @@ def _remote(
         assert known is not None
         return NetworkTarget(None, known, bootstrap, None)
     chain = ChainSpec.load(spec, is_stored=known is not None)
-    if known is not None and known.to_json() != chain.to_json():
+    if known is not None and not known.is_same_chain(chain):
         raise BadArgument(
             f"{folder.path} belongs to chain {known.name}, not {chain.name} from {spec}: "
             "choose another folder with --dir"

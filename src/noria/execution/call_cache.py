@@ -1,6 +1,6 @@
 """A cache for view calls to the system contracts.
 
-A view that reads only contract storage returns the same result as long as the storage roots are unchanged.
+A view that reads only contract storage returns the same result as long as storage and code are unchanged.
 Most blocks register no miner and credit no batch, so most queries about miners and their work hit the cache.
 """
 
@@ -67,11 +67,11 @@ class CallCache:
         return found
 
     def _root(self, block_hash: bytes, contract: Address) -> bytes:
-        """Return the concatenated storage roots that the contract's views depend on."""
+        """Return the storage roots and code hashes that the views depend on. A fork can replace code."""
         found = self._roots.get((block_hash, contract))
         if found is None:
-            account = self._engine.account
-            found = b"".join(account(block_hash, read).storage_root for read in READS[contract])
+            accounts = (self._engine.account(block_hash, read) for read in READS[contract])
+            found = b"".join(account.storage_root + account.code_hash for account in accounts)
             self._roots[block_hash, contract] = found
             while len(self._roots) > BLOCKS_MAX:
                 self._evict_oldest(self._roots)

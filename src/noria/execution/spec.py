@@ -4,17 +4,26 @@
 raises a `SpecError` for the first invalid field.
 """
 
-import itertools
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, Self
 
 import msgspec
 
+from noria.execution.forks import (
+    ENCLAVES,
+    MAX_TIMESTAMP_SECONDS,
+    Schedule,
+    check_enclave_root,
+    check_forks,
+    check_hardforks,
+    engine_forks,
+    trusted_root,
+)
 from noria.execution.genesis import (
     GenesisMiner,
     GenesisWork,
@@ -51,6 +60,7 @@ from noria.execution.system_contracts import (
     REWARD_POOL,
     WORK_LEDGER,
     genesis_contracts,
+    immutable_values,
     is_reserved,
 )
 from noria.primitives.amounts import format_amount
@@ -70,10 +80,6 @@ MIN_GAS_LIMIT: Final = 1_000_000
 MAX_GAS_LIMIT: Final = 2**63 - 1
 MAX_CHAIN_ID: Final = 2**63 - 37
 """EIP-2294: the largest id whose legacy ``v`` still fits 64 bits."""
-MAX_TIMESTAMP_SECONDS: Final = 2**40
-
-HARDFORKS: Final = ("cancun", "prague", "osaka")
-"""Supported hardforks, oldest first. Earlier ones lack the parent beacon block root that all blocks need."""
 
 DEV_CHAIN_ID: Final = 5_132_114
 DEV_GAS_LIMIT: Final = 36_000_000
@@ -114,8 +120,10 @@ class ChainSpec:
     """Human-readable name: lower-case letters, digits and hyphens."""
     chain_id: int
     """EIP-155 id, in every transaction's signature."""
-    hardforks: tuple[tuple[str, int], ...]
-    """(name, activation time in Unix seconds), oldest first."""
+    hardforks: Schedule
+    """Ethereum's hardforks."""
+    forks: Schedule = ()
+    """Noria's hard forks. A fork after genesis does not change the genesis root."""
     timestamp: int
     """Time of the genesis block, in Unix seconds."""
     gas_limit: int
@@ -137,6 +145,10 @@ class ChainSpec:
     """Batches credited at genesis, in ledger order for each miner."""
     reward_vault: Wei = _NOTHING
     """Funds that subsidise block rewards until they run out (protocol 7)."""
+    enclave_root: bytes | None = None
+    """Root certificate for quotes, in DER. `None` is Intel's, or the test root if `simulated_enclaves`."""
+    simulated_enclaves: bool = False
+    """Whether the chain accepts simulated enclaves, whose quotes anybody can forge."""
 
     def __post_init__(self) -> None:
         """Check every bound, and freeze ``alloc``."""
@@ -148,7 +160,9 @@ class ChainSpec:
         check_length("extra_data", self.extra_data, 0, MAX_EXTRA_DATA_BYTES)
         check_length("prev_randao", self.prev_randao, 32, 32)
         check_length("fee_recipient", self.fee_recipient, 20, 20)
-        _check_hardforks(self.hardforks, self.timestamp)
+        check_hardforks(self.hardforks, self.timestamp)
+        check_forks(self.forks)
+        check_enclave_root(self.enclave_root, self.simulated_enclaves, self.forks)
         _check_alloc(self.alloc)
         _check_programs(self.programs)
         check_miners(self.miners, self.parameters, self.origin)
@@ -177,6 +191,20 @@ class ChainSpec:
     def grants(self) -> dict[Address, int]:
         """Genesis weights by miner, in fuel (protocol 4.3)."""
         return {miner.address: miner.grant for miner in self.miners if miner.grant}
+
+    def is_active(self, fork: str, timestamp: int) -> bool:
+        """Return whether one of Noria's forks applies to a block with this time, in Unix seconds."""
+        return any(name == fork and time <= timestamp for name, time in self.forks)
+
+    def is_same_chain(self, other: Self) -> bool:
+        """Return whether the specifications differ at most in forks after genesis and their settings."""
+        return self._at_genesis().to_json() == other._at_genesis().to_json()
+
+    def _at_genesis(self) -> Self:
+        forks = tuple((name, 0) for name, time in self.forks if time <= self.timestamp)
+        if self.is_active(ENCLAVES, self.timestamp):
+            return replace(self, forks=forks)
+        return replace(self, forks=forks, enclave_root=None, simulated_enclaves=False)
 
     @classmethod
     def load(cls, path: Path, *, is_stored: bool = False) -> Self:
@@ -215,6 +243,7 @@ class ChainSpec:
             name=raw.name,
             chain_id=raw.chain_id,
             hardforks=tuple(raw.hardforks.items()),
+            forks=tuple(raw.forks.items()),
             timestamp=raw.timestamp,
             gas_limit=raw.gas_limit,
             base_fee_per_gas=raw.base_fee_per_gas,
@@ -229,15 +258,24 @@ class ChainSpec:
             miners=read_miners(raw.miners),
             genesis_work=read_work(raw.genesis_work),
             reward_vault=read_amount("reward_vault", raw.reward_vault),
+            enclave_root=None if raw.enclave_root is None else read_bytes("enclave_root", raw.enclave_root),
+            simulated_enclaves=raw.simulated_enclaves,
         )
 
     def to_json(self) -> bytes:
         """Serialise the specification. `from_json` restores an equal one."""
         alloc = {format_data(address): _file_account(account) for address, account in self.alloc.items()}
+        # Unused fields are left out, because earlier releases reject them.
+        optional = {
+            "forks": dict(self.forks),
+            "enclave_root": self.enclave_root and format_data(self.enclave_root),
+            "simulated_enclaves": self.simulated_enclaves,
+        }
         return _pretty(
             {
                 "name": self.name,
                 "hardforks": dict(self.hardforks),
+                **{name: value for name, value in optional.items() if value},
                 **self._genesis(),
                 "parameters": file_parameters(self.parameters),
                 "programs": [format_data(program) for program in self.programs],
@@ -269,9 +307,11 @@ class ChainSpec:
                 storage=storage.get(contract.address, {}),
             )
         alloc = {format_data(address): _engine_account(accounts[address]) for address in sorted(accounts)}
-        return _pretty(
-            {"hardforks": self.hardforks, "noria_precompiles": True, **self._genesis(), "alloc": alloc}
-        )
+        rules: dict[str, Any] = {"hardforks": self.hardforks, "noria_precompiles": True}
+        if self.forks:
+            root = trusted_root(self.enclave_root, self.simulated_enclaves)
+            rules["forks"] = engine_forks(self.forks, immutable_values(self.parameters, self.timestamp), root)
+        return _pretty({**rules, **self._genesis(), "alloc": alloc})
 
     def _genesis(self) -> dict[str, Any]:
         """Return the fields that the file format and the engine's format share."""
@@ -287,7 +327,7 @@ class ChainSpec:
 
 
 def dev_spec(accounts: Sequence[bytes], genesis_timestamp: int) -> ChainSpec:
-    """Return the specification of a development chain: newest rules from genesis, funded accounts.
+    """Return the basis of a development chain: Ethereum's newest rules, funded accounts and no `forks`.
 
     Parameters
     ----------
@@ -328,6 +368,9 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
     miners: list[Any] = []
     genesis_work: list[Any] = []
     reward_vault: str = "0x0"
+    forks: dict[str, int] = {}
+    enclave_root: str | None = None
+    simulated_enclaves: bool = False
 
 
 class _AccountDocument(msgspec.Struct, forbid_unknown_fields=True):
@@ -428,26 +471,6 @@ def _pretty(document: dict[str, Any]) -> bytes:
 def _check_name(name: str) -> None:
     if not 0 < len(name) <= 64 or not all(char in "abcdefghijklmnopqrstuvwxyz0123456789-" for char in name):
         raise SpecError(f"name: {quote(name)} is not 1 to 64 lower-case letters, digits and hyphens")
-
-
-def _check_hardforks(hardforks: Sequence[tuple[str, int]], genesis_timestamp: int) -> None:
-    if not hardforks:
-        raise SpecError('hardforks: empty: name at least one, for example {"osaka": 0}')
-    for name, time in hardforks:
-        if name not in HARDFORKS:
-            raise SpecError(f"hardforks: {quote(name)} is not among {', '.join(HARDFORKS)}")
-        check_range(f"hardforks.{name}", time, 0, MAX_TIMESTAMP_SECONDS, "it is in seconds")
-    for (earlier, earlier_time), (later, later_time) in itertools.pairwise(hardforks):
-        if HARDFORKS.index(earlier) >= HARDFORKS.index(later):
-            raise SpecError(f"hardforks: {later} must appear once, before {earlier}")
-        if earlier_time > later_time:
-            raise SpecError(f"hardforks: {later} at {later_time} is earlier than {earlier} at {earlier_time}")
-    first, first_time = hardforks[0]
-    if first_time > genesis_timestamp:
-        raise SpecError(
-            f"hardforks: {first} at {first_time} comes after genesis at {genesis_timestamp}:"
-            " list a hardfork that is active at genesis"
-        )
 
 
 def _check_alloc(alloc: Mapping[Address, GenesisAccount]) -> None:

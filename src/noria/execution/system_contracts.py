@@ -4,6 +4,7 @@ Noria's contracts are written in Vyper (``contracts/``) and ship compiled. The c
 EIP-2935 have Ethereum's exact bytecode, so existing callers work unchanged.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib import resources
@@ -44,6 +45,9 @@ PROGRAM_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x07")
 REWARD_POOL: Final = Address(_NAMESPACE + b"\x00\x08")
 """Funds and pays block rewards."""
 
+ATTESTATION_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x09")
+"""Attested enclaves and their miners, from the fork ``enclaves`` on."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,
@@ -53,7 +57,7 @@ NORIA_CONTRACTS: Final = {
     "ProgramRegistry": PROGRAM_REGISTRY,
     "RewardPool": REWARD_POOL,
 }
-"""Addresses of Noria's contracts, by the name of their source file."""
+"""Addresses of Noria's contracts that every chain has, by the name of their source file."""
 
 BEACON_ROOTS: Final = Address(bytes.fromhex("000f3df6d732807ef1319fb7b8bb8522d0beac02"))
 """EIP-4788: parent beacon block roots by timestamp."""
@@ -66,6 +70,9 @@ BLAKE3_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x01")
 
 BLS_VERIFY_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x02")
 """Verify ``public key (48) ‖ signature (96) ‖ message``; 120,000 gas + 6 per message word."""
+
+QUOTE_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x03")
+"""Verify an enclave's quote, from the fork ``enclaves`` on; 150,000 gas + 6 per word."""
 
 SYSTEM_CALLER: Final = Address(bytes.fromhex("fffffffffffffffffffffffffffffffffffffffe"))
 """Sender of system calls. The address has no known key."""
@@ -104,6 +111,10 @@ class Artifact(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Runtime code."""
         return bytes.fromhex(self.runtime_bytecode[2:])
 
+    def deployed_code(self, values: Mapping[str, int]) -> bytes:
+        """Return the runtime code followed by its immutables, which `values` gives by name."""
+        return self.code + b"".join(values[name].to_bytes(32, "big") for name in self.immutables)
+
 
 @cache
 def artifact(name: str) -> Artifact:
@@ -128,7 +139,7 @@ class SystemContract:
 
 
 def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tuple[SystemContract, ...]:
-    """Return the contracts of every genesis state. Each has nonce 1.
+    """Return the contracts of every genesis state, before any fork. Each has nonce 1.
 
     Parameters
     ----------
@@ -137,8 +148,21 @@ def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tupl
     genesis_seconds
         Start of slot 0, in Unix seconds.
     """
+    values = immutable_values(parameters, genesis_seconds)
+    return (
+        *(
+            SystemContract(name, address, artifact(name).deployed_code(values))
+            for name, address in NORIA_CONTRACTS.items()
+        ),
+        SystemContract("EIP-4788", BEACON_ROOTS, _BEACON_ROOTS_CODE),
+        SystemContract("EIP-2935", BLOCK_HASHES, _BLOCK_HASHES_CODE),
+    )
+
+
+def immutable_values(parameters: ChainParameters, genesis_seconds: int) -> dict[str, int]:
+    """Return the values of the contracts' immutables by name."""
     epoch_seconds = parameters.slot_seconds * parameters.epoch_slots
-    values = {
+    return {
         "GENESIS_SECONDS": genesis_seconds,
         "SLOT_SECONDS": parameters.slot_seconds,
         "EPOCH_SLOTS": parameters.epoch_slots,
@@ -156,16 +180,6 @@ def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tupl
         "CHALLENGE_BLOCKS": parameters.challenge_blocks,
         "CLOSE_BLOCKS": parameters.close_blocks,
     }
-    own = []
-    for name, address in NORIA_CONTRACTS.items():
-        compiled = artifact(name)
-        words = [values[immutable].to_bytes(32, "big") for immutable in compiled.immutables]
-        own.append(SystemContract(name, address, compiled.code + b"".join(words)))
-    return (
-        *own,
-        SystemContract("EIP-4788", BEACON_ROOTS, _BEACON_ROOTS_CODE),
-        SystemContract("EIP-2935", BLOCK_HASHES, _BLOCK_HASHES_CODE),
-    )
 
 
 def is_reserved(address: bytes) -> bool:

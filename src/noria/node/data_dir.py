@@ -55,10 +55,10 @@ def saved_spec(data_dir: Path) -> ChainSpec | None:
     return None
 
 
-def save_spec(data_dir: Path, spec: ChainSpec) -> ChainSpec:
-    """Write a specification into a new folder atomically, and return the stored specification.
+def save_spec(data_dir: Path, spec: ChainSpec, *, replace: bool = False) -> ChainSpec:
+    """Write a specification into a folder atomically, and return the stored specification.
 
-    If another process writes one first, return that one.
+    Unless `replace` is set, a specification that another process has written first stays.
 
     Raises
     ------
@@ -75,7 +75,10 @@ def save_spec(data_dir: Path, spec: ChainSpec) -> ChainSpec:
                 file.flush()
                 os.fsync(file.fileno())
             try:
-                path.hardlink_to(partial)
+                if replace:
+                    partial.replace(path)
+                else:
+                    path.hardlink_to(partial)
             except FileExistsError:
                 return ChainSpec.load(path, is_stored=True)
         finally:

@@ -16,6 +16,7 @@ import structlog
 from noria._core import Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
 from noria.execution.dev_chain import DevChain
+from noria.execution.forks import FORKS_AT_GENESIS
 from noria.execution.mempool import MempoolLimits
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.node.data_dir import save_spec, saved_spec, store_path
@@ -47,6 +48,8 @@ class DevConfig:
     chain_id, gas_limit
         Values for a new chain, by default 5132114 and 36,000,000. For an existing chain they must be ``None``
         or match it.
+    simulated_enclaves
+        Whether a new chain trusts the test root instead of Intel's. An existing chain keeps its root.
     mempool
         Mempool limits. ``None`` selects the defaults for a development chain.
     """
@@ -58,6 +61,7 @@ class DevConfig:
     automine: bool = True
     chain_id: int | None = None
     gas_limit: int | None = None
+    simulated_enclaves: bool = False
     mempool: MempoolLimits | None = None
 
     def __post_init__(self) -> None:
@@ -207,6 +211,8 @@ class DevNode:
             spec,
             chain_id=spec.chain_id if chain_id is None else chain_id,
             gas_limit=spec.gas_limit if gas_limit is None else gas_limit,
+            forks=FORKS_AT_GENESIS,
+            simulated_enclaves=self.config.simulated_enclaves,
         )
 
     def _check_match(self, data_dir: Path, spec: ChainSpec) -> None:
@@ -220,6 +226,11 @@ class DevNode:
                     f"{data_dir} holds a chain with {name} {found}, not {wanted}: "
                     "use its value or another directory"
                 )
+        if config.simulated_enclaves and not spec.simulated_enclaves:
+            raise ChainMismatch(
+                f"{data_dir} holds a chain without simulated enclaves: "
+                "omit --simulated-enclaves or use another directory"
+            )
         unknown = [account for account in self.accounts if account.address not in spec.alloc]
         if unknown:
             raise ChainMismatch(

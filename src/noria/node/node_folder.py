@@ -16,6 +16,7 @@ from typing import Final, TextIO
 
 import msgspec
 
+from noria._core import Engine, StoreUnsettled
 from noria.execution.spec import ChainSpec
 from noria.node.data_dir import SPEC_FILE, UnusableDataDirectory, save_spec, store_path
 from noria.node.errors import ChainMismatch, InvalidConfiguration, NodeError
@@ -122,10 +123,14 @@ class NodeFolder:
     def specification(self, given: Path | None) -> ChainSpec:
         """Return the stored chain specification. In a new folder, store ``given`` first.
 
+        If ``given`` only adds or changes forks that are still to come, it replaces the stored one.
+
         Raises
         ------
         ChainMismatch
-            If ``given`` differs from the stored specification.
+            If ``given`` is another chain, or lacks a scheduled fork.
+        StoreForeign
+            If ``given`` changes the forks of stored blocks.
         InvalidConfiguration
             If the folder is new and ``given`` is `None`.
         SpecError
@@ -136,15 +141,36 @@ class NodeFolder:
         wanted = None if given is None else ChainSpec.load(given, is_stored=is_stored)
         if is_stored:
             saved = ChainSpec.load(path, is_stored=True)
-            if wanted is not None and wanted.to_json() != saved.to_json():
+            if wanted is None or wanted.to_json() == saved.to_json():
+                return saved
+            if not wanted.is_same_chain(saved):
                 raise ChainMismatch(
                     f"{self.path} holds the chain {saved.name!r}, whose specification differs from {given}: "
                     "omit --spec or use another directory"
                 )
-            return saved
+            return self._reschedule(saved, wanted)
         if wanted is None:
             raise InvalidConfiguration(f"spec: is missing; {self.path} holds no chain yet: give --spec FILE")
         return save_spec(self.path, wanted)
+
+    def _reschedule(self, saved: ChainSpec, wanted: ChainSpec) -> ChainSpec:
+        """Store ``wanted``, once the engine has confirmed that it changes no stored block."""
+        if dropped := saved.forks[len(wanted.forks) :]:
+            # An outdated file must not cancel a fork unnoticed.
+            raise ChainMismatch(
+                f"{self.path} has scheduled the fork {dropped[0][0]}, which the given specification lacks:"
+                " give the current one, or omit --spec"
+            )
+        unchecked = ChainMismatch(
+            f"{self.engine} must be rebuilt before forks can change: start the node once without --spec"
+        )
+        if self.blocks.exists() and not self.engine.exists():
+            raise unchecked
+        try:
+            Engine(str(self.engine), wanted.engine_json()).close()
+        except StoreUnsettled:
+            raise unchecked from None
+        return save_spec(self.path, wanted, replace=True)
 
     def seed(self) -> bytes:
         """Return the secret seed of the peer id, creating it on the first start.

@@ -87,8 +87,12 @@ class Candidate:
 
     def keep(self, spec: ChainSpec, peers: Sequence[str]) -> None:
         """Store the settings and the peers, and then the specification, which completes the folder."""
-        if has_chain(self._home.path) and self._node.specification(None) != spec:
-            raise BadArgument(f"{self._home.path} holds another chain: choose another folder with --dir")
+        if has_chain(self._home.path) and (saved := self._node.specification(None)) != spec:
+            if not saved.is_same_chain(spec):
+                raise BadArgument(f"{self._home.path} holds another chain: choose another folder with --dir")
+            raise BadArgument(
+                f"{self._node.path} has other forks than the group: copy chain.json from a member into it"
+            )
         self.save(spec.name)
         others = [peer for peer in peers if not peer.endswith(self._peer_id) and _is_address(peer)]
         self._home.remember(SavedNetwork(spec.name, others[:PEERS_MAX]))

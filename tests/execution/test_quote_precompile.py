@@ -1,0 +1,79 @@
+"""The quote precompile's input, output and gas. `tests/attestation` covers the verifier's verdicts."""
+
+import random
+
+import pytest
+from noria.attestation.simulator import SimulatedMachine
+
+from noria._core import Engine
+from noria.execution.spec import ChainSpec, dev_spec
+from noria.execution.system_contracts import QUOTE_PRECOMPILE
+from tests.cases import CASES
+from tests.contracts.enclaves import MACHINE, with_enclaves
+from tests.execution.test_engine_calls import intrinsic, precompile
+
+ISSUED = 1_750_000_000
+REPORT_DATA = bytes(range(64))
+INVALID = bytes(32)
+
+
+@pytest.fixture
+def spec() -> ChainSpec:
+    return with_enclaves(dev_spec([], 1))
+
+
+def framed(quote: bytes, collateral: bytes, time: int = ISSUED) -> bytes:
+    return time.to_bytes(8) + len(quote).to_bytes(4) + quote + collateral
+
+
+def words(*numbers: int) -> bytes:
+    return b"".join(number.to_bytes(32) for number in numbers)
+
+
+def verdict(engine: Engine, data: bytes) -> bytes:
+    result = precompile(engine, QUOTE_PRECOMPILE, data)
+    assert result.status == "success"
+    return result.output
+
+
+@pytest.mark.parametrize(("number", "kind"), [(0, "sgx"), (1, "tdx")])
+def test_a_valid_quote_gives_ten_words(engine: Engine, number: int, kind: str) -> None:
+    machine = SimulatedMachine(kind=kind, status="OutOfDate")
+    evidence = machine.quote(REPORT_DATA), machine.collateral(ISSUED, lifetime_seconds=100, evaluation=23)
+    claims = (
+        words(1, number, 4) + machine.code + REPORT_DATA + machine.platform + words(23, ISSUED, ISSUED + 100)
+    )
+    assert verdict(engine, framed(*evidence)) == claims
+    for time in 0, ISSUED - 1, ISSUED + 101, 2**63, 2**64 - 1:
+        assert verdict(engine, framed(*evidence, time)) == INVALID
+
+
+def test_a_wrong_quote_length_is_an_invalid_quote(engine: Engine) -> None:
+    quote = MACHINE.quote(REPORT_DATA)
+    data = framed(quote, MACHINE.collateral(ISSUED))
+    for length in 0, len(quote) - 1, len(quote) + 1, len(data), 2**32 - 1:
+        assert verdict(engine, data[:8] + length.to_bytes(4) + data[12:]) == INVALID
+
+
+def test_damaged_input_never_gives_other_claims(engine: Engine) -> None:
+    data, rng = framed(MACHINE.quote(REPORT_DATA), MACHINE.collateral(ISSUED)), random.Random(1)
+    valid = verdict(engine, data)
+    for _ in range(50 * CASES):
+        at = rng.randrange(12, len(data))
+        assert verdict(engine, data[:at]) == INVALID
+        assert verdict(engine, data[:at] + rng.randbytes(1) + data[at + 1 :]) in (valid, INVALID)
+
+
+def test_the_input_has_12_bytes_to_32_kib(engine: Engine) -> None:
+    for length in 12, 32_768:
+        assert verdict(engine, bytes(length)) == INVALID
+    for length in 0, 11, 32_769:
+        assert precompile(engine, QUOTE_PRECOMPILE, bytes(length)).status == "halt"
+
+
+@pytest.mark.parametrize(("length", "price"), [(32, 150_006), (33, 150_012), (3_200, 150_600)])
+def test_the_price_grows_by_the_word(engine: Engine, length: int, price: int) -> None:
+    data = bytes(length)
+    gas = intrinsic(data) + price
+    assert precompile(engine, QUOTE_PRECOMPILE, data).gas_used == gas
+    assert precompile(engine, QUOTE_PRECOMPILE, data, gas - 1).error == "out of gas"
