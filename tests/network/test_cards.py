@@ -302,3 +302,16 @@ def test_a_new_miner_and_a_new_address_are_found_within_seconds() -> None:
         task.cancel()
 
     run_virtually(story())
+
+
+async def test_cards_of_unbonded_miners_never_evict_those_of_bonded_ones() -> None:
+    def registry(*numbers: int) -> Any:
+        async def peer(address: Address) -> str | None:
+            return {miner(each): peer_id(seed(each)) for each in numbers}.get(address)
+
+        return peer
+
+    table = CardTable(ROOT, registry(1, 2), lambda: NOW, 2, registry(3, 4))
+    for number, held in [(5, []), (1, [1]), (3, [1, 3]), (4, [1, 4]), (2, [1, 2]), (3, [1, 2])]:
+        assert await table.add(card(number)) is (Verdict.ACCEPT if number in held else Verdict.IGNORE)
+        assert table.cards() == [card(each) for each in held]

@@ -9,8 +9,15 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from noria.cli.errors import BadArgument
+from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
+from noria.cli.mine_enclave import (
+    EnclaveOption,
+    PccsOption,
+    RegisterOption,
+    check_enclave_options,
+    notify_if_simulated,
+)
 from noria.cli.mine_folder import DEFAULT_FOLDER, GROUP_SETTINGS
 from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
@@ -18,13 +25,14 @@ from noria.cli.registration import CAPACITY_MAX
 if TYPE_CHECKING:
     from noria.cli.mine_folder import MineFolder, MinerIdentity
     from noria.cli.mine_network import NetworkTarget
+    from noria.cli.mine_options import MiningOptions
     from noria.cli.mine_report import EventReporter
-    from noria.cli.mine_steps import MiningOptions
     from noria.node.config import NodeConfig
 
 EXAMPLES: Final = examples(
     "noria mine",
     "noria mine --ask '0.002 gwei' --cores 4 --dir ./my-miner",
+    "noria mine --enclave --no-bond",
     "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
 )
 LOCAL_LISTEN: Final = "/ip4/127.0.0.1/tcp/0"
@@ -58,6 +66,15 @@ def mine(
             help="Bond to deposit at registration.", metavar="AMOUNT", show_default="the chain's minimum"
         ),
     ] = None,
+    enclave: EnclaveOption = None,
+    pccs: PccsOption = None,
+    register_enclave: RegisterOption = None,
+    no_bond: Annotated[
+        bool,
+        typer.Option(
+            "--no-bond", help="With --enclave: pay no bond, and run only jobs that name this miner."
+        ),
+    ] = False,
     folder: Annotated[
         Path, typer.Option("--dir", help="Folder for the miner's keys and node data; created if missing.")
     ] = DEFAULT_FOLDER,
@@ -113,8 +130,8 @@ def mine(
     """
     from noria.cli.mine_folder import MineFolder
     from noria.cli.mine_network import find_target
+    from noria.cli.mine_options import MiningOptions
     from noria.cli.mine_report import EventReporter
-    from noria.cli.mine_steps import MiningOptions
     from noria.cli.run import parse_fuel
 
     options = MiningOptions(
@@ -122,12 +139,24 @@ def mine(
         capacity=None if capacity is None else parse_fuel(capacity, "--capacity", CAPACITY_MAX),
         cores=usable_cores(cores),
         bond=None if bond is None else amount_option(bond, "--bond"),
+        enclave=bool(enclave),
+        pccs=pccs,
+        register_enclave=register_enclave is not False,
+        no_bond=no_bond,
     )
+    check_enclave_options(
+        enclave=options.enclave, pccs=pccs, registers=options.register_enclave, has_bond=not no_bond
+    )
+    if no_bond and (bond is not None or capacity is not None):
+        raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:
         target = find_target(home, network, spec, bootstrap)
+        notify_if_simulated(target.chain.simulated_enclaves)
+        if enclave and not target.chain.simulated_enclaves:
+            _check_machine(options.cores, is_local=target.local is not None)
         identity = home.identity()
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
         config = replace(config, rpc_host=rpc_host, mdns=mdns)
@@ -136,6 +165,18 @@ def mine(
         from noria.cli.mine_node import MinerNode
 
         MinerNode(home, target, identity, options, config, reporter, summary_seconds).run()
+
+
+def _check_machine(cores: int, *, is_local: bool) -> None:
+    """Fail before the folder is bound to a chain if this machine cannot run an enclave."""
+    from noria.node.enclave.image_tools import EnclaveUnavailable
+    from noria.node.enclave.machine import plan_launch
+
+    try:
+        plan_launch(cores)
+    except EnclaveUnavailable as error:
+        simulate = "; to simulate one, create the network with `noria network up --enclaves`"
+        raise CommandError(f"{error}{simulate if is_local else ''}") from None
 
 
 def usable_cores(wanted: int) -> int:
@@ -177,6 +218,10 @@ def node_config(
             password_file=home.password_file,
             miner_account_keystore=home.accounts,
             job_workers=options.cores,
+            enclave=options.enclave,
+            pccs=options.pccs,
+            register_enclave=options.register_enclave,
+            unbonded_ask=None if options.ask is None else f"{options.ask} wei",
             log_level=log_level,
         )
     except InvalidConfiguration as error:

@@ -14,8 +14,9 @@ from noria.cli.dev import client_version
 from noria.cli.errors import CommandError
 from noria.cli.mine_folder import MineFolder, MinerIdentity, MustStayStopped, SavedNetwork, write_private
 from noria.cli.mine_network import NetworkTarget
+from noria.cli.mine_options import MiningOptions
 from noria.cli.mine_report import EventReporter
-from noria.cli.mine_steps import MiningOptions, MiningRun
+from noria.cli.mine_steps import MiningRun
 from noria.client.local_network import miner_pointer_file
 from noria.node.config import NodeConfig
 from noria.node.errors import KeyInUse, NodeError

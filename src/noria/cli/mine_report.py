@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -59,6 +59,18 @@ class MinerSnapshot:
     totals: Totals
     blocks: int
     votes: int
+
+
+def enclave_line(status: Mapping[str, Any], registered_until: int | None) -> str:
+    """Describe an enclave from its status in the RPC."""
+    name = "simulated enclave" if status["simulated"] else "enclave"
+    if not status["ready"]:
+        return f"waiting for the {name}: {status['problem']}"
+    registered = "not registered on chain"
+    if registered_until is not None:
+        registered = time.strftime("registered until %Y-%m-%d %H:%M", time.localtime(registered_until))
+    problem = f"; {status['problem']}" if status["problem"] else ""
+    return f"{name} ready: status {status['status']}, platform {status['platform']}, {registered}{problem}"
 
 
 Event = tuple[str, str, dict[str, Any]]

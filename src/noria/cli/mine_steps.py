@@ -5,19 +5,19 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.formatting import count_of, per_core_hour, short_amount
 from noria.cli.mine_network import host_and_port
-from noria.cli.mine_report import MinerSnapshot, changes
+from noria.cli.mine_report import MinerSnapshot, changes, enclave_line
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR, Wei
 
 if TYPE_CHECKING:
     from noria.cli.mine_network import NetworkTarget
+    from noria.cli.mine_options import MiningOptions
     from noria.cli.mine_report import EventReporter
     from noria.market.access import ChainAccess
     from noria.market.contracts import MinerTerms
@@ -32,33 +32,13 @@ GAS_RESERVE: Final = Wei(2 * NOR)
 POLL_SECONDS: Final = 1.0
 PEERS_SECONDS: Final = 30.0
 """Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
+ENCLAVE_SECONDS: Final = 3_600.0
+"""Longest wait of a miner without a bond for the start and the registration of its enclave."""
 ASSIGNMENTS_WATCHED: Final = 64
 ONCE_AN_EPOCH: Final = "one change per epoch"
 """The registry's revert reason for a second update in one epoch."""
 CAPACITY_DIVISOR: Final = 2
 """Divides the cores' throughput to give the default capacity, allowing for other load and late units."""
-
-
-@dataclass(frozen=True, slots=True)
-class MiningOptions:
-    """The miner's command-line options. None selects the default.
-
-    Attributes
-    ----------
-    ask
-        Ask price, in wei per fuel.
-    capacity
-        Fuel offered per epoch.
-    cores
-        Number of units to run in parallel.
-    bond
-        Bond to deposit at registration, in wei.
-    """
-
-    ask: int | None
-    capacity: int | None
-    cores: int
-    bond: int | None
 
 
 class MiningRun:
@@ -96,6 +76,7 @@ class MiningRun:
         self._parameters = full.spec.parameters
         self._new_terms: bytes | None = None
         self._refused_epoch = -1
+        self._is_bonded = True
         self._first: Totals | None = None
         self._last: MinerSnapshot | None = None
 
@@ -106,7 +87,10 @@ class MiningRun:
                 f"the chain {self._target.chain.name} has no market: choose a network that accepts jobs"
             )
         await self.catch_up()
-        await self.register()
+        if self._options.no_bond:
+            await self._register_unbonded()
+        else:
+            await self.register()
         await self._watch(summary_seconds)
 
     async def catch_up(self) -> None:
@@ -141,11 +125,9 @@ class MiningRun:
             await asyncio.sleep(POLL_SECONDS)
 
     async def _report_no_peers(self, waited_seconds: float) -> None:
-        from noria.market.contracts import read_miner_terms
-
         asked = list(self._target.bootstrap)
         where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
-        registered = await read_miner_terms(self._access, self._account.address) is not None
+        registered = await self._access.contact(self._account.address) is not None
         if not registered and waited_seconds >= PEERS_SECONDS:
             raise CommandError(
                 f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
@@ -172,6 +154,7 @@ class MiningRun:
                 self._reporter.report(event, text, **values)
             before = after
             await self._change_terms()
+            self._report_enclave()
             status = self._market.status()
             if status.problem != problem:
                 problem = status.problem
@@ -182,10 +165,16 @@ class MiningRun:
                 await self._summarise(status, after)
                 await self._wake_if_inactive()
 
+    def _report_enclave(self) -> None:
+        if self._full.enclave is not None:
+            status = self._full.enclave.status()
+            until = status.pop("registeredUntil")
+            self._reporter.wait("enclave", enclave_line(status, until), **status, registered_until=until)
+
     async def _wake_if_inactive(self) -> None:
         """Reactivate a miner whose machine was suspended for longer than the inactivity window."""
         view = self._full.chain.tree.view(self._full.chain.head.root)
-        if view is None or self._full.sync.is_far_behind:
+        if view is None or not self._is_bonded or self._full.sync.is_far_behind:
             return
         contracts = view.state.contracts
         if contracts.inactive & contracts.index_bits([self._account.address]):
@@ -285,6 +274,39 @@ class MiningRun:
         )
         await self._compare_price(terms.ask_price)
         return terms
+
+    async def _register_unbonded(self) -> None:
+        """Get funds for gas, and wait until the node has registered its enclave."""
+        from noria.market.attestation_registry import has_registry, read_unbonded_terms
+        from noria.market.contracts import read_miner_terms
+
+        address, enclave = self._account.address, self._full.enclave
+        assert enclave is not None
+        if await read_miner_terms(self._access, address) is not None:
+            self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
+            await self.register()
+            return
+        if not await has_registry(self._access):
+            raise BadArgument(
+                f"--no-bond needs the fork `enclaves`, which {self._target.chain.name} has not activated:"
+                " mine with a bond"
+            )
+        self._is_bonded = False
+        await self._full.check_reachable()
+        await self._fund(0)
+        end = time.monotonic() + ENCLAVE_SECONDS
+        while (entry := enclave.registration.entry) is None:
+            if time.monotonic() > end:
+                reason = enclave.problem or "the chain makes no blocks"
+                raise CommandError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
+            self._report_enclave()
+            await asyncio.sleep(POLL_SECONDS)
+        price = entry.ask_price
+        text = f"registered without a bond; asking {price:,} wei per fuel, {per_core_hour(price)}"
+        self._reporter.report("registered", text, bond_wei="0", ask_price_wei=str(price), capacity=0)
+        if await read_unbonded_terms(self._access, address) is None:
+            self._reporter.warn(f"nobody can hire this miner now: {enclave.problem or 'it is in jail'}")
+        await self._compare_price(price)
 
     async def _compare_price(self, ask_price: int) -> None:
         """Warn if the ask price is too high to get work."""
@@ -422,11 +444,11 @@ class MiningRun:
                 "faucet", f"received {format_amount(missing)} from the faucet", wei=str(missing)
             )
             return
-        shown = checksum_address(address)
+        shown, and_bond = checksum_address(address), f" and a bond of {format_amount(bond)}" if bond else ""
         self._reporter.report(
             "unfunded",
             f"waiting for funds: send {format_amount(missing)} to {shown} on chain {self._access.chain_id} "
-            f"({self._target.chain.name}) to cover gas and a bond of {format_amount(bond)}",
+            f"({self._target.chain.name}) to cover gas{and_bond}",
             address=shown,
             missing_wei=str(missing),
         )

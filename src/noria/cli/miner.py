@@ -14,6 +14,7 @@ import typer
 from noria.cli.endpoint import Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
+from noria.cli.mine_enclave import notify_if_simulated
 from noria.cli.mine_folder import DEFAULT_FOLDER
 from noria.cli.node_access import (
     RPC_DEFAULT,
@@ -212,15 +213,19 @@ def status(
     """
     rpc = rpc_url(rpc, is_own=address is None)
     node = Endpoint(rpc)
-    own = node.call("noria_status").get("miner")
+    at = node.call("noria_status")
+    own = at.get("miner")
     if address is None and own is None:
         raise BadArgument("this node runs no miner: pass the miner's address")
     account = address_option(address or own["address"], "ADDRESS")
     found = _status(node, account)
+    _notify(node)
+    if registered := asyncio.run(_registered_enclave(rpc, account)):
+        found = (found or {"address": f"0x{account.hex()}", "bondWei": "0"}) | {"enclave": registered}
     if found is None:
         raise CommandError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
     if own is not None and bytes.fromhex(own["address"][2:]) == account:
-        found["node"] = own
+        found["node"] = own | ({"enclave": at["enclave"]} if at.get("enclave") else {})
     print(json.dumps(found, indent=2))
     asyncio.run(_compare_price(rpc, account))
 
@@ -247,6 +252,7 @@ def earnings(
     found = node.call("noria_earnings", jobs)
     if found is None:
         raise CommandError(f"the node at {url} runs no jobs: start it with --miner-account-keystore")
+    _notify(node)
     if json_output:
         print(json.dumps(found, indent=2))
         return
@@ -259,7 +265,7 @@ def leave(
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Stop mining and withdraw the whole bond.
+    """Stop mining and withdraw the whole bond. Retire the miner's enclave, if it is registered.
 
     The first run starts unbonding and prints when the period ends. Run the command again then to withdraw the
     bond. Until it is withdrawn, the bond can be slashed.
@@ -276,6 +282,27 @@ def leave(
 
 
 # ---------------------------------------------------------------- helpers
+
+
+def _notify(node: Endpoint) -> None:
+    notify_if_simulated(bool(node.call("noria_parameters").get("simulatedEnclaves")))
+
+
+async def _registered_enclave(rpc: str, miner: Address) -> dict[str, Any] | None:
+    from noria.client.rpc_access import RpcAccess
+    from noria.market.attestation_registry import read_enclave
+
+    async with RpcAccess(rpc) as access:
+        entry = await read_enclave(access, miner)
+    if entry is None:
+        return None
+    return {
+        "signer": f"0x{entry.signer.hex()}",
+        "code": f"0x{entry.code.hex()}",
+        "platform": f"0x{entry.platform.hex()}",
+        "askPriceWei": str(entry.ask_price),
+        "until": entry.until,
+    }
 
 
 def _print_earnings(found: dict[str, Any]) -> None:
@@ -304,6 +331,7 @@ def _print_earnings(found: dict[str, Any]) -> None:
 
 async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
     from noria.execution.system_contracts import MINER_REGISTRY
+    from noria.market.attestation_registry import ATTESTATION_REGISTRY, read_enclave, retire_call
     from noria.market.sending import send_transaction
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
@@ -311,6 +339,11 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
     shown = checksum_address(account.address)
     async with connected(node) as access:
         bond = await read_bond(access, account.address)
+        if await read_enclave(access, account.address) is not None:
+            await send_transaction(access, account, ATTESTATION_REGISTRY, retire_call())
+            if bond is None:
+                text = f"the enclave of {shown} is retired, until its node starts with --enclave again"
+                return {"address": shown, "retired": True, "text": text}
         if bond is None:
             raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
         if bond.wei:

@@ -6,6 +6,7 @@ import json
 import os
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -15,8 +16,10 @@ import typer
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.group import commands as group
 from noria.cli.help import examples
+from noria.cli.mine_enclave import notify_if_simulated
 from noria.cli.mine_folder import LOG
 from noria.cli.mine_log import last_lines
+from noria.cli.mine_report import enclave_line
 
 if TYPE_CHECKING:
     from noria.cli.group.folder import Member
@@ -27,6 +30,8 @@ app = typer.Typer(help="Run a network on this machine, or on the machines of a g
 app.add_typer(group.app)
 DEFAULT_FOLDER: Final = Path("noria-network")
 WAIT_SECONDS: Final = 180.0
+ENCLAVES_SECONDS: Final = 900.0
+"""The first enclave on a machine compiles Python."""
 POLL_SECONDS: Final = 1.0
 
 
@@ -48,7 +53,12 @@ AnyDirOption = Annotated[
 
 
 @app.command(
-    "up", epilog=examples("noria network up --nodes 4", "noria network up --dir ./net --until finality")
+    "up",
+    epilog=examples(
+        "noria network up --nodes 4",
+        "noria network up --enclaves",
+        "noria network up --dir ./net --until finality",
+    ),
 )
 def up(
     nodes: Annotated[
@@ -57,13 +67,18 @@ def up(
     ] = None,
     given: AnyDirOption = None,
     units: Annotated[int, typer.Option(help="Units of genesis work per miner.")] = 64,
+    enclaves: Annotated[
+        bool,
+        typer.Option("--enclaves", help="Give each miner of a new network a simulated enclave, for tests."),
+    ] = False,
     until: Annotated[
         Until,
         typer.Option(help="Milestone that every node must reach before the command returns."),
     ] = Until.BLOCKS,
     wait_seconds: Annotated[
-        float, typer.Option(help="Timeout for --until, in seconds.", min=1)
-    ] = WAIT_SECONDS,
+        float | None,
+        typer.Option(help="Timeout for --until, in seconds.", min=1, show_default="180; 900 with enclaves"),
+    ] = None,
     foreground: group.ForegroundOption = False,
 ) -> None:
     """Create a local network, or restart its stopped nodes.
@@ -73,7 +88,9 @@ def up(
 
     On a member of a group, the command starts this machine's node. Pass --nodes for a local network instead.
     """
-    folder, member = _find(given if nodes is None else given or DEFAULT_FOLDER)
+    folder, member = _find(given if nodes is None and not enclaves else given or DEFAULT_FOLDER)
+    if member is not None and enclaves:
+        raise BadArgument(f"{folder} holds a group, and --enclaves makes a local network: pass another --dir")
     if member is not None:
         from noria.cli.group import process
 
@@ -91,19 +108,27 @@ def up(
     with NodeLauncher() as launcher:
         if has_network(folder):
             network = load_network(folder.absolute())
+            if enclaves and not network.has_simulated_enclaves:
+                raise BadArgument(
+                    f"the network in {folder} was created without --enclaves: pass another --dir, or delete"
+                    f" it with `noria network down --remove --dir {folder}`"
+                )
             network.save()  # Clients read the ports from the list of nodes.
             install_or_warn("nodes that lack it must fetch it from peers")
             _report(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
             plan = NetworkPlan(units=units) if nodes is None else NetworkPlan(nodes=nodes, units=units)
+            plan = replace(plan, enclaves=enclaves)
             network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
         launcher.start(network, network.nodes)
     for node in network.nodes:
         _report(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
+    notify_if_simulated(network.has_simulated_enclaves)
     _save_pointer(network.folder)
     if until is not Until.NOTHING:
-        _await(network, until, wait_seconds)
-        network = _load(folder)
+        usual_seconds = ENCLAVES_SECONDS if network.has_simulated_enclaves else WAIT_SECONDS
+        _await(network, until, wait_seconds or usual_seconds)
+        network = load_network(network.folder)
         network.save()
     if (used := saved_network.load_network()) is not None:
         _report(f"jobs still go to {used.name}: pass --node {folder}, or run `noria network forget`")
@@ -149,6 +174,9 @@ def status(
                 f"{row['name']:<9} {row['head_slot']:>6} {row['head_height']:>6}  {row['head_root'][:12]}"
                 f" {row['justified_epoch']:>9} {row['finalized_epoch']:>6} {row['peers']:>5}  {row['rpc']}"
             )
+    for row in rows:
+        if enclave := row["enclave"]:
+            print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
 
 
 @app.command("down", epilog=examples("noria network down", "noria network down --remove"))
@@ -282,6 +310,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "peers": None,
         "slot": None,
         "blocks_made": None,
+        "enclave": None,
         "problem": None,
     }
     if pid is None:
@@ -300,17 +329,20 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "peers": found["peers"],
         "slot": found["slot"],
         "blocks_made": (found["miner"] or {}).get("blocks"),
+        "enclave": found.get("enclave"),
     }
 
 
 def _await(network: Network, until: Until, wait_seconds: float) -> None:
     """Wait until every node reaches the milestone, and print progress."""
+    from noria.node.devnet.layout import load_network
+
     end = time.monotonic() + wait_seconds
     last_reported = ""
     while True:
-        network = _load(network.folder)  # A node with port 0 learns its port only when it starts.
+        network = load_network(network.folder)  # A node with port 0 learns its port only when it starts.
         rows = [node_status(network, node) for node in network.nodes]
-        waiting = _waiting_reason(network, rows, until)
+        waiting = _waiting_reason(network, rows, until) or _waiting_enclave(rows)
         if waiting is None:
             if until is Until.FINALITY:
                 epoch = min(row["finalized_epoch"] for row in rows)
@@ -356,6 +388,13 @@ def _waiting_reason(network: Network, rows: Sequence[dict[str, Any]], until: Unt
     return f"{behind['name']} has justified epoch {behind['justified_epoch']} but no finality yet"
 
 
+def _waiting_enclave(rows: Sequence[dict[str, Any]]) -> str | None:
+    for row in rows:
+        if row["enclave"] and not row["enclave"]["ready"]:
+            return f"the enclave of {row['name']}: {row['enclave']['problem']}"
+    return None
+
+
 def _save_pointer(folder: Path) -> None:
     """Record the network's folder so that commands find it from any working directory."""
     from noria.client.local_network import pointer_file
@@ -391,7 +430,9 @@ def _used_group(given: Path | None) -> GroupNetwork | None:
 def _load(folder: Path) -> Network:
     from noria.node.devnet.layout import load_network
 
-    return load_network(folder.absolute())
+    network = load_network(folder.absolute())
+    notify_if_simulated(network.has_simulated_enclaves)
+    return network
 
 
 def _report(text: str) -> None:

@@ -11,6 +11,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
+from noria.cli.mine_enclave import EnclaveOption, PccsOption, RegisterOption, notify_if_simulated
 
 if TYPE_CHECKING:
     from noria.node.config import NodeConfig, Setting
@@ -90,6 +91,17 @@ def node(
     ] = None,
     job_storage_mb: Annotated[
         int | None, typer.Option(help="Storage for requesters' uploads, in MiB.", show_default="4096")
+    ] = None,
+    enclave: EnclaveOption = None,
+    pccs: PccsOption = None,
+    register_enclave: RegisterOption = None,
+    unbonded_ask: Annotated[
+        str | None,
+        typer.Option(
+            help="Price per fuel of a miner that has an enclave and no bond.",
+            metavar="AMOUNT",
+            show_default="the last price, or the floor price",
+        ),
     ] = None,
     fee_recipient: Annotated[
         str | None, typer.Option(help="Address that receives tips and rewards.", show_default="the miner")
@@ -187,6 +199,7 @@ async def _run(config: NodeConfig, server_config: RpcConfig) -> None:
 
     async with FullNode(config, client_version(), progress=lambda line: print(line, flush=True)) as full:
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, full.apply_blocked)
+        notify_if_simulated(full.spec.simulated_enclaves)
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
         async with RpcServer(backend, server_config) as server:
             full.folder.write_address(

@@ -19,6 +19,9 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 import msgspec
 from msgspec import Meta
 
+from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Hash32
 from noria.work.ids import blob_id
 
 T = TypeVar("T")
@@ -45,8 +48,6 @@ WORK_SECONDS: Final = 30.0
 DETAILS_BYTES_MAX: Final = 1024
 LOG_BYTES_MAX: Final = 64 << 10
 REASON_CHARACTERS_MAX: Final = 500
-QUOTE_BYTES_MAX: Final = 8 << 10
-COLLATERAL_BYTES_MAX: Final = 16 << 10
 
 CONFIDENTIAL_DETAILS: Final = b"confidential"
 """The `Hello.details` of a job whose units run in an enclave."""
@@ -338,14 +339,22 @@ class Attestation(_Message, frozen=True, tag="attestation"):
         The X25519 key to which requesters encrypt job keys.
     quote, collateral
         The hardware's quote, and the encoded collateral that verifies it.
+    signature
+        The miner's account signs `endorsement_digest`, because anybody's enclave can name any miner.
     """
 
     kind: Annotated[int, Meta(ge=0, le=1)]
     block_number: Count
     signer: Miner
     seal_key: Hash
-    quote: Annotated[bytes, Meta(max_length=QUOTE_BYTES_MAX)]
-    collateral: Annotated[bytes, Meta(max_length=COLLATERAL_BYTES_MAX)]
+    quote: Annotated[bytes, Meta(max_length=MAX_QUOTE_BYTES)]
+    collateral: Annotated[bytes, Meta(max_length=MAX_COLLATERAL_BYTES)]
+    signature: Signed
+
+
+def endorsement_digest(quote: bytes) -> Hash32:
+    """Return the hash that a miner signs to declare a quote its own."""
+    return keccak256(b"noria/endorsement/1" + quote)
 
 
 class Welcome(_Message, frozen=True, tag="welcome"):

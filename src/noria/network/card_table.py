@@ -26,7 +26,12 @@ RegisteredPeer = Callable[[Address], Awaitable[str | None]]
 @dataclass(slots=True)
 class _Entry:
     card: ContactCard
+    is_bonded: bool
     is_forwarded: bool = False
+
+
+async def _no_peer(miner: Address) -> None:
+    return None
 
 
 class CardTable:
@@ -41,7 +46,10 @@ class CardTable:
     milliseconds
         Returns the Unix time.
     capacity
-        The chain's maximum number of miners. A further card evicts the one that arrived first.
+        The most cards to hold. A further card evicts the one that arrived first.
+    unbonded_peer
+        Reads the attestation registry. One machine can register any number of miners there, so their cards
+        never evict that of a bonded miner.
     """
 
     def __init__(
@@ -50,7 +58,9 @@ class CardTable:
         registered_peer: RegisteredPeer,
         milliseconds: Callable[[], int],
         capacity: int,
+        unbonded_peer: RegisteredPeer = _no_peer,
     ) -> None:
+        self.unbonded_peer = unbonded_peer
         self.genesis_root, self.registered_peer = genesis_root, registered_peer
         self.milliseconds, self.capacity = milliseconds, capacity
         self._entries: dict[Address, _Entry] = {}
@@ -77,14 +87,17 @@ class CardTable:
             return Verdict.IGNORE
         if not is_signed(card, self.genesis_root):
             return Verdict.REJECT
+        bonded = await self.registered_peer(card.miner)
+        peer = await self.unbonded_peer(card.miner) if bonded is None else bonded
         # A newer card may arrive while the node reads the registry.
-        if await self.registered_peer(card.miner) != card.peer or not self._is_new(card):
+        if peer != card.peer or not self._is_new(card):
             return Verdict.IGNORE
         self._entries.pop(card.miner, None)
-        self._entries[card.miner] = _Entry(card)
+        self._entries[card.miner] = _Entry(card, bonded is not None)
         if len(self._entries) > self.capacity:
-            del self._entries[next(iter(self._entries))]
-        return Verdict.ACCEPT
+            unbonded = (miner for miner, entry in self._entries.items() if not entry.is_bonded)
+            del self._entries[next(unbonded, next(iter(self._entries)))]
+        return Verdict.ACCEPT if card.miner in self._entries else Verdict.IGNORE
 
     def take_for_forwarding(self, card: ContactCard) -> bool:
         """Return `True` once for a stored card, if its miner is within the rate limit.

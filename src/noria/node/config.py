@@ -17,6 +17,7 @@ from typing import Any, Final, get_type_hints
 
 from noria.node.errors import InvalidConfiguration
 from noria.node.logs import LEVELS
+from noria.primitives.amounts import InvalidAmount, parse_amount
 
 ENVIRONMENT_PREFIX: Final = "NORIA_"
 PASSWORD_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}PASSWORD_FILE"
@@ -84,6 +85,14 @@ class NodeConfig:
         Number of processes that run the units of jobs, at most 1,024. 0 means one per core.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
+    enclave
+        Whether the miner also runs confidential jobs. The enclave is simulated if the chain says so.
+    pccs
+        The URL of a cache for the enclave's collateral. Defaults to Intel's service.
+    register_enclave
+        Whether to keep the enclave registered on chain, which publishes the processor's identity.
+    unbonded_ask
+        The price per fuel of a registered enclave's miner while it has no bond, such as ``0.002 gwei``.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -115,6 +124,10 @@ class NodeConfig:
     mine_jobs: bool = True
     job_workers: int = 0
     job_storage_mb: int = 4_096
+    enclave: bool = False
+    pccs: str | None = None
+    register_enclave: bool = True
+    unbonded_ask: str | None = None
     programs: Path | None = None
     archive: bool = False
     keep_blocks_days: int = 20
@@ -159,6 +172,14 @@ class NodeConfig:
         for name in ("miner_address", "password_file", "miner_account_keystore", "fee_recipient"):
             if self.miner_keystore is None and getattr(self, name) is not None:
                 raise InvalidConfiguration(f"{name}: applies only to a miner, but miner_keystore is missing")
+        if self.enclave and not self.takes_jobs:
+            raise InvalidConfiguration("enclave: needs a miner with miner_account_keystore and mine_jobs")
+        check_pccs(self.pccs)
+        if self.unbonded_ask is not None:
+            try:
+                parse_amount(self.unbonded_ask)
+            except InvalidAmount as error:
+                raise InvalidConfiguration(f"unbonded_ask: {error}") from None
 
     @property
     def mines(self) -> bool:
@@ -241,6 +262,12 @@ def load_config(
         if field.default is not MISSING
     ]
     return config, settings
+
+
+def check_pccs(url: str | None) -> None:
+    """Raise `InvalidConfiguration` if a source of collateral is not an HTTP URL."""
+    if url is not None and not re.fullmatch(r"https?://[^/\s]+\S*", url):
+        raise InvalidConfiguration(f"pccs: {url!r:.80} is not a URL; use the form https://HOST:8081")
 
 
 def _file(path: Path | None) -> dict[str, Any]:

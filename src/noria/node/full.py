@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import structlog
 
@@ -26,6 +26,7 @@ from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
 from noria.market.miner.service import MinerService
 from noria.market.protocol import WORK_LIMITS, work_protocol
+from noria.market.sending import TransactionSender
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
@@ -57,6 +58,9 @@ from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
 from noria.work.workers import WorkerPool
 
+if TYPE_CHECKING:
+    from noria.node.enclave.service import NodeEnclave
+
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
 """Ban duration for a peer that the operator has blocked."""
 
@@ -83,9 +87,9 @@ class FullNode:
 
     Attributes
     ----------
-    execution, chain, operations, transport, discovery, gossip, sync, access, miner, market
-        The services, available between `start` and `stop`. `miner` is `None` unless the node mines, and
-        `market` is `None` unless it accepts jobs.
+    execution, chain, operations, transport, discovery, gossip, sync, access, miner, market, enclave
+        The services, available between `start` and `stop`. `miner` is `None` unless the node mines,
+        `market` unless it accepts jobs, and `enclave` unless it accepts confidential ones.
 
     Examples
     --------
@@ -105,6 +109,7 @@ class FullNode:
     access: NodeAccess
     miner: ValidatorDuties | None
     market: MinerService | None
+    enclave: NodeEnclave | None
 
     def __init__(
         self, config: NodeConfig, version: str, progress: Callable[[str], None] = lambda line: None
@@ -113,6 +118,7 @@ class FullNode:
         self.folder = NodeFolder(config.data_dir)
         self.miner = None
         self.market = None
+        self.enclave = None
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()
@@ -231,6 +237,13 @@ class FullNode:
         await stack.enter_async_context(self._signers)
         stack.push_async_callback(self._tasks.stop)
         if account is not None and work is not None:
+            sender = TransactionSender(self.access, account)
+            if config.enclave:
+                from noria.node.enclave.service import start_enclave
+
+                self.enclave = await start_enclave(
+                    self._signers, self, account, sender, programs, self._progress
+                )
             self.market = await start_market(
                 self._signers,
                 config,
@@ -243,6 +256,8 @@ class FullNode:
                 work,
                 programs,
                 cache,
+                sender,
+                None if self.enclave is None else self.enclave.supervisor,
             )
         if miner is not None:
             self._begin_mining(miner, self._signers)
@@ -405,7 +420,7 @@ class FullNode:
         """Stop signing if an earlier node with this key appears, as it can when a partition ends."""
         self._problem = await self.discovery.guard.watch(self.discovery.nodes)
         _log.error("key_in_use", reason=str(self._problem))
-        self.operations.alarm_signer = self.market = None
+        self.operations.alarm_signer = self.market = self.enclave = None
         try:
             await self._signers.aclose()
             await self.discovery.stop()

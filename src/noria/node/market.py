@@ -19,6 +19,7 @@ from noria.execution.spec import ChainSpec
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_rules
 from noria.market.miner.batch_archive import BatchArchive
+from noria.market.miner.confidential import Enclave
 from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.journal import open_journal
 from noria.market.miner.service import MinerService
@@ -80,6 +81,8 @@ async def start_market(
     work: WorkArchive,
     programs: Mapping[ProgramId, Path],
     cache: Path,
+    sender: TransactionSender,
+    enclave: Enclave | None,
 ) -> MinerService | None:
     """Start the miner's side of the market. Closing ``stack`` stops it.
 
@@ -124,7 +127,7 @@ async def start_market(
     )
     service = MinerService(
         access,
-        MinerContracts(access, TransactionSender(access, key)),
+        MinerContracts(access, sender),
         transport,
         work_protocol(rules.genesis_root).name,
         journal=journal,
@@ -137,6 +140,7 @@ async def start_market(
         rules=market_rules,
         pinned=frozenset(ProgramId(program) for program in spec.programs),
         roots_in_window=lambda: batches_in_window(chain, key.address),
+        enclave=enclave,
     )
     await service.start()
     stack.push_async_callback(service.stop)

@@ -23,6 +23,7 @@ from noria.market.access import (
     TransactionRefused,
     TransactionResult,
 )
+from noria.market.attestation_registry import read_enclave
 from noria.market.contracts import read_miner_terms
 from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerInfo
@@ -238,7 +239,8 @@ class NodeAccess:
 
     async def contact(self, miner: Address) -> MinerContact | None:
         """Return a miner's peer id and known addresses, or `None` if it is not registered."""
-        terms = await read_miner_terms(self, miner)
+        # An enclave whose registration has expired may still have running jobs.
+        terms = await read_miner_terms(self, miner) or await read_enclave(self, miner)
         if terms is None:
             return None
         # A connected miner needs no card: it may run an earlier release.

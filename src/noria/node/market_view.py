@@ -35,6 +35,7 @@ def parameters(node: FullNode) -> dict[str, Any]:
         "parameters": asdict(node.chain.rules.parameters),
         "programs": {name: format_data(program) for name, program in program_names(node.spec).items()},
         "pinned": [format_data(program) for program in node.spec.programs],
+        "simulatedEnclaves": node.spec.simulated_enclaves,
     }
 
 
@@ -67,6 +68,7 @@ def market(node: FullNode) -> dict[str, Any] | None:
         "queued": status.queued,
         "assigned": status.assigned,
         "problem": status.problem,
+        "enclave": None if node.enclave is None else node.enclave.status(),
         "jobs": [_active_assignment(active) for active in status.assignments],
     }
 

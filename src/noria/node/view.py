@@ -43,6 +43,8 @@ class NodeView:
         lag, reachability = max(0, at.epoch - at.finalised.epoch), node.discovery.reachability
         stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
         problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
+        if node.enclave is not None and node.enclave.problem:
+            problems.append(f"enclave: {node.enclave.problem}")
         return {
             "chain": node.spec.name,
             "chainId": node.spec.chain_id,
@@ -64,6 +66,7 @@ class NodeView:
             "waitingBlocks": at.waiting,
             "clockAheadSeconds": node.sync.clocks.ahead_seconds,
             "miner": self.own_miner(),
+            "enclave": None if node.enclave is None else node.enclave.status(),
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
             "reachability": {

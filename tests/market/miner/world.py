@@ -38,6 +38,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.admission import Declined
 from noria.market.miner.batch_archive import BatchArchive
+from noria.market.miner.confidential import Enclave
 from noria.market.miner.journal import MinerJournal, open_journal
 from noria.market.miner.service import MinerService
 from noria.market.miner.terms import HeldVoucher, MarketChain
@@ -350,6 +351,7 @@ class Miner:
     quota_bytes: int = 64 << 20
     workers: int = 1
     roots_in_window: Callable[[], Set[Hash32] | None] | None = None
+    enclave: Enclave | None = None
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
@@ -385,6 +387,7 @@ class Miner:
             pinned=frozenset(self.programs),
             roots_in_window=self.roots_in_window,
             clock=lambda: self.chain.times[-1],
+            enclave=self.enclave,
         )
         await self.service.start()
 

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.group.output import say, warn
 from noria.cli.help import examples
-from noria.cli.mine import CORES_MAX
+from noria.cli.mine import CORES_MAX, usable_cores
+from noria.cli.mine_enclave import EnclaveOption, PccsOption, RegisterOption, check_enclave_options
 from noria.cli.mine_folder import MineFolder
 
 if TYPE_CHECKING:
@@ -82,6 +83,9 @@ def create(
     rpc_port: RpcPortOption = None,
     address: AddressOption = None,
     cores: CoresOption = None,
+    enclave: EnclaveOption = None,
+    pccs: PccsOption = None,
+    register_enclave: RegisterOption = None,
     service: ServiceOption = None,
     foreground: ForegroundOption = False,
     wait_seconds: WaitOption = WAIT_SECONDS,
@@ -108,7 +112,16 @@ def create(
         _require_unused(folder, saved)
         saved = Member(name, new_code(), is_creator=True)
     member = _changed(
-        saved, host=host, port=port, rpc_port=rpc_port, address=address, cores=cores, service=service
+        saved,
+        host=host,
+        port=port,
+        rpc_port=rpc_port,
+        address=address,
+        cores=cores,
+        service=service,
+        enclave=enclave,
+        pccs=pccs,
+        register_enclave=register_enclave,
     )
     if has_chain(folder):
         if member != saved:
@@ -131,9 +144,20 @@ def join(
     rpc_port: RpcPortOption = None,
     address: AddressOption = None,
     cores: CoresOption = None,
+    enclave: EnclaveOption = None,
+    pccs: PccsOption = None,
+    register_enclave: RegisterOption = None,
     service: ServiceOption = None,
     foreground: ForegroundOption = False,
     wait_seconds: WaitOption = WAIT_SECONDS,
+    bond: Annotated[
+        bool | None,
+        typer.Option(
+            "--bond/--no-bond",
+            help="Without a bond, a later member with --enclave runs only jobs that name it.",
+            show_default="bond",
+        ),
+    ] = None,
 ) -> None:
     """Add this machine to a group as a miner, before or after the network's start.
 
@@ -157,6 +181,10 @@ def join(
         address=address,
         cores=cores,
         service=service,
+        enclave=enclave,
+        pccs=pccs,
+        register_enclave=register_enclave,
+        bond=bond,
     )
     if member != saved or not process.has_peers(folder, member):
         _stop_for_restart(folder)
@@ -265,7 +293,27 @@ def _changed(member: Member, **options: object) -> Member:
         raise BadArgument(f"--host {member.host!r:.80} is not an IPv4 address such as 192.0.2.1") from None
     if member.address and not re.fullmatch(HOST, member.address.lower()):
         raise BadArgument(f"--address {member.address!r:.80} is neither an IPv4 address nor a host name")
+    if given.get("enclave") is False and "pccs" not in given:
+        member = replace(member, pccs="")
+    _check_enclave(member)
     return member
+
+
+def _check_enclave(member: Member) -> None:
+    """Check the machine and warn now, because the node runs in the background."""
+    check_enclave_options(
+        enclave=member.enclave,
+        pccs=member.pccs or None,
+        registers=member.register_enclave,
+        has_bond=member.bond,
+    )
+    if member.enclave:
+        from noria.node.enclave.machine import plan_launch
+        from noria.node.enclave.notices import PPID_NOTICE
+
+        plan_launch(usable_cores(member.cores))
+        if member.register_enclave:
+            warn(PPID_NOTICE)
 
 
 def _reconfigure(folder: Path, member: Member) -> Member:

@@ -38,6 +38,10 @@ class Member(msgspec.Struct, frozen=True):
         Units to run in parallel; 0 for all cores but one.
     service
         Whether to register the node with systemd.
+    enclave, pccs, register_enclave
+        See `noria.node.config.NodeConfig`. An empty `pccs` means Intel's service.
+    bond
+        Whether the miner registers with a bond.
     """
 
     name: str
@@ -49,6 +53,10 @@ class Member(msgspec.Struct, frozen=True):
     address: str = ""
     cores: int = 0
     service: bool = True
+    enclave: bool = False
+    pccs: str = ""
+    register_enclave: bool = True
+    bond: bool = True
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -18,8 +18,8 @@ from noria.cli.mine import node_config, usable_cores
 from noria.cli.mine_folder import MineFolder, write_private
 from noria.cli.mine_network import NetworkTarget
 from noria.cli.mine_node import MinerNode
+from noria.cli.mine_options import MiningOptions
 from noria.cli.mine_report import EventReporter
-from noria.cli.mine_steps import MiningOptions
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
 from noria.node.group.invitation import GroupKeys
@@ -99,7 +99,16 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     keys, identity = GroupKeys(member.code), home.identity()
     spec = NodeFolder(home.node).specification(None)
     target = NetworkTarget(None, spec, tuple(home.settings().bootstrap), None, keys.fund)
-    options = MiningOptions(ask=None, capacity=None, cores=usable_cores(member.cores), bond=None)
+    options = MiningOptions(
+        ask=None,
+        capacity=None,
+        cores=usable_cores(member.cores),
+        bond=None,
+        enclave=member.enclave,
+        pccs=member.pccs or None,
+        register_enclave=member.register_enclave,
+        no_bond=not member.bond,
+    )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
     config = replace(config, rpc_host=member.host)

@@ -14,6 +14,7 @@ from noria.cli.group import process
 from noria.cli.group.folder import Member, command_for, has_chain, load_state, running_pid
 from noria.cli.group.output import say, warn
 from noria.cli.mine_folder import MineFolder
+from noria.cli.mine_report import enclave_line
 from noria.client.saved_network import GroupNetwork, forget_network, load_network
 
 
@@ -84,6 +85,7 @@ def _ask(url: str) -> dict[str, Any]:
         "epoch": at["epoch"],
         "finalized_epoch": at["finalised"]["epoch"],
         "bootstrap": at["addresses"],
+        "enclave": at.get("enclave"),
         "problems": at["problems"],
     }
 
@@ -98,6 +100,8 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
             f"epoch {found['epoch']}, final up to epoch {found['finalized_epoch']}."
         )
         say(f"The node at {found['rpc']} is connected to {', '.join(found['peers']) or 'no other machine'}.")
+        if (enclave := found["enclave"]) and not enclave["problem"]:
+            say(enclave_line(enclave, enclave["registeredUntil"]))
     else:
         say(f"{found['name']}: no node answers on this machine.")
     for problem in found["problems"]:

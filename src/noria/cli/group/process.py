@@ -145,7 +145,8 @@ def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
             waited = time.monotonic() - since
             if state.event == "registered" or (state.event == "alone" and waited > ALONE_SECONDS):
                 return state
-            if waited > STALL_SECONDS:
+            # A large enclave loads for minutes, and the node limits that wait itself.
+            if waited > STALL_SECONDS and state.event != "enclave":
                 raise CommandError(
                     f"no progress for {STALL_SECONDS:g} s ({state.text}): see {command_for('logs', folder)}"
                 )

@@ -20,8 +20,6 @@ from noria.market.messages import (
     REASON_CHARACTERS_MAX,
     UNITS_MAX,
     BatchOffer,
-    BlobPart,
-    BytesPart,
     Collected,
     Failure,
     Refused,
@@ -31,6 +29,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.abandoned import AbandonedUnits
 from noria.market.miner.admission import check_unit, inline_bytes, unit_digest
+from noria.market.miner.confidential import AdmittedKeys
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.long_poll import LongPoll
 from noria.market.miner.terms import HeldVoucher
@@ -77,6 +76,8 @@ class Assignment:
     ----------
     peer
         The peer that acts for the requester; None before the first `Hello`.
+    keys
+        The job keys given to the enclave; None unless a `Hello` has shown that the job is confidential.
     is_canonical
         Whether the assignment exists on the canonical chain.
     closing
@@ -105,6 +106,7 @@ class Assignment:
         self.record, self.job, self.on_chain, self.pinned = record, job, on_chain, pinned
         self._signer = signer
         self.peer: str | None = None
+        self.keys: AdmittedKeys | None = None
         self.is_canonical = True
         self.closing = False
         self.problem = ""
@@ -247,7 +249,9 @@ class Assignment:
         if not self._mark_stopped(unit):
             self._discard_output(finished)
             return
-        unit.finished, unit.future, unit.parts = finished, None, self._parts_to_archive(unit, finished)
+        unit.finished, unit.future = finished, None
+        if not self._weight(unit, finished):
+            unit.parts = ()  # Only a work certificate needs the input again.
         if unit.commit_first:
             record = self.record
             unit.state = UnitStage.UNREVEALED
@@ -285,12 +289,6 @@ class Assignment:
         self._held.append(unit)
         if len(self._held) == 1 and not self._can_release_next():
             self.notify()
-
-    def _parts_to_archive(
-        self, unit: OrderedUnit, finished: FinishedUnit
-    ) -> tuple[BytesPart | BlobPart, ...]:
-        """Return the input parts if a work certificate may need them."""
-        return unit.parts if self._weight(unit, finished) else ()
 
     def _weight(self, unit: OrderedUnit, finished: FinishedUnit) -> int:
         carries = self._signer.rules.carries_weight(
@@ -418,6 +416,7 @@ class Assignment:
             log=finished.log[:LOG_BYTES_MAX],
             milliseconds=finished.milliseconds,
             signature=signature,
+            enclave_signature=finished.enclave_signature,
         )
 
     def released(self, records: Sequence[ReceiptRecord]) -> None:

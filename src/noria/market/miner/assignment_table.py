@@ -17,6 +17,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.batching import COMMIT_GAS
+from noria.market.miner.confidential import Enclave
 from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
@@ -68,6 +69,8 @@ class AssignmentTable:
         Programs that the chain specification pins.
     clock
         Returns the time in Unix seconds.
+    enclave
+        Runs the units of confidential jobs, if the miner has one. The caller closes it.
 
     Attributes
     ----------
@@ -92,12 +95,13 @@ class AssignmentTable:
         rules: MarketRules,
         pinned: frozenset[ProgramId],
         clock: Callable[[], float],
+        enclave: Enclave | None = None,
     ) -> None:
         self._access, self._chain = access, chain
         self._journal, self._uploads, self._archive = journal, uploads, archive
         self._signer, self._domain, self._rules, self._pinned = signer, domain, rules, pinned
         self._clock = clock
-        self.scheduler = UnitScheduler(pool, workers, uploads, self.release)
+        self.scheduler = UnitScheduler(pool, workers, uploads, self.release, enclave)
         self.problem = ""
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from noria.market.access import ChainAccess, TransactionResult
+from noria.market.attestation_registry import read_hiring_terms
 from noria.market.contracts import (
     ASSIGNED_TOPIC,
     JOB_MARKET,
@@ -24,7 +25,6 @@ from noria.market.contracts import (
     read_assignment,
     read_batch,
     read_job,
-    read_miner_terms,
 )
 from noria.market.miner.terms import HeldVoucher
 from noria.market.sending import TransactionOverdue, TransactionReverted, TransactionSender
@@ -60,7 +60,7 @@ class MinerContracts:
 
     async def ask_price(self) -> int | None:
         """Return this miner's ask price in wei per fuel, or None if it is not registered."""
-        terms = await read_miner_terms(self._access, self._miner)
+        terms = await read_hiring_terms(self._access, self._miner)
         return None if terms is None else terms.ask_price
 
     async def gas_price(self) -> int:

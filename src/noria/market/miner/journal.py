@@ -141,6 +141,7 @@ class MinerJournal:
                 raise JournalForeign(
                     f"{self._path} is the journal of another miner or chain: use another folder"
                 )
+            _add_enclave_column(connection)
             _prune_assignments(connection)
 
     def _open_to_read(self) -> None:
@@ -298,6 +299,12 @@ async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> MinerJ
     journal = MinerJournal(path)
     await journal.open(genesis_root, miner)
     return journal
+
+
+def _add_enclave_column(connection: sqlite3.Connection) -> None:
+    """Make room for enclave signatures. The schema version stays: earlier releases ignore the column."""
+    if not connection.execute("SELECT 1 FROM pragma_table_info('receipt') WHERE name = 'enclave'").fetchall():
+        connection.execute("ALTER TABLE receipt ADD COLUMN enclave BLOB")
 
 
 def _totals(connection: sqlite3.Connection) -> dict[str, int]:

@@ -88,6 +88,7 @@ class ReceiptRecord:
     log: bytes
     milliseconds: int
     signature: bytes
+    enclave_signature: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +115,7 @@ ASSIGNMENT_COLUMNS: Final = (
 )
 RECEIPT_COLUMNS: Final = (
     "idx, number, digest, unit, input, parts, fuel_limit, status, fuel, weight, output_id, nonce, output,"
-    " output_bytes, log, milliseconds, signature"
+    " output_bytes, log, milliseconds, signature, enclave"
 )
 
 
@@ -152,7 +153,7 @@ def update_voucher(assignment_id: int, total: int, signature: bytes) -> Statemen
 def insert_receipt(assignment_id: int, record: ReceiptRecord) -> Statement:
     """Insert a released receipt."""
     return (
-        f"INSERT INTO receipt (place, {RECEIPT_COLUMNS}) VALUES (?, {', '.join('?' * 17)})",
+        f"INSERT INTO receipt (place, {RECEIPT_COLUMNS}) VALUES (?, {', '.join('?' * 18)})",
         (
             assignment_id,
             record.index,
@@ -172,6 +173,7 @@ def insert_receipt(assignment_id: int, record: ReceiptRecord) -> Statement:
             record.log,
             record.milliseconds,
             record.signature,
+            record.enclave_signature,
         ),
     )
 

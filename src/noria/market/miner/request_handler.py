@@ -9,10 +9,13 @@ from typing import Final
 from noria.market.access import ChainAccessError
 from noria.market.contracts import JobState
 from noria.market.messages import (
+    CONFIDENTIAL_DETAILS,
+    KEY_MISSING,
     PIECE_BYTES_MAX,
     VERSION,
     Allow,
     Ask,
+    Attest,
     BlobPart,
     Collect,
     Hello,
@@ -35,6 +38,7 @@ from noria.market.miner import admission, journal_records
 from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
 from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
+from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confidential
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.miner.units import ReceiptSigner
@@ -123,6 +127,8 @@ class WorkRequestHandler:
             match message:
                 case Ask():
                     answer: WorkAnswer = self._quote()
+                case Attest():
+                    answer = self._enclave().attestation()
                 case Hello():
                     answer = await self._hello(message, request.peer)
                 case Put():
@@ -145,10 +151,20 @@ class WorkRequestHandler:
         return encode_message(answer)
 
     async def _put(self, put: Put, active: ActiveAssignment) -> Stored:
-        record = active.assignment.record
+        record, keys = active.assignment.record, active.assignment.keys
+        if put.kind == "key":
+            if keys is None:
+                raise Declined("malformed", f"job {record.job} is not confidential and has no key")
+            return await keys.admit(self._enclave(), ProgramId(Hash32(record.program)), put)
         if put.kind == "program" and put.blob != record.program:
             raise Declined("malformed", f"wrong program: job {record.job} runs {record.program.hex()}")
         return await self._uploads.put(record.id, put, self._assignments.programs())
+
+    def _enclave(self) -> Enclave:
+        enclave = self._assignments.scheduler.enclave
+        if enclave is None:
+            raise Declined("no-enclave", "this miner runs no enclave: choose another miner")
+        return enclave
 
     def _quote(self) -> Quote:
         return Quote(
@@ -174,6 +190,8 @@ class WorkRequestHandler:
 
     async def _hello(self, hello: Hello, peer: PeerId) -> Welcome:
         admission.check_version(hello)
+        is_confidential = hello.details == CONFIDENTIAL_DETAILS
+        workers = self._enclave().workers if is_confidential else self._assignments.scheduler.workers
         if self._hellos.locked():
             raise Declined("busy", "too many concurrent Hello requests: try again later")
         async with self._hellos, self._hello_lock:
@@ -182,6 +200,8 @@ class WorkRequestHandler:
             on_chain = admission.check_assignment(job, found, self._signer.key.address, hello.job, hello.k)
             assert job is not None
             admission.check_hello(self._domain, job, hello, peer)
+            if is_confidential:
+                check_confidential(job)
             active = self._assignments.at(hello.job, hello.k)
             if active is None or active.assignment.record.agreement_hash != agreement_hash(job, on_chain):
                 admission.check_running(job, int(self._clock()))
@@ -190,11 +210,13 @@ class WorkRequestHandler:
                 raise Declined("closed", f"job {hello.job} is over")
         assignment = active.assignment
         assignment.is_canonical, assignment.job, assignment.on_chain = True, job, on_chain
+        if is_confidential and assignment.keys is None:
+            assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
         return Welcome(
             version=VERSION,
             miner=self._signer.key.address,
-            workers=self._assignments.scheduler.workers,
+            workers=workers,
             window=WINDOW,
             next_index=assignment.record.next_index,
             earned=str(assignment.durable_earned),
@@ -213,12 +235,25 @@ class WorkRequestHandler:
         if not refused:
             sizes = await self._sizes(assignment.record.id, order.units)
             for unit in order.units:
-                found = admission.check_blobs(unit, sizes) or assignment.order(unit)
+                found = (
+                    admission.check_blobs(unit, sizes)
+                    or self._check_key(assignment, unit)
+                    or assignment.order(unit)
+                )
                 if found is not None:
                     refused.append(found)
         self._assignments.release(assignment)
         self._assignments.scheduler.fill()
         return Ordered(refused)
+
+    def _check_key(self, assignment: Assignment, unit: Unit) -> Refused | None:
+        number = unit.number
+        if assignment.closing or not self._assignments.scheduler.lacks_key(assignment):
+            return None
+        # A repeated order must not be refused: the enclave may have run the unit before it restarted.
+        if number in assignment.units or number in assignment.failures or number in assignment.record.spent:
+            return None
+        return Refused(number, KEY_MISSING, "the enclave has no key for this job: send it first")
 
     async def _check_program(self, assignment: Assignment, units: Sequence[Unit]) -> list[Refused]:
         program = ProgramId(Hash32(assignment.record.program))
@@ -282,7 +317,7 @@ class WorkRequestHandler:
         if assignment.results:
             return ""
         if assignment.running:
-            return self._assignments.scheduler.note()
+            return self._assignments.scheduler.note(assignment)
         if assignment.queued and assignment.abandoned >= UNRELEASED_MAX:
             return f"{assignment.abandoned} units were cancelled after starting: new units are delayed"
         return ""

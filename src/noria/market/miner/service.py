@@ -24,6 +24,7 @@ from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import MarketRules
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.batch_archive import BatchArchive
+from noria.market.miner.confidential import Enclave
 from noria.market.miner.earnings import Earnings, MarketStatus, report
 from noria.market.miner.journal import MinerJournal
 from noria.market.miner.request_handler import WorkRequestHandler
@@ -68,6 +69,8 @@ class MinerService:
         Returns the roots of the credited batches in the weight window, or None if unknown. Runs in a thread.
     clock
         Returns the time in Unix seconds.
+    enclave
+        Runs the units of confidential jobs, if the miner has one. The caller closes it.
     """
 
     def __init__(
@@ -88,6 +91,7 @@ class MinerService:
         pinned: frozenset[ProgramId],
         roots_in_window: Callable[[], Set[Hash32] | None] | None = None,
         clock: Callable[[], float] = time.time,
+        enclave: Enclave | None = None,
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
         self._journal, self._archive, self._signer, self._roots_in_window = (
@@ -109,6 +113,7 @@ class MinerService:
             rules=rules,
             pinned=pinned,
             clock=clock,
+            enclave=enclave,
         )
         self._handler = WorkRequestHandler(
             chain,

@@ -9,17 +9,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import CancelledError, Future
+from dataclasses import dataclass
 from typing import Any, Final
 
 import structlog
 
-from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart
+from noria.market.messages import INLINE_BYTES_MAX, KEY_MISSING, LOG_BYTES_MAX, BlobPart
 from noria.market.miner.assignment import Assignment
+from noria.market.miner.confidential import Enclave
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.market.miner.upload_store import UploadStore
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blob_errors import BlobStoreError
+from noria.work.enclave_pool import EnclaveRefused
 from noria.work.ids import ProgramId, blob_id
 from noria.work.workers import (
     InputTooLarge,
@@ -28,6 +31,7 @@ from noria.work.workers import (
     PoolClosed,
     ProgramSource,
     UnitFuture,
+    UnitPool,
     WorkerPool,
 )
 
@@ -37,6 +41,19 @@ JOIN_BYTES_MAX: Final = 1 << 20
 """Largest input to concatenate on the event loop. Larger inputs use a thread."""
 
 _log = structlog.get_logger(__name__)
+
+
+@dataclass(slots=True)
+class _Lane:
+    """A pool and its load. The enclave has its own lane, so that it cannot hold up ordinary jobs."""
+
+    pool: UnitPool
+    workers: int
+    in_pool: int = 0
+
+    @property
+    def has_room(self) -> bool:
+        return self.in_pool < self.workers * UNITS_PER_WORKER
 
 
 class UnitScheduler:
@@ -52,6 +69,8 @@ class UnitScheduler:
         The store of input blobs, programs and large outputs.
     on_unit_done
         Called with the assignment each time one of its units ends.
+    enclave
+        Runs the units of confidential assignments.
     """
 
     def __init__(
@@ -60,11 +79,13 @@ class UnitScheduler:
         workers: int,
         uploads: UploadStore,
         on_unit_done: Callable[[Assignment], None],
+        enclave: Enclave | None = None,
     ) -> None:
-        self._pool, self._uploads, self._on_unit_done = pool, uploads, on_unit_done
-        self.workers = workers
+        self._uploads, self._on_unit_done = uploads, on_unit_done
+        self.workers, self.enclave = workers, enclave
+        self._ordinary = _Lane(pool, workers)
+        self._confidential = _Lane(pool, 0) if enclave is None else _Lane(enclave.pool, enclave.workers)
         self._assignments: dict[int, Assignment] = {}
-        self._in_pool = 0
         self._tasks = BackgroundTasks("work")
         self._loop = asyncio.get_running_loop()
         self._closed = False
@@ -72,8 +93,8 @@ class UnitScheduler:
 
     @property
     def running(self) -> int:
-        """Number of units in the pool."""
-        return self._in_pool
+        """Number of units in the pools."""
+        return self._ordinary.in_pool + self._confidential.in_pool
 
     @property
     def queued(self) -> int:
@@ -95,9 +116,17 @@ class UnitScheduler:
         self._assignments.clear()
         await self._tasks.stop()
 
-    def note(self) -> str:
+    def lacks_key(self, assignment: Assignment) -> bool:
+        """Return whether an assignment is confidential and has given the running enclave no key."""
+        keys = assignment.keys
+        return keys is not None and (self.enclave is None or keys.signer != self.enclave.signer)
+
+    def _lane(self, assignment: Assignment) -> _Lane:
+        return self._ordinary if assignment.keys is None else self._confidential
+
+    def note(self, assignment: Assignment) -> str:
         """Describe the progress of loading a program; empty if no program is loading."""
-        load = self._pool.loading()
+        load = self._lane(assignment).pool.loading()
         if load is None:
             return ""
         share = f", {100 * load.functions_done // load.functions} %" if load.functions else ""
@@ -106,12 +135,14 @@ class UnitScheduler:
     # ------------------------------------------------------------ submission
 
     def fill(self) -> None:
-        """Submit queued units until the pool is full."""
-        while not self._closed and self._in_pool < self.workers * UNITS_PER_WORKER:
+        """Submit queued units until the pools are full."""
+        while not self._closed and (self._ordinary.has_room or self._confidential.has_room):
             ready = [
                 assignment
                 for assignment in self._assignments.values()
-                if assignment.may_begin() and self._uploads.has_output_quota(assignment.record.id)
+                if assignment.may_begin()
+                and self._lane(assignment).has_room
+                and self._uploads.has_output_quota(assignment.record.id)
             ]
             if not ready:
                 return
@@ -119,7 +150,7 @@ class UnitScheduler:
             # An idle assignment does not accumulate a claim to worker time.
             self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
             assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
-            self._in_pool += 1
+            self._lane(assignment).in_pool += 1
             self._begin(assignment.begin())
 
     def stop(self, unit: OrderedUnit) -> None:
@@ -128,6 +159,9 @@ class UnitScheduler:
             unit.future.stop()
 
     def _begin(self, unit: OrderedUnit) -> None:
+        if self.lacks_key(unit.assignment):
+            self._fail(unit, KEY_MISSING, "the enclave has restarted: send the job key again")
+            return
         source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
         if source is None:
             self._fail(unit, "program", "the program's module was evicted: upload it again")
@@ -152,7 +186,7 @@ class UnitScheduler:
         except BlobStoreError as error:
             self._fail(unit, "machine", f"a part of the input cannot be read: {type(error).__name__}")
         except BaseException:
-            self._in_pool -= 1
+            self._lane(unit.assignment).in_pool -= 1
             raise
         else:
             self._submit(unit, source, data)
@@ -184,13 +218,15 @@ class UnitScheduler:
                 output_bytes=len(outcome.output),
                 log=outcome.log[:LOG_BYTES_MAX],
                 milliseconds=int(outcome.seconds * 1000),
+                enclave_signature=outcome.signature or None,
             )
 
-        future: UnitFuture[FinishedUnit] = UnitFuture(source, data, unit.fuel_limit, to_finished)
+        job = None if unit.assignment.keys is None else unit.assignment.record.job
+        future: UnitFuture[FinishedUnit] = UnitFuture(source, data, unit.fuel_limit, to_finished, job=job)
         unit.future = future
         future.add_done_callback(lambda done: self._on_future_done(unit, done))
         try:
-            self._pool.put(future, is_bounded=True)
+            self._lane(unit.assignment).pool.put(future, is_bounded=True)
         except (PoolClosed, InputTooLarge) as error:
             self._fail(unit, "machine", str(error))
 
@@ -205,11 +241,13 @@ class UnitScheduler:
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
-        self._in_pool -= 1
+        self._lane(unit.assignment).in_pool -= 1
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
             assignment.fail(unit, "cancelled", "")
+        except EnclaveRefused as error:
+            assignment.fail(unit, KEY_MISSING if error.reason == KEY_MISSING else "machine", str(error))
         except InvalidProgram as error:
             program, message = assignment.record.program, str(error.args[-1])
             self._uploads.refuse(program, message)
@@ -223,7 +261,7 @@ class UnitScheduler:
         self._reschedule(assignment)
 
     def _fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
-        self._in_pool -= 1
+        self._lane(unit.assignment).in_pool -= 1
         unit.assignment.fail(unit, reason, message)
         # Defer the call: a series of failures would otherwise recurse through `fill`.
         self._loop.call_soon(self._reschedule, unit.assignment)

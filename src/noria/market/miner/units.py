@@ -50,6 +50,7 @@ class FinishedUnit:
     output_bytes: int
     log: bytes
     milliseconds: int
+    enclave_signature: bytes | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -131,5 +132,6 @@ def unacknowledged_of(record: ReceiptRecord) -> UnacknowledgedResult:
         log=record.log,
         milliseconds=record.milliseconds,
         signature=record.signature,
+        enclave=record.enclave_signature,
     )
     return UnacknowledgedResult(result, record.digest)

@@ -63,12 +63,15 @@ class NetworkPlan:
         The protocol parameters of the new chain.
     workers
         Number of processes that run the genesis work.
+    enclaves
+        Whether each miner runs a simulated enclave, which the chain then accepts.
     """
 
     nodes: int = 4
     units: int = UNITS
     parameters: ChainParameters = DEVNET
     workers: int = max(1, (os.cpu_count() or 1))
+    enclaves: bool = False
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -150,7 +153,7 @@ def _make(folder: Path, plan: NetworkPlan, progress: Progress) -> Network:
     network = Network(folder, tuple(member.entry for member in members))
     network.spec.write_bytes(spec.to_json())
     for member, batch in zip(members, batches, strict=True):
-        _write_node(network, member, batch)
+        _write_node(network, member, batch, plan)
     network.save()
     return network
 
@@ -196,11 +199,12 @@ def _specification(
         extra_data=b"noria-devnet",
         parameters=plan.parameters,
         funds={Address(account.address): DEV_FUNDS for account in dev_accounts()},
+        simulated_enclaves=plan.enclaves,
     )
     return spec, [batch for _, batch in signed]
 
 
-def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
+def _write_node(network: Network, member: _Member, batch: GenesisBatch, plan: NetworkPlan) -> None:
     entry = member.entry
     folder = NodeFolder(network.node_folder(entry))
     folder.write_seed(member.seed)
@@ -221,6 +225,8 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch) -> None:
         "job_workers = 1",
         "log_json = true",
     ]
+    if plan.enclaves:
+        lines.append("enclave = true")
     if entry == network.nodes[0]:
         lines += ["# New nodes replay the whole chain, so one node keeps it.", "keep_blocks_days = 0"]
     network.config(entry).write_text("\n".join(lines) + "\n")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from noria.chain.genesis_work import GenesisBatch, run_genesis_work
+from noria.execution.forks import FORKS_AT_GENESIS
 from noria.execution.genesis import GenesisMiner, GenesisWork, possession_message
 from noria.execution.parameters import ChainParameters
 from noria.execution.spec import DEV_BASE_FEE, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
@@ -65,6 +66,7 @@ def founding_spec(
     extra_data: bytes,
     parameters: ChainParameters,
     funds: Mapping[Address, Wei],
+    simulated_enclaves: bool = False,
 ) -> ChainSpec:
     """Return a specification that gives all founders the same bond and grant, or raise `SpecError`."""
     # The bond covers the smallest miner's work, and the grant is larger. No quarter of the founders can then
@@ -87,6 +89,8 @@ def founding_spec(
         miners=tuple(_genesis_miner(founder, parameters, grant) for founder in founders),
         genesis_work=tuple(founder.work for founder in founders),
         reward_vault=VAULT,
+        forks=FORKS_AT_GENESIS,
+        simulated_enclaves=simulated_enclaves,
     )
 
 

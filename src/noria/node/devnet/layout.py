@@ -75,6 +75,10 @@ class _Bound(msgspec.Struct, frozen=True):
     addresses: tuple[str, ...]
 
 
+class _Spec(msgspec.Struct, frozen=True):
+    simulated_enclaves: bool = False
+
+
 class _File(msgspec.Struct, frozen=True):
     nodes: list[NodeEntry]
 
@@ -90,6 +94,14 @@ class Network:
     def spec(self) -> Path:
         """The chain specification."""
         return self.folder / SPEC
+
+    @property
+    def has_simulated_enclaves(self) -> bool:
+        """Whether the chain accepts simulated enclaves. The nodes report a damaged specification."""
+        try:
+            return msgspec.json.decode(self.spec.read_bytes(), type=_Spec).simulated_enclaves
+        except (OSError, ValueError, msgspec.MsgspecError):
+            return False
 
     def node_folder(self, node: NodeEntry) -> Path:
         """Return a node's data directory."""

@@ -92,7 +92,7 @@ class Announcer:
     async def _publish(self, addresses: tuple[SocketAddress, ...], rpc_port: int) -> ContactCard | None:
         """Sign and publish a card. Return `None` if the registry does not name this node."""
         table, peer = self._exchange.table, self._transport.peer_id
-        if await table.registered_peer(self._miner) != peer:
+        if (await table.registered_peer(self._miner) or await table.unbonded_peer(self._miner)) != peer:
             return None
         held = table.get(self._miner)
         milliseconds = max(table.milliseconds(), held.milliseconds + 1 if held else 0)

@@ -11,6 +11,7 @@ import structlog
 
 from noria.chain.consensus_chain import ConsensusChain
 from noria.market.access import ChainAccessError
+from noria.market.attestation_registry import read_enclave
 from noria.market.contracts import read_miner_terms
 from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
 from noria.network.card_table import CardTable
@@ -40,6 +41,8 @@ REPEAT_SECONDS: Final = 60.0
 """Interval at which the node repeats that it has no peers."""
 WARN_SECONDS: Final = 600.0
 """Interval at which the node repeats a wrong clock or a closed port."""
+UNBONDED_CARDS: Final = 1_024
+"""Room for the cards of miners without a bond, even if the miner registry is full."""
 DELIVERIES: Final = 3
 """Number of peers that a miner hands its card to after it has lost an address."""
 
@@ -106,9 +109,17 @@ class Discovery:
                 return None
             return None if terms is None else terms.peer
 
+        async def unbonded_peer(miner: Address) -> str | None:
+            try:
+                enclave = await read_enclave(access, miner)
+            except ChainAccessError:
+                return None
+            return None if enclave is None else enclave.peer
+
         transport, rules = self._transport, chain.rules
+        capacity = rules.parameters.miners_max + UNBONDED_CARDS
         table = CardTable(
-            rules.genesis_root, registered_peer, chain.clock.milliseconds, rules.parameters.miners_max
+            rules.genesis_root, registered_peer, chain.clock.milliseconds, capacity, unbonded_peer
         )
         self._sync, sync.clocks.locate = sync, self._locate
         self._exchange = CardExchange(transport, self._topics, table, self.nodes, lambda: sync.is_far_behind)

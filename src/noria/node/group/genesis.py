@@ -65,6 +65,8 @@ def received_spec(name: str, keys: GroupKeys, data: bytes) -> ChainSpec:
         raise SpecError("it belongs to another group")
     if set(spec.alloc) != {keys.fund.address, *(miner.address for miner in spec.miners)}:
         raise SpecError("its accounts are not the group's fund and the founders")
+    if spec.simulated_enclaves:
+        raise SpecError("it accepts simulated enclaves")
     if pinned("python").program_id not in spec.programs:
         raise SpecError("it pins another Python runtime")
     return spec

@@ -1,0 +1,139 @@
+"""Confidential assignments, on a real worker process with a simulated machine."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from noria.market.messages import CONFIDENTIAL_DETAILS, KEY_MISSING, Attest, Unit, key_upload
+from noria.market.miner.confidential import KEYS_MAX
+from noria.market.typed_data import details_hash, terms_hash
+from noria.work.ids import ProgramId
+from noria.work.sealing import JobKey, run_signer
+from tests.market.miner.world import FUEL, MINER, ROOT, Miner, Requester, declined
+from tests.node.enclaves import crash, simulated_enclave
+from tests.work.modules import turns
+
+KEY = JobKey(b"\x07" * 32)
+PLENTY = 10**14
+
+
+class Client(Requester):
+    async def open(self, **changes: Any) -> None:
+        terms = terms_hash(self.program, details_hash(CONFIDENTIAL_DETAILS))
+        self.miner.chain.open(
+            self.job, program=self.program, **{"terms": terms, "public": False, "directed": True} | changes
+        )
+        await self.hello(details=CONFIDENTIAL_DETAILS)
+
+    async def wrapped(self) -> bytes:
+        offer = await self.miner.ask(Attest(), "anybody")
+        return KEY.wrap(
+            offer.seal_key, genesis_root=ROOT, job=self.job, signer=offer.signer, program=self.program
+        )
+
+    async def send_key(self, wrapped: bytes = b"") -> None:
+        assert (await self.miner.ask(key_upload(self.job, 0, wrapped or await self.wrapped()))).complete
+
+    def sealed(self, number: int, data: bytes, limit: int = FUEL, key: JobKey = KEY) -> Unit:
+        return self.unit(number, *key.seal_unit([data], limit), limit=limit)
+
+    def signer(self, number: int) -> bytes | None:
+        result = self.results[number]
+        unit = self.receipt(result).unit_id
+        return run_signer(ROOT, unit, result.output_id, result.status, result.fuel, result.enclave)
+
+
+@asynccontextmanager
+async def hired(miner: Miner, program: ProgramId) -> AsyncIterator[Client]:
+    async with simulated_enclave(miner.folder, MINER, ROOT, module=miner.programs[program]) as miner.enclave:
+        await miner.restart()
+        client = Client(miner, program)
+        await client.open()
+        yield client
+
+
+async def test_a_signed_result_outlives_its_enclave_and_its_node(miner: Miner, echo: ProgramId) -> None:
+    async with hired(miner, echo) as client:
+        unit, signer = client.sealed(0, b"a diagnosis"), miner.enclave.signer
+        assert await client.order(unit, voucher=PLENTY) == [(0, KEY_MISSING)]
+        await client.send_key()
+        assert await client.order(unit) == []
+        await client.collect_all(1)
+        before = client.results.pop(0)
+
+        await crash(miner.enclave)
+        await miner.restart()
+        await client.hello(details=CONFIDENTIAL_DETAILS)
+        assert await client.order(unit, client.sealed(1, b"")) == [(1, KEY_MISSING)]
+        await client.collect_all(1)
+        assert client.results[0] == before
+        assert client.signer(0) == signer != miner.enclave.signer
+        assert KEY.unseal_output(client.receipt(before).unit_id, before.output) == b"a diagnosis"
+        assert before.weight == 0
+
+
+async def test_a_crash_is_free_and_does_not_touch_ordinary_jobs(miner: Miner, spin: ProgramId) -> None:
+    async with hired(miner, spin) as client:
+        await client.send_key()
+        endless = [client.sealed(number, turns(2**62), 5 * 10**12) for number in range(4)]
+        assert await client.order(*endless, voucher=PLENTY) == []
+        miner.chain.open(2, program=spin)
+        ordinary = Requester(miner, spin, job=2)
+        await ordinary.hello()
+        await ordinary.order(ordinary.unit(0, turns(1)), voucher=PLENTY)
+        await ordinary.collect_all(1)
+
+        outdated = await client.wrapped()
+        await crash(miner.enclave)
+        while len(client.failures) < len(endless):
+            assert (await client.collect()).earned == "0"
+        assert set(client.failures.values()) <= {"machine", KEY_MISSING}
+        assert await declined(client.send_key(outdated)) == "key-refused"
+        await client.send_key()
+        await client.order(client.sealed(4, turns(1), key=JobKey.generate()), client.sealed(5, turns(1)))
+        await client.collect_all(1)
+        assert client.failures[4] == KEY_MISSING
+        assert client.signer(5) == miner.enclave.signer
+
+
+async def test_bad_terms_and_keys_are_declined(miner: Miner, echo: ProgramId) -> None:
+    assert await declined(miner.ask(Attest())) == "no-enclave"
+    assert await declined(Client(miner, echo).open()) == "no-enclave"
+    async with hired(miner, echo) as client:
+        assert await declined(Client(miner, echo, job=2).open(public=True)) == "wrong-terms"
+        assert await declined(Client(miner, echo, job=3).open(directed=False)) == "wrong-terms"
+        miner.chain.open(4, program=echo)
+        ordinary = Client(miner, echo, job=4)
+        await ordinary.hello()
+        assert await declined(ordinary.send_key()) == "malformed"
+        assert await declined(client.send_key(bytes(79))) == "malformed"
+        assert await declined(client.send_key(bytes(80))) == "key-refused"
+        assert await declined(miner.ask(key_upload(1, 0, await client.wrapped()), "stranger")) == "no-session"
+        for _ in range(KEYS_MAX):
+            wrapped = await client.wrapped()
+            await client.send_key(wrapped)
+            await client.send_key(wrapped)
+        assert await declined(client.send_key()) == "key-refused"
+
+
+async def test_ordinary_results_suit_earlier_releases(miner: Miner, echo: ProgramId, tmp_path: Path) -> None:
+    miner.chain.open(program=echo)
+    client = Requester(miner, echo)
+    await client.hello()
+    await client.order(client.unit(0, b"x"), voucher=PLENTY)
+    await client.collect_all(1)
+    before = client.results.pop(0)
+    assert "enclave" not in msgspec.to_builtins(before)
+    await miner.stop()
+    with closing(sqlite3.connect(tmp_path / "journal.sqlite")) as journal:
+        journal.execute("ALTER TABLE receipt DROP COLUMN enclave")
+    await miner.start()
+    await client.hello()
+    await client.collect_all(1)
+    assert client.results[0] == before
