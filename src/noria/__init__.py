@@ -1,11 +1,13 @@
 """Noria: an Ethereum-compatible blockchain with a market for verified computing.
 
 `Executor` runs Python functions on miners, and `ProgramExecutor` runs WebAssembly programs there.
-`LocalExecutor` runs functions in the sandbox on this machine. All three are imported on first use.
+`LocalExecutor` runs functions in the sandbox on this machine. `EnclaveRule` makes an `Executor` confidential.
+All are imported on first use.
 
 Packages import only from lower layers (see ``docs/architecture.md``):
 
 - `noria.primitives`: hashes, RLP, keys, amounts, hexadecimal text, addresses.
+- `noria.attestation`: verification and simulation of enclave quotes.
 - `noria.work`: units, receipts, serialisation of Python functions, worker processes.
 - `noria.execution`: the execution chain, chain specification, system contracts, mempool, accounts.
 - `noria.consensus`: the consensus rules as pure functions.
@@ -26,8 +28,10 @@ if TYPE_CHECKING:
     from noria.client.local_executor import LocalExecutor
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
+    from noria.market.enclaves.rule import EnclaveRule
+    from noria.market.requester.errors import NoEnclave
 
-__all__ = ["Executor", "LocalExecutor", "ProgramExecutor"]
+__all__ = ["EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor"]
 
 
 def __getattr__(name: str) -> Any:
@@ -43,4 +47,12 @@ def __getattr__(name: str) -> Any:
         from noria.client.program_executor import ProgramExecutor
 
         return ProgramExecutor
+    if name == "EnclaveRule":
+        from noria.market.enclaves.rule import EnclaveRule
+
+        return EnclaveRule
+    if name == "NoEnclave":
+        from noria.market.requester.errors import NoEnclave
+
+        return NoEnclave
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -49,6 +49,7 @@ def list_jobs(
     """
     from noria.cli.formatting import short_amount
     from noria.cli.job_store import job_values, opened_journal
+    from noria.market.requester.status import confidentiality
     from noria.work.results import printable
 
     with opened_journal() as journal:
@@ -66,7 +67,7 @@ def list_jobs(
         spent, budget = short_amount(int(row["spent_wei"])), short_amount(int(row["budget_wei"]))
         opened = row["created"][:16].replace("T", " ")
         line = f"{number:>6}  {row['state']:<10} {units:>13} {spent:>12} {budget:>12}  {opened:<17}"
-        print(printable(f"{line} {row['title']}"))
+        print(printable("; ".join([f"{line} {row['title']}", *confidentiality(row["confidential"])])))
     if any(row["state"] in ("left", "closing") and row["process"] is None for row in rows):
         typer.echo(
             "the unspent budget of `left` and `closing` jobs is recovered by your next job, or by `noria "
@@ -155,11 +156,12 @@ def logs(
     ] = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Print the beginning of each unit's log."""
+    """Print the beginning of each unit's log. The logs of a confidential job are not stored."""
     from noria.work.results import printable
 
     printed = set()
-    for receipt in _receipts(number, unit):
+    found, is_confidential = _receipts(number, unit)
+    for receipt in found:
         # All replicas of a unit have the same log.
         if receipt.unit in printed or not receipt.log:
             continue
@@ -170,7 +172,9 @@ def logs(
             continue
         for line in printable(text).splitlines():
             print(f"{receipt.unit.hex()[:8]}  {line}")
-    if not printed:
+    if is_confidential:
+        typer.echo("the logs of a confidential job are not stored: see its results, or future.log", err=True)
+    elif not printed:
         typer.echo("no log output", err=True)
 
 
@@ -192,7 +196,8 @@ def receipts(
     """
     from noria.primitives.amounts import format_amount
 
-    for stored in _receipts(number, unit):
+    found, _ = _receipts(number, unit)
+    for stored in found:
         row = _receipt_values(stored)
         if json_output:
             print(json.dumps(row))
@@ -215,18 +220,24 @@ def _node_of(stored: StoredJob) -> str | None:
     return None if saved is not None and saved.genesis_root == stored.chain else stored.node
 
 
-def _receipts(number: int | None, unit: str | None) -> list[StoredReceipt]:
-    from noria.cli.job_store import find_job, opened_journal
+def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
+    """Return a job's receipts and whether it is confidential. Print a notice about its enclaves."""
+    from noria.cli.job_store import find_job, job_values, opened_journal
+    from noria.market.requester.status import confidentiality
 
     prefix = "" if unit is None else unit.removeprefix("0x").lower()
     if not all(letter in "0123456789abcdef" for letter in prefix):
         raise BadArgument(f"--unit must be a prefix of hexadecimal digits, not {unit!r:.80}")
     with opened_journal() as journal:
-        found = journal.receipts(find_job(journal, number).id)
+        stored = find_job(journal, number)
+        found = journal.receipts(stored.id)
+    protection = job_values(stored)["confidential"]
+    for line in confidentiality(protection):
+        typer.echo(line, err=True)
     chosen = [receipt for receipt in found if receipt.unit.hex().startswith(prefix)]
     if unit is not None and not chosen:
         raise BadArgument(f"the job has no unit {unit}: list its units with `noria job receipts`")
-    return chosen
+    return chosen, bool(protection)
 
 
 def _receipt_values(stored: StoredReceipt) -> dict[str, Any]:
@@ -287,6 +298,7 @@ async def _read_chain_values(node: str | None, stored: StoredJob) -> tuple[dict[
 
 def _print_job(answer: dict[str, Any]) -> None:
     from noria.cli.formatting import short_amount
+    from noria.market.requester.status import confidentiality
     from noria.work.results import printable
 
     def row(name: str, value: object) -> None:
@@ -295,6 +307,8 @@ def _print_job(answer: dict[str, Any]) -> None:
     row("job", "not opened" if answer["job"] is None else answer["job"])
     row("state", answer["state"] + (f", {answer['problem']}" if answer.get("problem") else ""))
     row("title", answer["title"])
+    for line in confidentiality(answer["confidential"]):
+        row("enclaves", line)
     row("opened", f"{answer['created']} by {answer['requester']}")
     row(
         "budget",

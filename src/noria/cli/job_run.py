@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from noria.client.executor_settings import JobOptions
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
+    from noria.market.enclaves.rule import EnclaveRule
     from noria.market.requester.status import JobView
     from noria.work.ids import UnitId
     from noria.work.scripts import ScriptFunction
@@ -42,6 +43,7 @@ EXAMPLES: Final = examples(
     "noria job run script.py --map inputs.jsonl",
     "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl --budget '5 NOR'",
     "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
+    "noria job run script.py --map records.jsonl --confidential rule.toml",
     "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
 )
 IN_FLIGHT_MAX: Final = 512
@@ -99,7 +101,10 @@ def run(
     replicas: Annotated[
         int | None,
         typer.Option(
-            min=1, max=8, help="Number of miners that run each unit and must agree.", show_default="2"
+            min=1,
+            max=8,
+            help="Number of miners that run each unit and must agree.",
+            show_default="2; 1 with --confidential",
         ),
     ] = None,
     confidence: Annotated[
@@ -138,6 +143,14 @@ def run(
             metavar="N",
             help="Fuel limit per unit, such as 2e9.",
             show_default="the highest limit that earns miners weight; 1e12 for units that need more",
+        ),
+    ] = None,
+    confidential: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Run a script only in enclaves that this rule (TOML) accepts, hidden from the miners.",
+            show_default=False,
         ),
     ] = None,
     node: NodeOption = None,
@@ -186,13 +199,18 @@ def run(
         miners=miners,
         deadline=deadline,
         fuel_limit=limit,
+        confidential=rule_option(confidential, "--confidential"),
     )
     input_format = parse_input_format(map_file, encoding, text, decimal)
     for_programs = is_program(script)
     _check_options(
         script,
         for_programs,
-        [("--map", map_file is not None), ("--function", function != "main")],
+        [
+            ("--map", map_file is not None),
+            ("--function", function != "main"),
+            ("--confidential", confidential is not None),
+        ],
         [("--input", bool(inputs)), ("--output-dir", output_dir is not None)],
     )
     if receipts is not None:
@@ -214,6 +232,16 @@ def run(
     finally:
         for view in views:
             print(json.dumps(costs(view)) if json_output else summary(view), file=sys.stderr)
+
+
+def rule_option(path: Path | None, option: str) -> EnclaveRule | None:
+    """Read the rule file that an option names, or raise `BadArgument`."""
+    from noria.market.enclaves.rule import EnclaveRule, InvalidRule
+
+    try:
+        return None if path is None else EnclaveRule.from_file(path)
+    except InvalidRule as error:
+        raise BadArgument(f"{option} {error}") from None
 
 
 def _check_options(
@@ -238,8 +266,10 @@ def _run_script(
     views: list[JobView],
 ) -> None:
     from noria.cli.inputs.parameters import read_parameters
+    from noria.cli.job_confidential import protected_results
     from noria.cli.run_map import map_lines
     from noria.cli.run_script import read_function
+    from noria.market.enclaves.rule import protection_of
 
     called = read_function(script, function)
 
@@ -253,9 +283,10 @@ def _run_script(
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             yield ExecutorRunner(executor, called, receipts, limit)
 
-    map_lines(
-        script.name, called, opened(), map_file, output, read_parameters(script, function), input_format
-    )
+    with protected_results(output, protection_of(options.get("confidential"))):
+        map_lines(
+            script.name, called, opened(), map_file, output, read_parameters(script, function), input_format
+        )
 
 
 def _run_program(
@@ -333,6 +364,7 @@ class ExecutorRunner:
 
         self._executor, self._called, self._receipts, self._fuel = executor, called, receipts, fuel
         self._unit_ids: dict[Future[CallResult], str] = {}
+        self._protection = executor.job.view().confidential
         self.in_flight_max = IN_FLIGHT_MAX
         self.failures = (NoAgreement, NoMachine, UnitRefused)
 
@@ -360,10 +392,14 @@ class ExecutorRunner:
         receipt = future.receipt
         if self._receipts is not None:
             receipt.save(self._receipts / f"{receipt.unit_id.hex()}.json")
-        return result_record(answer, future.fuel, self._unit_ids.pop(future)) | {
+        record = result_record(answer, future.fuel, self._unit_ids.pop(future)) | {
             "cost_wei": str(future.cost),
             "miners": [checksum_address(miner) for miner in receipt.miners],
         }
+        if self._protection:
+            # `protected_results` expects the protection at the end of the record.
+            record |= {"sealed_unit": receipt.unit_id.hex(), "confidential": self._protection}
+        return record
 
     def show(self, display: ProgressDisplay, done: int, note: str) -> None:
         """Show the job's progress."""
@@ -378,6 +414,7 @@ def costs(view: JobView) -> dict[str, Any]:
     return {
         "job": view.job,
         "state": view.state,
+        "confidential": view.confidential,
         "units": view.units,
         "done": view.done,
         "failed": view.failed,
@@ -402,7 +439,7 @@ def summary(view: JobView) -> str:
     """Return a one-line summary of a job's costs."""
     from noria.cli.formatting import count_of, short_amount
     from noria.market.requester.errors import OPENING_MAY_COME
-    from noria.market.requester.status import shortfalls
+    from noria.market.requester.status import confidentiality, shortfalls
 
     if view.job is None:
         is_opening = view.state == "opening"
@@ -412,4 +449,4 @@ def summary(view: JobView) -> str:
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
         f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )
-    return "; ".join([line, *shortfalls(view)])
+    return "; ".join([line, *shortfalls(view), *confidentiality(view.confidential)])

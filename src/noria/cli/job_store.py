@@ -109,6 +109,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "failed": 0,
         "stopped": 0,
         "fuel": 0,
+        "confidential": "" if view is None else view.confidential,
     }
     if view is not None:
         answer |= {

@@ -29,8 +29,8 @@ def verify(
 ) -> None:
     """Verify receipt files without a node.
 
-    Checks the ids, signatures, result commitments and Merkle paths to approved batches. Stops with exit code
-    1 at the first invalid file.
+    Checks the ids, signatures, result commitments and Merkle paths to approved batches. For a confidential
+    unit it also checks each enclave's quote and signature. Stops with exit code 1 at the first invalid file.
 
     A valid receipt proves which miners signed a result. Evidence that the result is *correct* comes from
     running the unit again, or from the agreement of several miners.
@@ -49,6 +49,7 @@ def verify(
 
 def receipt_values(checked: CheckedFile) -> dict[str, Any]:
     """Return a verified receipt file's contents as JSON values."""
+    from noria.client.receipt_enclaves import enclave_values
     from noria.primitives.addresses import checksum_address
 
     return {
@@ -72,6 +73,7 @@ def receipt_values(checked: CheckedFile) -> dict[str, Any]:
                 "price_wei": str(replica.price),
                 "sealed": replica.is_sealed,
                 "batch": None if replica.batch_root is None else "0x" + replica.batch_root.hex(),
+                "enclave": None if replica.enclave is None else enclave_values(replica.enclave),
             }
             for replica in checked.replicas
         ],

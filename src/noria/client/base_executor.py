@@ -10,14 +10,17 @@ from typing import Any, Final
 
 from rich.console import Console
 
+from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.client.call_counter import CallCounter, CountOnDone
 from noria.client.executor_settings import JobThreadSettings
 from noria.client.exit import finish_at_exit
 from noria.client.job_handle import JobHandle
 from noria.client.job_thread import JobThread
+from noria.client.job_warnings import SimulatedEnclaves
 from noria.client.mapping import MapRun
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
+from noria.market.requester.sealed_units import open_result, seal_input
 from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.amounts import format_amount
@@ -51,6 +54,8 @@ class BaseExecutor:
     """
 
     def __init__(self, settings: JobThreadSettings, fuel_limit: int | None, console: Console | None) -> None:
+        if settings.rule is not None and settings.rule.simulated:
+            warnings.warn(SIMULATED_NOTICE, SimulatedEnclaves, stacklevel=3)
         self.owner = os.getpid()
         self._fuel_limit = fuel_limit
         self._console = console
@@ -92,7 +97,7 @@ class BaseExecutor:
         is_next: bool = False,
         may_grow: bool = True,
     ) -> AnyNetworkFuture:
-        """Build and queue one unit.
+        """Build and queue one unit. Every unit passes through here, and a confidential one is sealed here.
 
         Parameters
         ----------
@@ -119,13 +124,16 @@ class BaseExecutor:
             self.counter.expect(calls)
         try:
             future, parts = make()
+            key, closing = self.job_thread.job_key, None
+            if key is not None:
+                parts, closing = seal_input(key, parts)
             limit = self._fuel_limit or self._weight_limit
             long_limit = FUEL_LIMIT_LONG if may_grow and self._fuel_limit is None else None
 
             def on_result(result: VerifiedResult) -> None:
                 if long_limit is not None and result.fuel > limit:
                     self._warn_of_long_calls(f"a call needs {result.fuel:,} fuel")
-                future.settle(result)
+                future.settle(result, None if key is None else open_result(key, result))
 
             def on_retry(result: VerifiedResult) -> None:
                 future.charge(result)
@@ -147,6 +155,7 @@ class BaseExecutor:
                 kind=kind,
                 calls=joins,
                 is_next=is_next,
+                closing=closing,
             )
             future.canceller, future.unit = self.job_thread, unit
             self.job_thread.add(unit, future, is_bounded=is_bounded)
@@ -161,8 +170,8 @@ class BaseExecutor:
         return future
 
     def _warn_of_long_calls(self, reason: str) -> None:
-        # Unpinned programs never earn weight, so no warning.
-        if not self._warned and self.job_thread.program.is_pinned:
+        # Unpinned programs and confidential jobs never earn weight, so no warning.
+        if not self._warned and self.job_thread.program.is_pinned and self.job_thread.job_key is None:
             self._warned = True
             warnings.warn(
                 f"{reason}. Units above {self._weight_limit:,} fuel earn no weight, so fewer miners accept "

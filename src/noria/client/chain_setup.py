@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
@@ -17,23 +17,28 @@ from noria.client.runtime_download import RUNTIME
 from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_floor_price, read_program
+from noria.market.enclaves.rule import EnclaveRule
+from noria.market.messages import CONFIDENTIAL_DETAILS
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.requester.budget import first_share
 from noria.market.requester.claim_checks import ClaimRules
+from noria.market.requester.enclave_search import EnclaveSearch
 from noria.market.requester.errors import JobError
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, slots_to_wait
+from noria.market.requester.key_custody import KeyCustody
 from noria.market.requester.local_execution import PoolExecution
 from noria.market.sending import TransactionSender
 from noria.market.typed_data import Domain
 from noria.network.config import TransportConfig
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import NOR, Wei
+from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
 from noria.work.receipts import WeightRules
 from noria.work.runtimes import Runtime, RuntimeMissing, installed, pinned
+from noria.work.sealing import JobKey
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
@@ -196,9 +201,9 @@ def _installed_source(program: ProgramId) -> ProgramSource | None:
     return None
 
 
-def local_execution_for(source: ProgramSource | None) -> PoolExecution | None:
+def local_execution_for(source: ProgramSource | None, job_key: JobKey | None = None) -> PoolExecution | None:
     """Return a local runner for a program; None if the program is not on this machine."""
-    return None if source is None else PoolExecution(source, compiled_folder())
+    return None if source is None else PoolExecution(source, compiled_folder(), job_key=job_key)
 
 
 async def job_config(connected: Connected, program: JobProgram, settings: JobThreadSettings) -> JobConfig:
@@ -239,4 +244,29 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         node=connected.access.url,
         patience=settings.patience_seconds,
         module=program.module,
+    )
+
+
+async def hire_enclaves(
+    connected: Connected,
+    config: JobConfig,
+    search: EnclaveSearch,
+    rule: EnclaveRule,
+    key: JobKey,
+    banned: Container[Address],
+) -> JobConfig:
+    """Direct a job to miners whose enclaves the rule accepts, or raise `NoEnclave`."""
+    plan = config.plan
+    named = await search.choose(
+        rule,
+        miners=plan.miners,
+        replicas=plan.replicas,
+        max_price=plan.max_price - await connected.royalty(plan.program),
+        named=plan.named,
+        banned=banned,
+    )
+    return replace(
+        config,
+        plan=replace(plan, details=CONFIDENTIAL_DETAILS, named=named, miners=len(named)),
+        custody=KeyCustody(key, rule, search.verifier, plan.program, plan.replicas),
     )

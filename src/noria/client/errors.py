@@ -81,7 +81,7 @@ def failure(function: str, status: Status, fuel: int, seconds: float, log: bytes
     elif status == Status.STACK_LIMIT:
         message = f"{function} is nested too deeply for the sandbox; use a loop, or recurse less deeply"
     elif status == Status.OUTPUT_LIMIT:
-        message = f"{function} returned more than 64 MiB; return less, or split the work"
+        message = f"{function} returned more than 64 MiB (62 in an enclave); return less, or split the work"
     elif status == Status.MEMORY_LIMIT:
         message = f"the runtime of {function} needs more initial memory than the sandbox allows"
     else:

@@ -9,13 +9,15 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from noria.client.programs import GivenProgram
+from noria.client.runtime_download import RUNTIME
 from noria.client.wallet import Wallet
 from noria.market.contracts import MINERS_MAX
+from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester import verification_policy
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import FUEL_MAX, Address, Wei
-from noria.work.runtimes import Runtime
+from noria.work.runtimes import Runtime, pinned
 
 REPLICAS: Final = 2
 MINERS_MIN: Final = 4
@@ -35,15 +37,16 @@ class JobOptions(TypedDict, total=False):
     patience: float
     fuel_limit: int | None
     wallet: Wallet | None
-    public: bool
+    public: bool | None
     title: str
+    confidential: EnclaveRule | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobThreadSettings:
     """The user's validated options; see `noria.client.network_executor.Executor`.
 
-    `program` is None for the Python runtime.
+    `program` is None for the Python runtime, and `rule` is None unless the job is confidential.
     """
 
     budget: Wei
@@ -58,6 +61,7 @@ class JobThreadSettings:
     public: bool
     title: str
     program: GivenProgram | None = None
+    rule: EnclaveRule | None = None
     patience_seconds: float = PATIENCE_SECONDS
     warns_of_waits: bool = True
     """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
@@ -77,8 +81,12 @@ def settings_of(
     patience = options.get("patience", PATIENCE_SECONDS)
     if fuel_limit is not None and not 0 < fuel_limit <= FUEL_MAX:
         raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
+    rule, replicas = _rule_of(options, program, runtime), options.get("replicas")
+    if rule is not None and replicas is None and options.get("confidence") is None:
+        replicas = 1
+    public = options.get("public")
     choice = choose_policy(
-        options.get("replicas"),
+        replicas,
         options.get("confidence"),
         options.get("sample"),
         options.get("liars", verification_policy.LIARS),
@@ -103,12 +111,32 @@ def settings_of(
         deadline_seconds=deadline,
         runtime=runtime,
         wallet=options.get("wallet"),
-        public=options.get("public", True),
+        public=rule is None if public is None else public,
+        rule=rule,
         title=options.get("title") or program_name(),
         program=program,
         patience_seconds=patience,
         warns_of_waits=warns_of_waits,
     )
+
+
+def _rule_of(
+    options: JobOptions, program: GivenProgram | None, runtime: Runtime | None
+) -> EnclaveRule | None:
+    rule: object = options.get("confidential")
+    if rule is None:
+        return None
+    if not isinstance(rule, EnclaveRule):
+        raise InvalidRule(
+            f"confidential must be a rule, not {rule!r:.40}: use {RULES}; EnclaveRule.from_file reads a file"
+        )
+    if options.get("public"):
+        raise InvalidRule(
+            "confidential contradicts public=True, which shows inputs to every node: remove one"
+        )
+    if program is not None or (runtime is not None and runtime.program_id != pinned(RUNTIME).program_id):
+        raise InvalidRule("confidential jobs run only the pinned Python runtime: use a Python function")
+    return rule
 
 
 def choose_policy(

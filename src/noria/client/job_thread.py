@@ -18,7 +18,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from noria.client.chain_setup import Connected, connect, fund, job_config, job_program, local_execution_for
+from noria.client.chain_setup import (
+    Connected,
+    connect,
+    fund,
+    hire_enclaves,
+    job_config,
+    job_program,
+    local_execution_for,
+)
 from noria.client.executor_settings import JobThreadSettings
 from noria.client.job_recovery import close_orphaned_jobs
 from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble
@@ -27,12 +35,15 @@ from noria.client.network_futures import AnyNetworkFuture
 from noria.client.runtime_download import download_program, obtain_runtime
 from noria.client.wallet import open_wallet
 from noria.market.access import ChainAccessError
+from noria.market.enclaves.rule import protection_of
+from noria.market.enclaves.verifier import EnclaveVerifier
+from noria.market.requester.enclave_search import EnclaveSearch
 from noria.market.requester.errors import OPENING_MAY_COME, JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.local_execution import PoolExecution
-from noria.market.requester.status import JobView, shortfalls
+from noria.market.requester.status import JobView, confidentiality, shortfalls
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verified_result import VerifiedResult
 from noria.network.transport import Transport
@@ -41,6 +52,7 @@ from noria.primitives.background import BackgroundTasks, cancel_all
 from noria.primitives.interpreter_exit import started_executor
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
+from noria.work.sealing import JobKey
 
 __all__ = ["BudgetRunsOut", "JobThread", "JobWaits", "MachineTrouble", "NetworkTrouble", "open_job_threads"]
 
@@ -96,6 +108,7 @@ class JobThread:
         self._error: Exception | None = None
         self._is_closed = False
         self._final: JobView | None = None
+        self.job_key = None if settings.rule is None else JobKey.generate()
         self.estimates = FuelEstimates()
         self._results: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self.wallet = settings.wallet or open_wallet()
@@ -230,11 +243,16 @@ class JobThread:
     async def _run_job(self, tasks: BackgroundTasks) -> None:
         settings, connected = self.settings, self._connected
         try:
-            self._journal = JobJournal()
+            # After a failure, the next unit repeats these steps.
+            self._journal = self._journal or JobJournal()
             await fund(connected, self.wallet, settings.budget)
-            self._transport = await connected.transport()
-            self._local_runs = local_execution_for(self.program.source)
+            self._transport = self._transport or await connected.transport()
+            self._local_runs = local_execution_for(self.program.source, self.job_key)
             config = await job_config(connected, self.program, settings)
+            if settings.rule is not None and self.job_key is not None:
+                search = EnclaveSearch(EnclaveVerifier(connected.access), self._transport, self._warn_network)
+                banned = self._journal.bans(connected.access.genesis_root)
+                config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
             self._runner = JobRunner(
                 connected.job_contract(self.wallet),
                 self._transport,
@@ -302,6 +320,7 @@ class JobThread:
             replicas=settings.choice.replicas,
             sample=settings.choice.sample,
             is_directed=bool(settings.named),
+            confidential=protection_of(settings.rule),
             problem="" if self._error is None else str(self._error),
         )
 
@@ -401,7 +420,10 @@ class JobThread:
             await self._runner.close(hurry=hurry)
             await asyncio.gather(self._running, return_exceptions=True)
         elif self._running is not None:
+            # No unit is left and no job is open, so stop preparing one.
+            self._running.cancel()
             await asyncio.gather(self._running, return_exceptions=True)
+            self._running = None
         self._final = self.view()
         if self._local_runs is not None:
             self._local_runs.close()
@@ -429,6 +451,7 @@ class JobThread:
         banned = [assignment for assignment in view.places if assignment.state == "banned"]
         return [
             line,
+            *confidentiality(view.confidential),
             *shortfalls(view),
             *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
         ]

@@ -15,3 +15,7 @@ class JobWaits(UserWarning):
 
 class NetworkTrouble(UserWarning):
     """A miner is unreachable or missing, finality has stopped, or the choice of network may surprise."""
+
+
+class SimulatedEnclaves(UserWarning):
+    """The job's rule accepts simulated enclaves, so its miners can read everything."""

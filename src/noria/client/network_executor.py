@@ -17,6 +17,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from concurrent import futures
+from functools import lru_cache, partial
 from types import TracebackType
 from typing import Any, Final, Literal, ParamSpec, TypeVar
 
@@ -31,7 +32,9 @@ from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.wallet import Wallet
+from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester import verification_policy
+from noria.market.requester.sealed_units import seal_prefix
 from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, make_part
@@ -40,6 +43,7 @@ from noria.work.archive import join
 from noria.work.functions import CapturedFunction
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
+from noria.work.sealing import JobKey, rounded_fuel
 from noria.work.workers import Outcome
 
 P = ParamSpec("P")
@@ -47,6 +51,8 @@ T = TypeVar("T")
 
 __all__ = ["Executor", "UnitsWithoutWeight"]
 
+SCRIPTS_MAX: Final = 4
+"""Number of function parts that `submit_archive` remembers."""
 CALLS_AT_ONCE: Final = 64
 """The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
 
@@ -65,8 +71,8 @@ class Executor(futures.Executor):
         URL of a node or folder of a local network. See `noria.client.local_network.find_networks` for the
         default.
     replicas
-        Number of miners that run each call; 2 by default. They commit to their results before any is
-        revealed.
+        Number of miners that run each call; 2 by default, and 1 in a confidential job. They commit to their
+        results before any is revealed.
     confidence
         Minimum probability that a result is correct. Selects the cheapest `replicas` and `sample`.
     liars
@@ -92,8 +98,12 @@ class Executor(futures.Executor):
         The paying account; defaults to the user's wallet.
     public
         Whether other nodes may see inputs to check the miners' work. Private work earns no weight.
+        A job is public by default, unless it is confidential.
     title
         The job's display name; defaults to the script's name.
+    confidential
+        Run the calls only in enclaves that this rule accepts, and encrypt functions, arguments, results and
+        logs. If there are too few, the calls fail with `NoEnclave`. See `docs/confidential.md`.
 
     Raises
     ------
@@ -122,8 +132,9 @@ class Executor(futures.Executor):
         runtime: Runtime | None = None,
         progress: bool | None = None,
         wallet: Wallet | None = None,
-        public: bool = True,
+        public: bool | None = None,
         title: str = "",
+        confidential: EnclaveRule | None = None,
     ) -> None:
         console = console_for(progress)
         options = JobOptions(
@@ -140,15 +151,19 @@ class Executor(futures.Executor):
             wallet=wallet,
             public=public,
             title=title,
+            confidential=confidential,
         )
         settings = settings_of(budget, options, runtime=runtime, warns_of_waits=console is None)
         self.choice = settings.choice
         self._fuel_limit, self._runtime = fuel_limit, runtime
         self._max_workers = CALLS_AT_ONCE
-        self._shared: weakref.WeakKeyDictionary[CapturedFunction, Part] = weakref.WeakKeyDictionary()
+        self._shared: weakref.WeakKeyDictionary[CapturedFunction, tuple[Part, int]] = (
+            weakref.WeakKeyDictionary()
+        )
         self._base = BaseExecutor(settings, fuel_limit, console)
         self._job_thread = self._base.job_thread
         self.job = self._base.job
+        self._script_part = lru_cache(SCRIPTS_MAX)(partial(_function_part, self._job_thread.job_key))
 
     # ------------------------------------------------------------ concurrent.futures
 
@@ -171,7 +186,7 @@ class Executor(futures.Executor):
         """
         self._base.check_open()
         name, captured = prepare(fn)
-        return self._start(name, captured, args, kwargs, kind=kind_of(fn))
+        return self._start(name, captured, args, kwargs, kind=kind_of(fn), is_single=True)
 
     def map(
         self,
@@ -274,9 +289,10 @@ class Executor(futures.Executor):
         self._base.check_open()
 
         def make() -> tuple[NetworkFuture[T], tuple[Part, ...]]:
-            first = join(shared, b"") if shared else b""
-            parts = (make_part(first, is_shared=True), make_part(archive[len(first) :])) if first else None
-            return NetworkFuture(name, conclude), parts or (make_part(archive),)
+            if not shared:
+                return NetworkFuture(name, conclude), (make_part(archive),)
+            first, length = self._script_part(shared)
+            return NetworkFuture(name, conclude), (first, make_part(archive[length:]))
 
         return self._base.start(make, is_bounded=True, kind=(name, shared))
 
@@ -334,12 +350,13 @@ class Executor(futures.Executor):
         Exception
             Any exception from ``fn``, unless `compare` is set.
         """
-        with LocalExecutor(
-            fuel_limit=self._fuel_limit or FUEL_LIMIT_LONG, runtime=self._runtime, progress=False
-        ) as local:
+        limit = self._fuel_limit or FUEL_LIMIT_LONG
+        with LocalExecutor(fuel_limit=limit, runtime=self._runtime, progress=False) as local:
             measured = local.estimate(fn, sample, compare=compare)
-        self._job_thread.estimates.learn(kind_of(fn), round(measured.fuel.least))
-        self._job_thread.estimates.learn(kind_of(fn), round(measured.fuel.most))
+        for fuel in (round(measured.fuel.least), round(measured.fuel.most)):
+            # Estimates set the caps on chain, which must not reveal the exact fuel of a confidential call.
+            visible = fuel if self._job_thread.job_key is None else rounded_fuel(fuel, limit)
+            self._job_thread.estimates.learn(kind_of(fn), visible)
         return NetworkEstimate(
             local=measured,
             price=self._job_thread.usual_price(),
@@ -417,12 +434,17 @@ class Executor(futures.Executor):
         counts: bool = True,
         is_next: bool = False,
         may_grow: bool = True,
+        is_single: bool = False,
     ) -> AnyNetworkFuture:
         """Queue one unit of `calls` calls; see `BaseExecutor.start`."""
 
         def make() -> tuple[AnyNetworkFuture, tuple[Part, ...]]:
             call = encode(captured, positional, named)
-            return NetworkFuture(name, conclusion(name, call)), self._parts(captured, call.archive)
+            future = NetworkFuture(name, conclusion(name, call))
+            if is_single and self._job_thread.job_key is not None:
+                # Sharing a part between submissions would reveal which closures hold equal data.
+                return future, (Part(call.archive, None),)
+            return future, self._parts(captured, call.archive)
 
         return self._base.start(
             make,
@@ -440,5 +462,12 @@ class Executor(futures.Executor):
         """Split an archive into the function, which is uploaded once, and the unit's own arguments."""
         shared = self._shared.get(captured)
         if shared is None:
-            shared = self._shared[captured] = make_part(join(captured.part, b""), is_shared=True)
-        return shared, make_part(archive[len(shared.data) :])
+            shared = self._shared[captured] = _function_part(self._job_thread.job_key, captured.part)
+        first, length = shared
+        return first, make_part(archive[length:])
+
+
+def _function_part(key: JobKey | None, function: bytes) -> tuple[Part, int]:
+    """Return the part that the archives of a function share, and its length in an archive."""
+    data = join(function, b"")
+    return make_part(data, is_shared=True) if key is None else seal_prefix(key, data), len(data)

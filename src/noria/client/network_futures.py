@@ -37,6 +37,7 @@ class NetworkFuture(Future[T]):
         self._conclude: Callable[[Outcome], T] | None = conclude
         self._settled: VerifiedResult | None = None
         self._earlier_cost = 0
+        self._log = b""
         self._is_stopping = False
         self._is_announced = False
         # The executor sets these before it returns the future.
@@ -51,7 +52,8 @@ class NetworkFuture(Future[T]):
     @property
     def log(self) -> str:
         """The function's printed output, truncated to 64 KiB, with control characters escaped."""
-        return printable(self._known().log.decode("utf-8", errors="replace"))
+        self._known()
+        return printable(self._log.decode("utf-8", errors="replace"))
 
     @property
     def fuel(self) -> int:
@@ -131,14 +133,16 @@ class NetworkFuture(Future[T]):
         """Add the cost of an attempt that is repeated with more fuel."""
         self._earlier_cost += settled.cost
 
-    def settle(self, settled: VerifiedResult) -> None:
-        """Complete the future from a verified result."""
+    def settle(self, settled: VerifiedResult, opened: Outcome | None = None) -> None:
+        """Complete the future from a verified result; `opened` is its decrypted form if it is sealed."""
         conclude, self._conclude = self._conclude, None
         self.unit = self.canceller = None
         if conclude is None or self.done():
             return
-        self._settled = settled
-        outcome = Outcome(settled.status, settled.output, settled.log, settled.fuel, settled.seconds)
+        outcome = opened or Outcome(
+            settled.status, settled.output, settled.log, settled.fuel, settled.seconds
+        )
+        self._log, self._settled = outcome.log, settled
         try:
             result = conclude(outcome)
         except Exception as error:

@@ -1,7 +1,7 @@
 """Receipt files: JSON documents that can be verified without a node.
 
 A file holds the unit's ids and each miner's signed receipt. Once the batches are approved, it also holds the
-Merkle paths to their on-chain roots.
+Merkle paths to their on-chain roots. For a confidential unit it holds the enclaves' quotes, and no output.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from typing import Final
 
 import msgspec
 
+from noria.client.receipt_enclaves import EnclaveEntry, check_entry, enclave_lines, entry_of
+from noria.market.enclaves.evidence import EnclaveProof
 from noria.market.requester.claim_checks import receipt_commitment
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
@@ -51,6 +53,7 @@ class _Replica(msgspec.Struct):
     price: str
     batch: _Batch | None = None
     proof: str | None = None
+    enclave: EnclaveEntry | msgspec.UnsetType = msgspec.UNSET
 
 
 class _File(msgspec.Struct):
@@ -85,6 +88,8 @@ class CheckedReplica:
         Whether the entry has a result commitment. Verification recomputes it.
     batch_root
         Root of the approved batch that contains the receipt, if the file has a proof.
+    enclave
+        The verified evidence that an enclave ran the unit; None for an ordinary unit.
     """
 
     miner: Address
@@ -93,6 +98,7 @@ class CheckedReplica:
     price: Wei
     is_sealed: bool
     batch_root: Hash32 | None
+    enclave: EnclaveProof | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +154,8 @@ class CheckedFile:
             if replica.batch_root is not None:
                 words.append(f"in the approved batch 0x{replica.batch_root.hex()}")
             found.append(", ".join(words))
+            if replica.enclave is not None:
+                found += [f"  {line}" for line in enclave_lines(replica.enclave)]
         return found
 
 
@@ -197,6 +205,11 @@ class JobReceipt:
         return tuple(signed.receipt.miner for signed in self.settled.replicas)
 
     @property
+    def enclaves(self) -> tuple[EnclaveProof, ...]:
+        """The quote, platform and time of each enclave that ran a confidential call; empty for others."""
+        return tuple(signed.enclave for signed in self.settled.replicas if signed.enclave is not None)
+
+    @property
     def own_run(self) -> bool:
         """Whether a local run confirmed the result."""
         return self.settled.own_run
@@ -210,7 +223,7 @@ class JobReceipt:
         """Return the receipt as JSON, as `save` writes it."""
         settled = self.settled
         first = settled.replicas[0].receipt if settled.replicas else None
-        output = settled.output if len(settled.output) <= OUTPUT_BYTES_MAX else None
+        output = settled.output if len(settled.output) <= OUTPUT_BYTES_MAX and not self.enclaves else None
         file = _File(
             format=FORMAT,
             function=self.function,
@@ -300,6 +313,8 @@ def _check(file: _File) -> CheckedFile:
             raise ValueError(f"the receipt of {checksum_address(replica.miner)} does not match the file")
     if len({(replica.miner, replica.k) for replica in replicas}) != len(replicas):
         raise ValueError("one miner signed twice")
+    if len({replica.enclave is None for replica in replicas}) > 1:
+        raise ValueError("only some of its miners have an enclave")
     return CheckedFile(
         function=file.function[:1000],
         genesis_root=genesis_root,
@@ -336,7 +351,8 @@ def _check_replica(raw: _Replica) -> CheckedReplica:
             raise ValueError(f"the path of {shown} belongs to another receipt")
         verify(_commitment(raw.batch, receipt, root), proof)
     price = Wei(int(raw.price)) if raw.price.isdecimal() and len(raw.price) <= 78 else Wei(0)
-    return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, raw.seal is not None, root)
+    enclave = None if raw.enclave is msgspec.UNSET else check_entry(raw.enclave, receipt)
+    return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, raw.seal is not None, root, enclave)
 
 
 def _commitment(batch: _Batch, receipt: Receipt, root: Hash32) -> BatchCommitment:
@@ -368,6 +384,7 @@ def _replica(signed: SignedReceipt) -> _Replica:
         price=str(signed.price),
         batch=batch,
         proof=None if proven is None else _text(proven.proof.encode()),
+        enclave=msgspec.UNSET if signed.enclave is None else entry_of(signed.enclave),
     )
 
 

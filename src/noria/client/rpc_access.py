@@ -221,6 +221,14 @@ class RpcAccess:
         found = await self.ask("eth_getBlockByNumber", "latest", False, kind=_Header)
         return await self._set_head(_head(found))
 
+    async def block(self, number: int) -> Head | None:
+        """Return a block of the canonical chain, or None if the node does not have it."""
+        try:
+            found = await self.ask("eth_getBlockByNumber", hex(number), False, kind=_Header | None)
+        except CallFailed:
+            return None  # The node has pruned it.
+        return None if found is None else _head(found)
+
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
         """Return the head once its number exceeds ``after``, or the current head after the timeout."""
         if self._head is None or not self._is_connected:

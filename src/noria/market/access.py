@@ -175,3 +175,11 @@ class ChainAccess(Protocol):
     async def contact(self, miner: Address) -> MinerContact | None:
         """Return the network location of a miner, or None if it is not registered."""
         ...
+
+
+class HistoryAccess(ChainAccess, Protocol):
+    """A view of a chain that also reads earlier blocks."""
+
+    async def block(self, number: int) -> Head | None:
+        """Return a block of the canonical chain, or None if the node does not have it."""
+        ...

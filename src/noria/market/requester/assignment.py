@@ -4,6 +4,7 @@
 gives it replicas. The session asks it for the next message and hands it the answer:
 
 - `hello` and `on_welcome` start or resume a session.
+- `on_key_delivered` makes the assignment of a confidential job usable.
 - `next_order` and `on_ordered` send replicas.
 - `next_poll` and `on_collected` fetch commitments, results and batch offers.
 """
@@ -51,7 +52,15 @@ BUSY_WAIT_MILLISECONDS: Final = 5_000
 IDLE_WAIT_MILLISECONDS: Final = 15_000
 APPROVAL_WAIT_MILLISECONDS: Final = 100
 """A poll with approvals is short, because only its answer confirms that they arrived."""
-FINAL_REFUSALS: Final = ("closed", "wrong-terms", "wrong-signature", "old-version", "malformed", "not-mining")
+FINAL_REFUSALS: Final = (
+    "closed",
+    "wrong-terms",
+    "wrong-signature",
+    "old-version",
+    "malformed",
+    "not-mining",
+    "no-enclave",
+)
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -110,6 +119,8 @@ class AssignmentState:
         # Numbers in the unanswered order. The miner may already be running these units.
         self._ordering: set[int] = set()
         self._highest_number = 0
+        self._lacks_key = terms.custody is not None
+        self._number_at_key = 0
         # Content of the next poll. The dictionaries are ordered sets of replica numbers.
         self._to_acknowledge: dict[int, None] = {}
         self._to_reveal: dict[int, None] = {}
@@ -296,7 +307,10 @@ class AssignmentState:
             if replica.reveal_requested:
                 self._to_reveal[number] = None
         self.wake()
-        self.state, self.reason, self.down_since = "ready", "", None
+        if self._lacks_key:
+            self._set_down("attesting", "")
+        else:
+            self.state, self.reason, self.down_since = "ready", "", None
         self._events.assignment_back(list(self._replicas.values()))
         self._events.fill()
 
@@ -341,6 +355,36 @@ class AssignmentState:
     def _set_down(self, state: str, reason: str) -> None:
         self.state, self.reason = state, reason
         self.down_since = self.down_since or self._clock()
+
+    # ------------------------------------------------------------ the key of a confidential job
+
+    def on_key_delivered(self) -> None:
+        """Become ready, now that the enclave has the job's key."""
+        self._lacks_key, self._number_at_key = False, self._highest_number
+        if self.state == "attesting":
+            self.state, self.reason, self.down_since = "ready", "", None
+            self._events.fill()
+
+    def on_key_delayed(self, reason: str) -> None:
+        """Record why the enclave cannot get the key yet."""
+        if self.state == "attesting":
+            self.reason = reason
+
+    def on_enclave_rejected(self, reason: str) -> None:
+        """End the assignment without a ban: an honest miner's machine can become outdated."""
+        self._abandon(f"its enclave is not acceptable: {reason}")
+        self._events.fill()
+
+    def _on_not_run(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
+        if reason != messages.KEY_MISSING or self.terms.custody is None:
+            self._events.on_failed(replica, reason, message, refused=refused)
+            return
+        # An older replica reports a loss that the latest delivery has repaired.
+        if replica.number > self._number_at_key and self.is_usable:
+            self._lacks_key = True
+            self._set_down("attesting", "")
+            self._wake_sender()
+        self._events.on_returned(replica)
 
     # ------------------------------------------------------------ orders
 
@@ -427,7 +471,7 @@ class AssignmentState:
             # number-taken is not about the unit: its result was acknowledged before a disconnect, or the
             # miner is mistaken.
             self._forget(replica.number)
-            self._events.on_failed(replica, reason, message, refused=reason != "number-taken")
+            self._on_not_run(replica, reason, message, refused=reason != "number-taken")
 
     def _retry_program(self) -> bool:
         """Schedule another upload of the program; return False if that cannot help."""
@@ -523,7 +567,7 @@ class AssignmentState:
         if failure.reason == "closing" or (failure.reason == "program" and not self._retry_program()):
             self._abandon(f"{failure.reason}: {failure.message}")
         if not was_cancelled:
-            self._events.on_failed(replica, failure.reason, failure.message)
+            self._on_not_run(replica, failure.reason, failure.message)
 
     def _on_result(self, result: Result) -> bool:
         """Handle a result; return whether a download of its output must start."""
@@ -555,6 +599,8 @@ class AssignmentState:
             price=self.price,
             find_proof=partial(self._receipts.find_proof, result.index),
         )
+        if self.terms.custody is not None:
+            signed = self.terms.custody.check(signed, result, output)
         self._receipts.receive(signed.receipt)
         self.budget.receive(result.fuel)
         self._forget(result.number)

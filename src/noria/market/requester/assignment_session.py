@@ -1,4 +1,4 @@
-"""Connect to an assignment's miner, greet it, and run the order sender and the result poller.
+"""Connect to an assignment's miner, greet it, and run the loops that send to it and poll it.
 
 The session reconnects with backoff after a network failure. It ends when the assignment is closed or banned.
 """
@@ -15,6 +15,7 @@ from noria.market.messages import MalformedWorkMessage, Welcome
 from noria.market.requester.assignment import AssignmentState
 from noria.market.requester.claim_checks import InvalidClaim
 from noria.market.requester.connection import ANSWER_SECONDS, Connection, MinerRefused, NotReachable
+from noria.market.requester.key_sender import KeySender
 from noria.market.requester.order_sender import OrderSender
 from noria.market.requester.result_poller import ResultPoller
 
@@ -37,10 +38,17 @@ class AssignmentSession:
         self._assignment, self._connection, self._find_miner = assignment, connection, find_miner
         self._sender = OrderSender(assignment, connection)
         self._poller = ResultPoller(assignment, connection)
+        custody = assignment.terms.custody
+        self._keys = None if custody is None else KeySender(assignment, connection, custody)
         self._ended = asyncio.Event()
         assignment.attach(
-            wake_sender=self._sender.wake, wake_poller=self._poller.wake, on_end=self._ended.set
+            wake_sender=self._wake_senders, wake_poller=self._poller.wake, on_end=self._ended.set
         )
+
+    def _wake_senders(self) -> None:
+        self._sender.wake()
+        if self._keys is not None:
+            self._keys.wake()
 
     async def run(self) -> None:
         """Stay connected to the miner until the assignment ends."""
@@ -78,6 +86,8 @@ class AssignmentSession:
             asyncio.create_task(self._poller.run()),
             asyncio.create_task(self._ended.wait()),
         ]
+        if self._keys is not None:
+            tasks.append(asyncio.create_task(self._keys.run()))
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:

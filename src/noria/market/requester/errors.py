@@ -30,6 +30,10 @@ class NoMiners(JobError):
     """No miner could be drawn at this price."""
 
 
+class NoEnclave(JobError):
+    """Too few miners have an enclave that the job's rule accepts; the message gives the reasons."""
+
+
 class BudgetSpent(JobError):
     """The budget is used up."""
 

@@ -9,7 +9,7 @@ import logging
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from noria.market.requester.local_execution import LocalExecution
@@ -235,8 +235,14 @@ async def _run_locally(
     local_runs: LocalExecution, unit: WorkUnit, limit: int, *, may_compile: bool = False
 ) -> Outcome | None:
     try:
-        return await local_runs.run(unit.input, limit) if may_compile or await local_runs.is_ready() else None
+        if not (may_compile or await local_runs.is_ready()):
+            return None
+        outcome = await local_runs.run(unit.join(unit.parts_for(limit)), limit)
     except Exception as error:
         # The miners will measure it instead.
         LOGGER.info("a call could not be tried on this machine: %s", error)
         return None
+    if unit.closing is not None and outcome.fuel == limit:
+        # The limit lies within the unit's step of fuel. Acting on the status would tell miners on which side.
+        return replace(outcome, status=Status.OUT_OF_FUEL)
+    return outcome

@@ -381,6 +381,7 @@ class JobRunner:
             rules=config.rules,
             peer=self._transport.peer_id,
             module=config.module,
+            custody=config.custody,
         )
         budget = self.budget.add_assignment(row.k, row.price + job.royalty, row.cap)
 
@@ -396,6 +397,9 @@ class JobRunner:
         self.assignments.append(assignment)
         self.scheduler.assignments[assignment.k] = assignment
         bans = self._writer.bans()
+        if config.plan.named and config.plan.named[row.k : row.k + 1] != (row.miner,):
+            assignment.exclude("the job did not name this miner")
+            return
         if row.miner in bans:
             assignment.exclude(f"it was banned earlier: {bans[row.miner].reason}")
             return
@@ -495,5 +499,6 @@ class JobRunner:
             fuel=counts.fuel,
             places=assignments,
             problem=self.problem,
+            confidential=config.protection,
             seconds=round(self._clock() - self._began_at, 1),
         )

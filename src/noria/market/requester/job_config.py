@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from noria.market.enclaves.rule import protection_of
 from noria.market.requester.claim_checks import ClaimRules
 from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.key_custody import KeyCustody
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.typed_data import Domain
 from noria.primitives.keys import PrivateKey
@@ -34,6 +36,8 @@ class JobConfig:
         Seconds without progress or a working miner after which waiting units fail.
     module
         The program to upload; None if the miners already have it.
+    custody
+        Holds the key of a confidential job; None for an ordinary job.
     """
 
     plan: JobPlan
@@ -46,6 +50,12 @@ class JobConfig:
     node: str = ""
     patience: float = PATIENCE_SECONDS
     module: bytes | None = None
+    custody: KeyCustody | None = None
+
+    @property
+    def protection(self) -> str:
+        """See `JobView.confidential`."""
+        return "" if self.custody is None else protection_of(self.custody.rule)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +70,7 @@ class JobTerms:
         The requester's peer id.
     program, details
         See `JobPlan`.
-    domain, session_key, rules, module
+    domain, session_key, rules, module, custody
         See `JobConfig`.
     """
 
@@ -72,3 +82,4 @@ class JobTerms:
     rules: ClaimRules
     peer: str
     module: bytes | None = None
+    custody: KeyCustody | None = None

@@ -81,7 +81,8 @@ class JournalWriter:
     def keep(self, result: VerifiedResult) -> None:
         """Buffer a unit's receipts until the next write."""
         if self._journal is not None:
-            log = result.log[:LOG_BYTES_MAX]
+            # A sealed log is of no use without the job's key, which is never stored.
+            log = result.log[:LOG_BYTES_MAX] if self._config.custody is None else b""
             self._receipts.extend((signed, log) for signed in result.replicas)
 
     def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from noria._core import Sandbox
+from noria.work.sealing import JobKey
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 
@@ -38,9 +39,14 @@ class PoolExecution:
         Folder of compiled code.
     workers
         Maximum number of concurrent runs.
+    job_key
+        The key of a confidential job. Inputs and outcomes are then sealed, exactly as in an enclave.
     """
 
-    def __init__(self, program: ProgramSource, cache: Path, workers: int = 1) -> None:
+    def __init__(
+        self, program: ProgramSource, cache: Path, workers: int = 1, job_key: JobKey | None = None
+    ) -> None:
+        self._job_key = job_key
         self._program = program
         self._cache = cache
         self._workers = workers
@@ -66,7 +72,10 @@ class PoolExecution:
         MachineFailure, CacheFailure, InvalidProgram, PoolClosed
             If this machine cannot run the unit, or after `close`.
         """
-        unit = self._started().submit(self._program, input, fuel_limit)
+        return await self._run(input, fuel_limit, self._job_key)
+
+    async def _run(self, input: bytes, fuel_limit: int, job_key: JobKey | None) -> Outcome:
+        unit = self._started().submit(self._program, input, fuel_limit, job_key=job_key)
         try:
             return await asyncio.wrap_future(unit)
         except asyncio.CancelledError:
@@ -77,7 +86,7 @@ class PoolExecution:
         """Compile the program in a worker if necessary. A later `run` repeats and reports any failure."""
         with suppress(Exception):
             if not await self.is_ready():
-                await self.run(b"", 1)
+                await self._run(b"", 1, None)
 
     def close(self) -> None:
         """Cancel all runs and stop the workers."""

@@ -381,6 +381,12 @@ class Scheduler:
             return
         self._table.request_replica(state)
 
+    def on_returned(self, replica: Replica) -> None:
+        """Order a replica again that could not start, without counting a failure."""
+        replica.is_dropped = True
+        replica.state.tried = {other.k for other in replica.state.live()}
+        self._table.request_replica(replica.state)
+
     def assignment_lost(self, k: int) -> None:
         """Move a lost assignment's unanswered replicas to other miners. The assignment may return."""
         for state in list(self._table.active):

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.market.contract_values import ASSIGN_AFTER_BLOCKS, ASSIGN_WITHIN_BLOCKS
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Wei
@@ -29,7 +30,8 @@ class AssignmentView(msgspec.Struct, frozen=True):
     cap, allowed, earned, committed, paid
         The cap, the voucher total, the price of released results, and the totals committed and paid on chain.
     state
-        ``finding``, ``unreachable``, ``greeting``, ``ready``, ``silent``, ``banned`` or ``closed``.
+        ``finding``, ``unreachable``, ``greeting``, ``attesting``,
+        ``ready``, ``silent``, ``banned`` or ``closed``.
     reason
         Why the state is not ``ready``.
     note
@@ -105,6 +107,8 @@ class JobView(msgspec.Struct, frozen=True):
         Time since the job started.
     substituted
         Verified units that fewer than `replicas` miners ran, and that this machine ran instead.
+    confidential
+        ``attested`` or ``simulated`` if the job runs in enclaves; empty for an ordinary job.
     """
 
     state: str
@@ -131,6 +135,7 @@ class JobView(msgspec.Struct, frozen=True):
     seconds: float = 0.0
     stopped: int = 0
     substituted: int = 0
+    confidential: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,11 +192,18 @@ def shortfalls(view: JobView) -> list[str]:
     return lines
 
 
+def confidentiality(protection: str) -> list[str]:
+    """Return the line that describes a value of `JobView.confidential`; none for an ordinary job."""
+    if not protection:
+        return []
+    return ["confidential, in attested enclaves" if protection == "attested" else SIMULATED_NOTICE]
+
+
 def _summary(view: JobView) -> str:
     name = "The job" if view.job is None else f"Job {view.job}"
     units = f"{view.done} of {view.units} units done" if view.units else "no units yet"
     money = f"{_money(view.spent)} of {_money(view.budget)} spent"
-    return f"{name} is {view.state}: {units}, {money}."
+    return "; ".join([f"{name} is {view.state}: {units}, {money}", *confidentiality(view.confidential)]) + "."
 
 
 def _reasons(view: JobView) -> list[Reason]:
@@ -320,6 +332,8 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> list[Reason]:
             return [Reason("unreachable", f"{miner} cannot be reached{because}.")]
         case "greeting":
             return [Reason("greeting", f"{miner} has not accepted the job yet{because}.")]
+        case "attesting":
+            return [Reason("attesting", f"{miner} has no enclave with the job's key yet{because}.")]
         case "silent":
             return [Reason("silent", f"{miner} does not answer{because}; its units go to others.")]
         case "banned":

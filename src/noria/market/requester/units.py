@@ -69,6 +69,8 @@ class WorkUnit:
         Number of calls in the unit. It may stop before the last once it has burned enough fuel.
     is_next
         Whether the unit continues started work and so goes ahead of waiting units.
+    closing
+        Returns the last part of a sealed input, which depends on the fuel limit; None for an ordinary unit.
 
     Raises
     ------
@@ -77,8 +79,10 @@ class WorkUnit:
     """
 
     __slots__ = (
+        "_body",
         "base_limit",
         "calls",
+        "closing",
         "fuel_limit",
         "input_bytes",
         "input_id",
@@ -108,16 +112,16 @@ class WorkUnit:
         kind: Hashable = None,
         calls: int = 1,
         is_next: bool = False,
+        closing: Callable[[int], Part] | None = None,
     ) -> None:
-        if not 1 <= len(parts) <= PARTS_MAX:
-            raise ValueError(f"an input must have 1 to {PARTS_MAX} parts, not {len(parts)}")
-        data = self.join(parts)
+        most = PARTS_MAX - (closing is not None)
+        if not 1 <= len(parts) <= most:
+            raise ValueError(f"an input must have 1 to {most} parts, not {len(parts)}")
         self.program = program
-        self.parts = parts
+        self._body, self.closing = parts, closing
+        self.parts: tuple[Part, ...] = ()
         self.base_limit, self.long_limit = fuel_limit, long_limit
         self.kind, self.calls, self.is_next = kind, calls, is_next
-        self.input_bytes = len(data)
-        self.input_id: BlobId = blob_id(data)
         self.limit_to(fuel_limit)
         self.on_result = on_result
         self.on_error = on_error
@@ -139,8 +143,16 @@ class WorkUnit:
 
     def limit_to(self, fuel_limit: int) -> None:
         """Set the fuel limit and recompute the unit id, which depends on it."""
+        if (parts := self.parts_for(fuel_limit)) != self.parts:
+            data = self.join(parts)
+            self.parts, self.input_bytes = parts, len(data)
+            self.input_id: BlobId = blob_id(data)
         self.fuel_limit = fuel_limit
         self.unit_id: UnitId = unit_id(self.program, self.input_id, fuel_limit)
+
+    def parts_for(self, fuel_limit: int) -> tuple[Part, ...]:
+        """Return the parts with which the unit runs under a fuel limit."""
+        return self._body if self.closing is None else (*self._body, self.closing(fuel_limit))
 
     @staticmethod
     def join(parts: tuple[Part, ...]) -> bytes:
@@ -393,6 +405,9 @@ class AssignmentEvents(Protocol):
 
     def on_failed(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
         """Record that the miner did not run a replica."""
+
+    def on_returned(self, replica: Replica) -> None:
+        """Order a replica again that could not start, without counting a failure."""
 
     def on_asked(self, k: int, fuel: int) -> None:
         """Record the fuel that the miner demands payment for before it releases its next result."""

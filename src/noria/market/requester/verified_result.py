@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from noria.market.enclaves.evidence import EnclaveProof
 from noria.primitives.types import Hash32, Signature, Wei
 from noria.work.batches import BatchCommitment, ReceiptProof
 from noria.work.ids import BlobId, ProgramId, UnitId
@@ -39,6 +40,8 @@ class SignedReceipt:
         Price in wei, including the royalty.
     find_proof
         Returns the receipt's inclusion proof once its batch is approved.
+    enclave
+        The evidence that an enclave ran the unit; None in an ordinary job.
     """
 
     receipt: Receipt
@@ -48,6 +51,7 @@ class SignedReceipt:
     milliseconds: int
     price: Wei
     find_proof: Callable[[], InclusionProof | None] = field(repr=False, compare=False, default=lambda: None)
+    enclave: EnclaveProof | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +63,7 @@ class VerifiedResult:
     unit_id, program, input_id, fuel_limit
         Identify the unit.
     status, output, fuel, log
-        The unit's outcome.
+        The unit's outcome. In a confidential job, output and log are sealed.
     replicas
         Receipts that match the outcome. May be empty after a local run.
     own_run

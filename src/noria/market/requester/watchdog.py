@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
 from noria.market.requester.assignment import AssignmentState
-from noria.market.requester.errors import JobStalled, MinersUnreachable, first_of, plain_text
+from noria.market.requester.errors import JobStalled, MinersUnreachable, NoEnclave, first_of, plain_text
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.status import JobView, explain
 from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
@@ -45,6 +45,7 @@ class Watchdog:
     def tick(self, signs: Hashable) -> None:
         """Check the job. `signs` changes whenever the job progresses on chain or transfers data."""
         self._check_miners()
+        self._check_enclaves()
         self._check_progress(signs)
 
     def report_substitution(self) -> None:
@@ -82,6 +83,15 @@ class Watchdog:
                     "miners run and that no firewall blocks these ports; `noria price` tests the connections"
                 )
             )
+
+    def _check_enclaves(self) -> None:
+        """Fail the units of a confidential job that has lost all its miners. It never hires others."""
+        assignments, scheduler = self._assignments, self._scheduler
+        if not assignments or not scheduler.live or scheduler.is_running_locally:
+            return
+        if all(each.is_over and each.terms.custody is not None for each in assignments):
+            reasons = first_of({plain_text(each.reason, 500) for each in assignments})
+            scheduler.fail_all(NoEnclave(f"no miner of the job is left ({reasons}): start a new job"))
 
     def _check_progress(self, signs: Hashable) -> None:
         scheduler, counts = self._scheduler, self._scheduler.counts
