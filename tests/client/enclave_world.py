@@ -10,20 +10,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
+from noria import EnclaveRule, Executor
 from noria.attestation.identities import report_data
 from noria.attestation.quotes import KINDS
 from noria.attestation.simulator import SimulatedMachine
-from noria.execution.forks import FORKS_AT_GENESIS
-from noria.market.attestation_registry import ATTESTATION_REGISTRY, register_call
-from tests.node.enclaves import simulated_enclave
-
-from noria import EnclaveRule, Executor
 from noria.chain.work_archive import WorkArchive
 from noria.client import job_thread
 from noria.client.chain_setup import Connected
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
+from noria.execution.forks import FORKS_AT_GENESIS
 from noria.market.access import Head, MinerContact
+from noria.market.attestation_registry import ATTESTATION_REGISTRY, register_call
 from noria.market.contracts import read_rules
 from noria.market.messages import (
     Attestation,
@@ -49,6 +48,7 @@ from tests.contracts.market import PRICE, REQUESTER, Market, key_of, market_spec
 from tests.contracts.network import GENESIS_SECONDS, address
 from tests.market.chains import EngineAccess
 from tests.network.memory import MemoryNetwork
+from tests.node.enclaves import simulated_enclave
 
 BONDED, UNBONDED = 0, 4
 """The accounts that run enclaves. Accounts 1 to 3 are bonded miners whose nodes are offline."""

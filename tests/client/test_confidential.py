@@ -13,8 +13,6 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from noria.work.sealing import rounded_fuel
-from tests.node.enclaves import crash, until
 
 from noria import NoEnclave
 from noria.client.errors import OutOfFuel, OutputLimitReached
@@ -36,6 +34,7 @@ from noria.market.requester.key_custody import DELIVERIES_MAX
 from noria.market.requester.local_execution import PoolExecution
 from noria.network.errors import RequestTimeout
 from noria.work.archive import ArchiveTooLarge
+from noria.work.sealing import rounded_fuel
 from noria.work.worker_channel import Channel
 from noria.work.workers import UnitFuture
 from tests.cli.command import assert_one_line_error, noria_here
@@ -44,6 +43,7 @@ from tests.client.network_world import UNIT_FUEL_MAX
 from tests.client.secret_tasks import burn, diagnose, noisy, padded
 from tests.contracts.market import key_of
 from tests.contracts.network import address
+from tests.node.enclaves import crash, until
 
 pytestmark = [
     pytest.mark.slow,

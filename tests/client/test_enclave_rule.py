@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from noria.attestation.identities import SIMULATED_CODE
 
 from noria import EnclaveRule, Executor, ProgramExecutor
+from noria.attestation.identities import SIMULATED_CODE
 from noria.client.executor_settings import settings_of
 from noria.market.enclaves.rule import InvalidRule
 from tests.client.runtime import python_runtime

@@ -5,11 +5,10 @@ import time
 
 import msgspec
 import pytest
-from noria.attestation.identities import SIMULATED_CODE
-from noria.attestation.simulator import SimulatedMachine
-from tests.node.enclaves import until
 
 from noria import EnclaveRule, NoEnclave
+from noria.attestation.identities import SIMULATED_CODE
+from noria.attestation.simulator import SimulatedMachine
 from noria.client.job_warnings import NetworkTrouble
 from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.messages import Attest
@@ -19,6 +18,7 @@ from tests.cli.command import noria_here
 from tests.client.enclave_world import SIMULATED, UNBONDED, WAIT_SECONDS, Tap, confidential, enclave_world
 from tests.contracts.market import PRICE, REQUESTER
 from tests.contracts.network import address
+from tests.node.enclaves import until
 
 pytestmark = pytest.mark.filterwarnings("ignore::noria.client.job_warnings.SimulatedEnclaves")
 DAY = 86_400

@@ -2,7 +2,8 @@
 
 import typer
 
-from noria.cli.enclave import verify
+from noria.cli.enclave import listing, verify
 
 app = typer.Typer(help="Check, build, list and verify enclaves for confidential jobs.", no_args_is_help=True)
+app.command("list", epilog=listing.EXAMPLES)(listing.list_enclaves)
 app.command("verify", epilog=verify.EXAMPLES)(verify.verify)

@@ -94,7 +94,6 @@ async def _row(
 
 def _print(answer: dict[str, Any]) -> None:
     from noria.attestation.quotes import SIMULATED_NOTICE
-
     from noria.cli.formatting import count_of
 
     for row in answer["miners"]:
