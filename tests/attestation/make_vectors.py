@@ -109,6 +109,8 @@ def collateral():
     room = 24576 - len(reissue(SIMULATED, "tcb_info", extra="").collateral)
     yield "largest collateral", reissue(SIMULATED, "tcb_info", extra="x" * room), "UpToDate"
     yield "oversized collateral", reissue(SIMULATED, "tcb_info", extra="x" * (room + 1)), "too-large"
+    yield "lists of 256 items", reissue(SIMULATED, "qe_identity", extra=[[","] * 256] * 2), "UpToDate"
+    yield "list of 257 items", reissue(SIMULATED, "qe_identity", extra=[[]] * 257), "too-large"
     nested = json.loads("[" * 15 + "]" * 15)
     for name in ("tcb_info", "qe_identity"):
         yield f"{name} of depth 16", reissue(SIMULATED, name, text='"' + "[" * 99, extra=nested), "UpToDate"

@@ -13,6 +13,8 @@ use crate::InvalidQuote;
 pub const MAX_COLLATERAL_BYTES: usize = 24 << 10;
 /// Intel's documents nest six levels deep. The RLP list is flat, and the DER parsers follow fixed schemas.
 const MAX_JSON_DEPTH: usize = 16;
+/// Items in one array or object. Intel lists a few dozen advisories, which the library merges in quadratic time.
+const MAX_JSON_ITEMS: usize = 256;
 
 /// Intel's signed statements about a family of machines, in the order of the list.
 pub(crate) struct Collateral<'a> {
@@ -93,9 +95,10 @@ fn signature(bytes: &[u8]) -> Result<&[u8; 64], InvalidQuote> {
     bytes.try_into().map_err(|_| malformed("a signature does not have 64 bytes"))
 }
 
-/// Bound the nesting of a JSON text before any parser sees it, because a stack overflow cannot be caught.
+/// Bound the shape of a JSON text before any parser sees it, because a stack overflow cannot be caught.
 fn document(bytes: &[u8]) -> Result<&str, InvalidQuote> {
     let (mut depth, mut in_string, mut escaped) = (0, false, false);
+    let mut items = [1; MAX_JSON_DEPTH + 1];
     for byte in bytes {
         match byte {
             _ if escaped => escaped = false,
@@ -105,7 +108,15 @@ fn document(bytes: &[u8]) -> Result<&str, InvalidQuote> {
                 let message = format!("the collateral nests more than {MAX_JSON_DEPTH} levels: download it again");
                 return Err(InvalidQuote::new("too-deep", message));
             }
-            b'[' | b'{' => depth += 1,
+            b'[' | b'{' => {
+                depth += 1;
+                items[depth] = 1;
+            }
+            b',' if items[depth] == MAX_JSON_ITEMS => {
+                let message = format!("the collateral lists more than {MAX_JSON_ITEMS} items: download it again");
+                return Err(InvalidQuote::new("too-large", message));
+            }
+            b',' => items[depth] += 1,
             b']' | b'}' => depth = depth.saturating_sub(1),
             _ => {}
         }
