@@ -52,12 +52,12 @@ def run(*arguments: str) -> None:
 
 
 @contextmanager
-def network(nodes: int) -> Iterator[str]:
+def network(nodes: int, *options: str) -> Iterator[str]:
     """Run a local network and yield its folder, which clients pass as ``node``."""
     with tempfile.TemporaryDirectory() as temporary:
         folder = str(Path(temporary) / "network")
         try:
-            run("network", "up", "--nodes", str(nodes), "--dir", folder)
+            run("network", "up", "--nodes", str(nodes), "--dir", folder, *options)
             yield folder
         finally:
             run("network", "down", "--dir", folder)
