@@ -35,7 +35,7 @@ async def restart(nodes: list[Node]) -> None:
 
 
 async def cross_the_fork(network: Network) -> list[bytes]:
-    """Upgrade all nodes but one and register an enclave; return the final blocks."""
+    """Upgrade one node late and the others in time, and register an enclave; return the final blocks."""
     miners = list((await running(network)).nodes)
     first, outdated = miners[0], await network.add(mines=False)
     await network.run_until(lambda: first.engine.head.number >= 2)
@@ -57,13 +57,13 @@ async def cross_the_fork(network: Network) -> list[bytes]:
         return location is not None and location[1] <= len(final_roots(node))
 
     await network.run_until(lambda: all(map(is_final, miners)))
-    await restart(miners)
-    newcomer = await network.add(mines=False)
-    await newcomer.catch_up(first)
-    await network.run_until(lambda: is_final(newcomer))
-    assert agree(network)
     assert outdated.engine.head.timestamp < time
-    for node in *miners, newcomer:
+    await restart(network.nodes)
+    for late in outdated, await network.add(mines=False):
+        await late.catch_up(first)
+    await network.run_until(lambda: all(map(is_final, network.nodes)))
+    assert agree(network)
+    for node in network.nodes:
         assert registered_signer(node, node.engine.head.hash) == SIGNER
         block, _, index = node.engine.transaction_location(tx_hash(raw))
         trace = json.loads(node.engine.trace_transaction_json(block, index, b"{}"))

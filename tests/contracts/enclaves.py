@@ -3,10 +3,9 @@
 import dataclasses
 from typing import Any
 
+from noria._core import Header
 from noria.attestation.identities import report_data
 from noria.attestation.simulator import SimulatedMachine
-
-from noria._core import Header
 from noria.execution.forks import ENCLAVES
 from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import ATTESTATION_REGISTRY

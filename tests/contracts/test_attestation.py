@@ -7,9 +7,9 @@ import pytest
 from eth_abi.abi import encode
 from hypothesis import given
 from hypothesis import strategies as st
+
 from noria.attestation.quotes import ACCEPTED_STATUSES, INTEL_ROOT, STATUSES, TEST_ROOT
 from noria.attestation.simulator import SimulatedMachine
-
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, MINER_REGISTRY
 from noria.market import attestation_registry as registry
 from noria.market import contracts as calls

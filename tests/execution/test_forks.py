@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 
 from noria._core import Engine, InvalidBlock, InvalidRequest, StoreForeign
+from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 from noria.chain.rules import chain_rules
 from noria.execution.accounts import DevAccount
 from noria.execution.forks import ENCLAVES, FORKS, Fork

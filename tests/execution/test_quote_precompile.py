@@ -1,13 +1,18 @@
-"""The quote precompile's input, output and gas. `tests/attestation` covers the verifier's verdicts."""
+"""The quote precompile's input, output and gas."""
 
 import random
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
-from noria.attestation.simulator import SimulatedMachine
 
 from noria._core import Engine
+from noria.attestation.quotes import INTEL_ROOT, KINDS, STATUSES, TEST_ROOT
+from noria.attestation.simulator import SimulatedMachine
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.execution.system_contracts import QUOTE_PRECOMPILE
+from tests.attestation.vectors import inputs, verdicts
 from tests.cases import CASES
 from tests.contracts.enclaves import MACHINE, with_enclaves
 from tests.execution.test_engine_calls import intrinsic, precompile
@@ -46,6 +51,25 @@ def test_a_valid_quote_gives_ten_words(engine: Engine, number: int, kind: str) -
     assert verdict(engine, framed(*evidence)) == claims
     for time in 0, ISSUED - 1, ISSUED + 101, 2**63, 2**64 - 1:
         assert verdict(engine, framed(*evidence, time)) == INVALID
+
+
+@pytest.mark.parametrize("root", [INTEL_ROOT, TEST_ROOT], ids=["real", "simulated"])
+def test_each_vector_has_its_verdict(spec: ChainSpec, engine_path: Path, root: bytes) -> None:
+    genesis, lengths = replace(spec, simulated_enclaves=root == TEST_ROOT).engine_json(), set()
+    with closing(Engine(str(engine_path), genesis, sync=False)) as engine:
+        for name, case in inputs().items():
+            data, claims, expected = framed(case.quote, case.collateral, case.at), verdicts()[name], INVALID
+            if case.root != root or len(data) > 32_768:
+                continue
+            if isinstance(claims, dict):
+                expected = (
+                    words(1, KINDS.index(claims["kind"]), STATUSES.index(claims["status"]))
+                    + b"".join(bytes.fromhex(claims[key][2:]) for key in ("code", "report_data", "platform"))
+                    + words(claims["evaluation"], claims["issued"], claims["expires"])
+                )
+            assert verdict(engine, data) == expected, name
+            lengths.add(len(expected))
+    assert lengths == {32, 320}
 
 
 def test_a_wrong_quote_length_is_an_invalid_quote(engine: Engine) -> None:

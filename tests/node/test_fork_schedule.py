@@ -5,9 +5,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 
 from noria._core import Engine, StoreForeign
+from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 from noria.execution.spec import ChainSpec
 from noria.execution.system_contracts import ATTESTATION_REGISTRY
 from noria.node.data_dir import save_spec

@@ -87,10 +87,14 @@ impl RulesRecord {
     pub fn conflict(&self, wanted: &Self, timestamp: u64) -> Option<String> {
         let (found, wanted) = (self.until(timestamp), wanted.until(timestamp));
         if let Some((name, time, _)) = found.forks.iter().find(|fork| !wanted.forks.contains(fork)) {
-            return Some(format!("has applied the fork {name} since {time}, so its time and settings must stay"));
+            return Some(format!(
+                "has applied the fork {name} since {time} (restore its time and root in the specification)"
+            ));
         }
         if let Some((name, time, _)) = wanted.forks.iter().find(|fork| !found.forks.contains(fork)) {
-            return Some(format!("has blocks up to {timestamp} without the fork {name}, so it cannot start at {time}"));
+            return Some(format!(
+                "has blocks up to {timestamp} without the fork {name} (schedule it later, not at {time})"
+            ));
         }
         (found != wanted)
             .then(|| "holds a chain with another chain id, other precompiles or other past hardforks".into())
