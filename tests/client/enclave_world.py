@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -180,7 +180,7 @@ class EnclaveWorld:
             folder / "jobs", quota_bytes=1 << 30, pinned=programs, program_bytes_max=1, durable=False
         )
         stack.callback(uploads.close)
-        work = stack.enter_context(closing(WorkArchive(folder / "work", durable=False)))
+        work = WorkArchive(folder / "work", durable=False)
         signer = ReceiptSigner(root, key, b"secret", WeightRules(UNIT_FUEL_MAX, 256 << 10))
         service = MinerService(
             self.access,

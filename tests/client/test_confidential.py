@@ -9,6 +9,7 @@ import runpy
 import signal
 import subprocess
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -29,14 +30,19 @@ from noria.market.messages import (
     Put,
     Refused,
 )
+from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.key_custody import DELIVERIES_MAX
 from noria.market.requester.local_execution import PoolExecution
+from noria.market.requester.sealed_units import seal_input
+from noria.market.requester.units import WorkUnit, make_part
 from noria.network.errors import RequestTimeout
 from noria.work.archive import ArchiveTooLarge
-from noria.work.sealing import rounded_fuel
+from noria.work.folders import compiled_folder
+from noria.work.functions import capture
+from noria.work.sealing import JobKey, rounded_fuel
 from noria.work.worker_channel import Channel
-from noria.work.workers import UnitFuture
+from noria.work.workers import ProgramSource, UnitFuture
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.enclave_world import BONDED, UNBONDED, WAIT_SECONDS, confidential, enclave_world
 from tests.client.network_world import UNIT_FUEL_MAX
@@ -77,7 +83,9 @@ def banned(world):
 
 
 def ordered(world):
-    return [unit for _, request in world.requests if isinstance(request, Order) for unit in request.units]
+    """The ordered replicas, without repetitions after a temporary refusal."""
+    orders = [request for _, request in world.requests if isinstance(request, Order)]
+    return list({unit.number: unit for order in orders for unit in order.units}.values())
 
 
 def finished(executor, function, *arguments):
@@ -124,7 +132,9 @@ def test_no_frame_log_or_file_holds_plaintext_or_the_key(world, monkeypatch, tmp
 
     future.receipt.save(tmp_path / "receipt.json")
     # Closing a database file in this process would drop SQLite's locks, so another process reads the files.
-    files = subprocess.check_output(["find", tmp_path, world.folder, "-type", "f", "-exec", "cat", "{}", "+"])
+    files = subprocess.run(
+        ["find", tmp_path, world.folder, "-type", "f", "-exec", "cat", "{}", "+"], capture_output=True
+    ).stdout
     texts = [caplog.text, *capfd.readouterr(), repr(future.receipt), repr(executor._job_thread.job_key)]
     everything = b"".join([*world.frames, *piped, files, *(text.encode() for text in texts)])
     assert future.settled.output in b"".join(piped)
@@ -141,6 +151,22 @@ def test_a_padded_function_looks_the_same_for_all_inputs(world):
     assert len({(each.fuel, each.status, len(each.output), len(each.log)) for each in results}) == 1
     assert len({tuple(len(part.data) for part in unit.parts) for unit in ordered(world)}) == 1
     assert len({each.output for each in results}) == len({unit.parts[0] for unit in ordered(world)}) == 5
+
+
+async def test_the_decision_to_order_a_unit_depends_only_on_its_rounded_fuel(world):
+    async def trial(funded):
+        found = probes.start_trial(unit, funded, may_compile=True)
+        await started.pop()
+        return found
+
+    key, source, started = JobKey.generate(), ProgramSource(world.runtime.program_id, world.runtime.path), []
+    parts, last = seal_input(key, (make_part(capture(padded).call((1,)).archive),))
+    unit = WorkUnit(source.id, parts, 10**10, on_result=print, on_error=print, closing=last)
+    with closing(PoolExecution(source, compiled_folder(), job_key=key)) as runs:
+        probes = FuelProbes(FuelEstimates(), runs, spawn=started.append, found=print, clock=float)
+        step = (await trial(10**9)).fuel
+        assert (await trial(step - 1)).is_unaffordable
+        assert (await trial(step + 1)).fuel == step
 
 
 # ---------------------------------------------------------------- an executor's features

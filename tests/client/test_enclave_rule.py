@@ -61,7 +61,13 @@ def test_the_default_codes_are_those_of_the_release(monkeypatch):
         EnclaveRule(anybody=True)
 
 
-VALUES = st.booleans() | st.integers() | st.text() | st.sampled_from([MINER, CODE, "UpToDate"])
+VALUES = (
+    st.booleans()
+    | st.integers()
+    | st.binary().map(bytes.hex)
+    | st.binary()
+    | st.sampled_from([MINER, CODE, "UpToDate"])
+)
 
 
 @given(st.dictionaries(st.sampled_from(EnclaveRule.__slots__), VALUES | st.lists(VALUES, max_size=2)))
