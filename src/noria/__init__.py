@@ -26,10 +26,8 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from noria.client.local_executor import LocalExecutor
-    from noria.client.network_executor import Executor
+    from noria.client.network_executor import EnclaveRule, Executor, NoEnclave
     from noria.client.program_executor import ProgramExecutor
-    from noria.market.enclaves.rule import EnclaveRule
-    from noria.market.requester.errors import NoEnclave
 
 __all__ = ["EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor"]
 
@@ -48,11 +46,11 @@ def __getattr__(name: str) -> Any:
 
         return ProgramExecutor
     if name == "EnclaveRule":
-        from noria.market.enclaves.rule import EnclaveRule
+        from noria.client.network_executor import EnclaveRule
 
         return EnclaveRule
     if name == "NoEnclave":
-        from noria.market.requester.errors import NoEnclave
+        from noria.client.network_executor import NoEnclave
 
         return NoEnclave
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

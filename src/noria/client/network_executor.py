@@ -34,6 +34,7 @@ from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester import verification_policy
+from noria.market.requester.errors import NoEnclave
 from noria.market.requester.sealed_units import seal_prefix
 from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
@@ -49,7 +50,7 @@ from noria.work.workers import Outcome
 P = ParamSpec("P")
 T = TypeVar("T")
 
-__all__ = ["Executor", "UnitsWithoutWeight"]
+__all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 
 SCRIPTS_MAX: Final = 4
 """Number of function parts that `submit_archive` remembers."""
