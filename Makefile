@@ -15,6 +15,8 @@ NORIA_RELEASED ?= ../shared/released
 PYTEST_WORKERS ?= $(shell echo $$(($$(nproc) + 1)))
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
+# Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8'.
+ENCLAVE_ARGUMENTS ?=
 export NORIA_FIXTURES NORIA_RELEASED
 # Tests start hundreds of processes. Without cached bytecode, each would compile Noria's sources again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -35,10 +37,16 @@ PYO3_ENV = PYO3_PYTHON=$(abspath $(BIN)/python) PYO3_BUILD_EXTENSION_MODULE=1 \
 	PYO3_ENVIRONMENT_SIGNATURE=$(shell $(BIN)/python -c 'import sys; print("cpython-%d.%d-64bit" % sys.version_info[:2])' 2>/dev/null) \
 	PYO3_CONFIG_FILE=$(abspath $(firstword $(shell ls -t target/maturin/pyo3-config-*-abi3.txt 2>/dev/null)))
 
+# The enclave's code id covers every byte of the worker, so no local path may reach the binary. Cargo's folders are
+# named after the registry's address, and rustc uses local paths for the standard library if rust-src is installed.
+ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HOME/.cargo}"/registry/src/*; \
+	printf '\037--remap-path-prefix=%s' "$(CURDIR)=/noria" \
+		"$$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$$(rustc -vV | sed -n 's/^commit-hash: //p')"
+
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo quick test check lint format bench conformance contracts lock clean peers runtime soak
+.PHONY: help build tools demo quick test check lint format bench conformance contracts enclave lock clean peers runtime soak
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -117,6 +125,15 @@ soak: build tools peers ## Run five times as many random cases, then long networ
 
 contracts: tools ## Compile the system contracts into the package
 	@$(BIN)/python contracts/build.py
+
+enclave: build ## Build the SGX image of the enclave worker and print its code ids (needs Gramine)
+	@$(call need,gramine-sgx,install Gramine 1.9 (see docs/enclave-mining.md))
+	$(call say,Enclave worker (the first build takes several minutes))
+	@CARGO_ENCODED_RUSTFLAGS="-Cstrip=symbols$$($(ENCLAVE_FLAGS))" CARGO_INCREMENTAL=0 CFLAGS= \
+		$(CARGO) build --release --locked -p noria-enclave --bin noria-enclave --target-dir target/enclave
+	@cp target/enclave/release/noria-enclave build/
+	$(call say,Enclave image)
+	@$(BIN)/noria enclave build $(ENCLAVE_ARGUMENTS)
 
 lock: tools ## Update the lock files after a change of dependencies
 	@$(LOCK) --upgrade pyproject.toml --group tools -o requirements-dev.lock

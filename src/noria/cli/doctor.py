@@ -41,18 +41,21 @@ def doctor(
 
         print(msgspec.json.format(msgspec.json.encode(results), indent=2).decode())
     else:
-        _print_table(results)
+        print_checks(results)
     if any(result.status == "fail" for result in results):
         raise typer.Exit(EXIT_FAILURE)
 
 
-def _print_table(results: Sequence[CheckResult]) -> None:
+def print_checks(results: Sequence[CheckResult]) -> None:
+    """Print the results as a table."""
     from rich import box
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
     table = Table("Check", "Result", "Details", "Suggested fix", box=box.SIMPLE_HEAD)
+    for column in table.columns:
+        column.overflow = "fold"  # A shortened path or package name is useless.
     for result in results:
         status = Text(result.status, style=_COLOURS[result.status])
         table.add_row(result.name, status, Text(result.detail), Text(result.advice))

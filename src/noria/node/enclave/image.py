@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from noria.attestation.codes import release_codes
 from noria.attestation.identities import code_id
 from noria.node.doctor import GIB, MIB
 from noria.node.enclave.image_tools import EnclaveUnavailable, Gramine
@@ -64,6 +65,21 @@ class Image:
     def code(self) -> bytes:
         """The id by which rules and contracts name this image."""
         return code_id("sgx", self.measurement)
+
+    @property
+    def listed(self) -> bool:
+        """Whether a rule that names no codes accepts this image."""
+        return self.code in release_codes()
+
+    def to_json(self) -> dict[str, object]:
+        """Return the description that commands print."""
+        return {
+            "size_gib": self.size_gib,
+            "units": self.units,
+            "code": f"0x{self.code.hex()}",
+            "measurement": f"0x{self.measurement.hex()}",
+            "listed": self.listed,
+        }
 
 
 def units_in(size_gib: int) -> int:

@@ -1,7 +1,7 @@
 """Builds the enclave image. Building needs Gramine, but no SGX.
 
-The code ids depend only on the contents of the worker, its libraries, the runtime and Gramine: not on the folder,
-the user, the time or the signing key.
+The code ids depend only on the contents of the worker, its libraries, the runtime and Gramine: not on
+the folder, the user, the time or the signing key.
 """
 
 from __future__ import annotations
@@ -110,8 +110,13 @@ def _libraries(worker: Path, gramine: Gramine) -> list[Path]:
 
 def _sign(folder: Path, size_gib: int, key: Path) -> None:
     units = units_in(size_gib)
-    # The worker limits itself to 3 threads for each unit and 20 others.
-    values = {"size_gib": size_gib, "units": units, "threads": 3 * units + 20 + _SPARE_THREADS}
+    values = {
+        "size_gib": size_gib,
+        "units": units,
+        # The worker limits itself to 3 threads for each unit and 20 others.
+        "threads": 3 * units + 20 + _SPARE_THREADS,
+        "fixed_layout": "true" if units == 1 else "false",
+    }
     manifest = f"{manifest_name(size_gib)}.manifest"
     defines = [f"-D{name}={value}" for name, value in values.items()]
     run_tool("gramine-manifest", *defines, TEMPLATE, manifest, folder=folder)

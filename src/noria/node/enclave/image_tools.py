@@ -15,7 +15,7 @@ INSTALL_GRAMINE: Final = f"install the package of Gramine {GRAMINE_VERSION} from
 
 
 class EnclaveUnavailable(Exception):
-    """This machine cannot build or start an enclave."""
+    """The machine cannot build or start an enclave."""
 
     def __init__(self, cause: str, remedy: str) -> None:
         super().__init__(f"{cause}: {remedy}")

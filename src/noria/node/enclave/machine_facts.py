@@ -69,7 +69,7 @@ class Machine:
 
 
 def check_hardware(machine: Machine) -> Iterator[CheckResult]:
-    """Check each layer from the processor upwards. A failure hides the layers above it, so they are left out."""
+    """Check each layer from the processor upwards, until one fails."""
     for check in (_check_processor, _check_bios, _check_driver, _check_permissions, _check_epc):
         result = check(machine)
         yield result

@@ -1,0 +1,65 @@
+"""``noria enclave build``: builds the SGX image and prints its code ids."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from noria.cli.errors import BadArgument
+from noria.cli.help import examples
+
+EXAMPLES: Final = examples(
+    "noria enclave build --worker build/noria-enclave",
+    "noria enclave build --worker build/noria-enclave --size 8 --output ./image",
+)
+_WORKER: Final = Path("build/noria-enclave")
+
+
+def build(
+    worker: Annotated[Path, typer.Option(help="The worker's binary, from `make enclave`.")] = _WORKER,
+    size: Annotated[
+        list[int] | None,
+        typer.Option(help="Enclave size in GiB: 2, 8, 32 or 128. May be repeated.", show_default="all"),
+    ] = None,
+    output: Annotated[
+        Path | None, typer.Option(help="Folder for the image.", show_default="the one that a miner uses")
+    ] = None,
+    json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
+) -> None:
+    """Build the SGX image and print its code ids.
+
+    Needs Gramine, but no SGX. The new image replaces the previous one. The SGX package has never run on
+    hardware.
+    """
+    import json
+
+    from noria.node.enclave.image import HARDWARE_NOTICE, REBUILD, SIZES_GIB, image_folder
+    from noria.node.enclave.image_build import build_images
+    from noria.node.enclave.image_tools import Gramine
+    from noria.work.runtimes import ensure_installed, stderr_progress
+
+    if wrong := set(size or ()) - set(SIZES_GIB):
+        sizes = ", ".join(map(str, SIZES_GIB))
+        raise BadArgument(f"--size {min(wrong)} is not an enclave size: choose from {sizes}")
+    gramine = Gramine.find()
+    worker = worker.expanduser()
+    if not worker.is_file():
+        raise BadArgument(f"there is no worker at {worker}: {REBUILD} in Noria's source folder")
+    folder = output.expanduser() if output else image_folder()
+    runtime = ensure_installed()
+    with stderr_progress() as progress:
+        images = build_images(worker, runtime, gramine, folder, size or SIZES_GIB, progress)
+
+    rows = [image.to_json() for image in images]
+    if json_output:
+        print(json.dumps({"folder": str(images[0].folder), "images": rows}, indent=2))
+    else:
+        print(f"Built the image in {images[0].folder}\n\nGiB  Units  Code")
+        for row in rows:
+            print(f"{row['size_gib']:>3}  {row['units']:>5}  {row['code']}")
+        if not all(image.listed for image in images):
+            print('\nThis release does not list these codes. Requesters name them in a rule: codes=["0x…"]')
+    print(f"warning: {HARDWARE_NOTICE}", file=sys.stderr)

@@ -1,0 +1,88 @@
+"""``noria enclave check``: checks that this machine can run an enclave."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.doctor import print_checks
+from noria.cli.errors import EXIT_FAILURE, BadArgument, one_line
+from noria.cli.help import examples
+
+if TYPE_CHECKING:
+    from noria.node.enclave.machine_check import Report
+
+EXAMPLES: Final = examples("noria enclave check", "noria enclave check --pccs https://localhost:8081 --json")
+
+
+def check(
+    pccs: Annotated[
+        str | None,
+        typer.Option(
+            metavar="URL", envvar="NORIA_PCCS", help="Source of collateral.", show_default="Intel's service"
+        ),
+    ] = None,
+    json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
+) -> None:
+    """Check that this machine can run an enclave.
+
+    Suggests a fix for each missing item. If nothing is missing, it starts an enclave and verifies its quote
+    against Intel's current and next requirements. Only that step uses the network. The exit code is 1 if a
+    check fails.
+    """
+    from noria.attestation.download import INTEL_PCS, CollateralUnavailable, service_address
+    from noria.node.enclave.machine_check import check_machine
+    from noria.node.enclave.machine_facts import Machine
+    from noria.node.logs import configure_logging
+    from noria.work.runtimes import stderr_progress
+
+    try:
+        source = service_address(INTEL_PCS if pccs is None else pccs)
+    except CollateralUnavailable as error:
+        raise BadArgument(str(error)) from None
+    with stderr_progress() as progress:
+        configure_logging()  # Gramine's messages go to standard error.
+        report = check_machine(Machine.read(), source, progress)
+    if json_output:
+        _print_json(report)
+    else:
+        _print_text(report)
+    if report.failed:
+        raise typer.Exit(EXIT_FAILURE)
+
+
+def _print_json(report: Report) -> None:
+    import msgspec
+
+    from noria.node.enclave.image import HARDWARE_NOTICE
+
+    document = {
+        "ready": not report.failed,
+        "notice": HARDWARE_NOTICE,
+        "checks": report.checks,
+        "skipped": report.skipped,
+        "images": [image.to_json() for image in report.images],
+        "quote": report.claims.to_json() if report.claims else None,
+    }
+    print(msgspec.json.format(msgspec.json.encode(document), indent=2).decode())
+
+
+def _print_text(report: Report) -> None:
+    from dataclasses import replace
+
+    from noria.node.enclave.image import HARDWARE_NOTICE
+
+    # Details may quote other programs and servers.
+    print_checks([replace(result, detail=one_line(result.detail)) for result in report.checks])
+    for image in report.images:
+        print(f"Code for {image.size_gib} GiB: 0x{image.code.hex()}")
+    if report.claims:
+        print(f"Platform: 0x{report.claims.platform.hex()}")
+    if report.skipped:
+        print(f"Not checked until the failures are fixed: {', '.join(report.skipped)}.")
+    if report.failed:
+        print("This machine is not ready. To try simulated enclaves, run `noria network up --enclaves`.")
+    else:
+        print("This machine is ready for `noria mine --enclave`.")
+    print(f"Note: {HARDWARE_NOTICE}.")
