@@ -277,7 +277,8 @@ class MiningRun:
 
     async def _register_unbonded(self) -> None:
         """Get funds for gas, and wait until the node has registered its enclave."""
-        from noria.market.attestation_registry import has_registry, read_unbonded_terms
+        from noria.execution.forks import ENCLAVES
+        from noria.market.attestation_registry import read_unbonded_terms
         from noria.market.contracts import read_miner_terms
 
         address, enclave = self._account.address, self._full.enclave
@@ -286,7 +287,7 @@ class MiningRun:
             self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
             await self.register()
             return
-        if not await has_registry(self._access):
+        if not self._full.spec.is_active(ENCLAVES, int(time.time())):
             raise BadArgument(
                 f"--no-bond needs the fork `enclaves`, which {self._target.chain.name} has not activated:"
                 " mine with a bond"

@@ -341,6 +341,8 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
         bond = await read_bond(access, account.address)
         if await read_enclave(access, account.address) is not None:
             await send_transaction(access, account, ATTESTATION_REGISTRY, retire_call())
+            parameters = await access.ask("noria_parameters", kind=dict)
+            notify_if_simulated(bool(parameters.get("simulatedEnclaves")))
             if bond is None:
                 text = f"the enclave of {shown} is retired, until its node starts with --enclave again"
                 return {"address": shown, "retired": True, "text": text}
