@@ -300,8 +300,8 @@ class MiningRun:
             if time.monotonic() > end:
                 reason = enclave.problem or "the chain makes no blocks"
                 raise CommandError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
-            self._report_enclave()
             await asyncio.sleep(POLL_SECONDS)
+            self._report_enclave()
         price = entry.ask_price
         text = f"registered without a bond; asking {price:,} wei per fuel, {per_core_hour(price)}"
         self._reporter.report("registered", text, bond_wei="0", ask_price_wei=str(price), capacity=0)

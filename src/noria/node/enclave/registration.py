@@ -36,6 +36,7 @@ ATTEMPT_SECONDS: Final = (2.0, 12 * 3_600.0)
 """Pauses between registrations. They bound the gas that a crashing enclave costs, and the quotes used."""
 GAS_MAX: Final = 1_000_000
 """Upper estimate of a registration's gas limit."""
+NEEDS_GAS: Final = "the registration needs gas"
 
 _log = structlog.get_logger(__name__)
 
@@ -150,10 +151,10 @@ class EnclaveRegistration:
         if await access.balance(miner) < needed:
             if not self.problem:
                 _log.warning("enclave_not_registered", reason="the miner's account cannot pay the gas")
-            self.problem = (
-                f"the registration needs gas: send {format_amount(needed)} to {checksum_address(miner)}"
-            )
+            self.problem = f"{NEEDS_GAS}: send {format_amount(needed)} to {checksum_address(miner)}"
             return
+        if self.problem.startswith(NEEDS_GAS):
+            self.problem = ""
         # Half of the registry's window remains for the transaction to be included.
         oldest = max(head.number - QUOTE_BLOCKS // 2, previous.quote_block if previous else 0)
         if self._enclave.signer is None:
