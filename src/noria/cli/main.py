@@ -12,6 +12,7 @@ from typer.exceptions import Abort, TyperException
 from noria.cli import (
     account,
     chain,
+    child,
     config,
     dev,
     doctor,
@@ -48,6 +49,7 @@ app.add_typer(network.app, name="network")
 app.command("mine", epilog=mine.EXAMPLES)(mine.mine)
 app.add_typer(miner.app, name="miner")
 app.add_typer(chain.app, name="chain")
+app.add_typer(child.app, name="child")
 app.add_typer(config.app, name="config")
 app.add_typer(account.app, name="account")
 app.command("send", epilog=send.EXAMPLES)(send.send)
