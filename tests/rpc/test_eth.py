@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from eth_account import Account
 
-from noria._core import Transaction, decode_transaction
+from noria._core import Transaction, decode_transaction, keccak256
 from noria.execution.accounts import DevAccount
 from noria.execution.dev_chain import DevChain
 from noria.execution.spec import DEV_BASE_FEE, DEV_CHAIN_ID
@@ -500,6 +500,7 @@ async def test_pending_nonce(rpc: Rpc, chain: DevChain, dev_keys: list[DevAccoun
 
 async def test_raw_block(rpc: Rpc, chain: DevChain) -> None:
     assert await rpc("debug_getRawBlock", "latest") == hexed(chain.engine.block_rlp(chain.head.hash) or b"")
+    assert keccak256(bytes.fromhex((await rpc("debug_getRawHeader", "latest"))[2:])) == chain.head.hash
     assert (await rpc.failure("debug_getRawBlock", "0x99")).message == "header not found"
     assert await rpc("debug_getRawTransaction", UNKNOWN) == "0x"
 

@@ -13,6 +13,7 @@ from tests.rpc.conftest import Rpc
 
 EXPECTED = [
     "debug_getRawBlock",
+    "debug_getRawHeader",
     "debug_getRawTransaction",
     "debug_traceCall",
     "debug_traceTransaction",
@@ -68,6 +69,7 @@ EXPECTED = [
     "net_listening",
     "net_peerCount",
     "net_version",
+    "noria_parameters",
     "personal_sign",
     "rpc_discover",
     "rpc_modules",
@@ -100,7 +102,7 @@ async def test_discover(rpc: Rpc) -> None:
 
 async def test_modules(rpc: Rpc) -> None:
     assert await rpc("rpc_modules") == dict.fromkeys(
-        ["debug", "eth", "evm", "net", "personal", "rpc", "web3"], "1.0"
+        ["debug", "eth", "evm", "net", "noria", "personal", "rpc", "web3"], "1.0"
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from noria.rpc.methods import debug, dev, eth, eth_filters, eth_state, net_web3, noria
+from noria.rpc.methods import debug, dev, eth, eth_filters, eth_state, identity, net_web3, noria
 from noria.rpc.registry import Registry
 
 
@@ -16,6 +16,5 @@ def registry_for(*, development: bool, consensus: bool = False) -> Registry:
         registry.include(module.registry)
     if development:
         registry.include(dev.registry)
-    if consensus:
-        registry.include(noria.registry)
+    registry.include(noria.registry if consensus else identity.registry)
     return registry

@@ -25,6 +25,8 @@ from noria.rpc.registry import Registry
 registry: Final = Registry()
 
 _TRACE: Final = an_object("Call frame")
+_LONG_LIST: Final = 0xF7
+"""The first byte of a long RLP list, less the size of the length that follows."""
 
 
 class _TracerConfig(msgspec.Struct, frozen=True):
@@ -105,8 +107,22 @@ def get_raw_transaction(context: Context, transaction_hash: HashArg) -> str:
 @registry.method("debug_getRawBlock", DATA)
 async def get_raw_block(context: Context, block: BlockArg) -> str:
     """Return a block in RLP."""
+    return "0x" + (await _block_rlp(context, block)).hex()
+
+
+@registry.method("debug_getRawHeader", DATA)
+async def get_raw_header(context: Context, block: BlockArg) -> str:
+    """Return a block's header in RLP."""
+    encoded = await _block_rlp(context, block)
+    # Decoding the transactions could take much memory. A block and its first item are both long lists.
+    start = 1 + encoded[0] - _LONG_LIST
+    content = start + 1 + encoded[start] - _LONG_LIST
+    return "0x" + encoded[start : content + int.from_bytes(encoded[start + 1 : content])].hex()
+
+
+async def _block_rlp(context: Context, block: BlockArg) -> bytes:
     node = context.node
     found = await node.workers.run(node.engine.block_rlp, node.state_hash(block))
     if found is None:
         raise server_error("block not found")
-    return "0x" + found.hex()
+    return found
