@@ -18,7 +18,7 @@ from typing import Any, Final, Self
 
 import msgspec
 
-from noria.client.node_errors import CallFailed, NodeUnreachable, NotANode, WrongNetwork
+from noria.client.node_errors import NO_METHOD, CallFailed, NodeUnreachable, NotANode, WrongNetwork
 from noria.client.node_socket import NodeSocket
 from noria.client.node_url import WAIT_SECONDS, read_quantity, socket_url
 from noria.market.access import (
@@ -228,6 +228,16 @@ class RpcAccess:
         except CallFailed:
             return None  # The node has pruned it.
         return None if found is None else _head(found)
+
+    async def raw_header(self, number: int) -> bytes | None:
+        """Return the RLP of a canonical block's header, or None if the node does not have it."""
+        try:
+            found = await self.ask("debug_getRawHeader", hex(number), kind=str | None)
+        except CallFailed as error:
+            if error.code == NO_METHOD:
+                raise
+            return None
+        return None if found is None else _bytes(found)
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
         """Return the head once its number exceeds ``after``, or the current head after the timeout."""

@@ -183,3 +183,11 @@ class HistoryAccess(ChainAccess, Protocol):
     async def block(self, number: int) -> Head | None:
         """Return a block of the canonical chain, or None if the node does not have it."""
         ...
+
+
+class ParentAccess(HistoryAccess, Protocol):
+    """A view of the main chain from which a child chain can be rebuilt."""
+
+    async def raw_header(self, number: int) -> bytes | None:
+        """Return the RLP of a canonical block's header, or None if the node does not have it."""
+        ...

@@ -36,6 +36,8 @@ SEND_SECONDS: Final = 180.0
 GAS_MARGIN_PERCENT: Final = 25
 GAS_MARGIN: Final = 20_000
 """Margins on a gas estimate: at inclusion, a call may touch one more storage word or miner."""
+GAS_CAP: Final = 2**24
+"""The margins never raise a gas limit above the maximum of EIP-7825."""
 BUMP_PERCENT: Final = 13
 """Fee increase of a replacement transaction. Mempools require 10 %."""
 STUCK_BLOCKS: Final = 6
@@ -55,7 +57,8 @@ _T = TypeVar("_T")
 
 def with_margin(estimate: int, data: bytes) -> int:
     """Return the gas limit for a transaction: its estimate plus the safety margins."""
-    return estimate + estimate * GAS_MARGIN_PERCENT // 100 + (GAS_MARGIN if data else 0)
+    gas = estimate + estimate * GAS_MARGIN_PERCENT // 100 + (GAS_MARGIN if data else 0)
+    return min(gas, GAS_CAP) if estimate <= GAS_CAP else gas
 
 
 class TransactionReverted(ChainAccessError):
@@ -107,6 +110,7 @@ class _Pending:
     hashes: list[Hash32] = field(default_factory=list)
     bumps: int = 0
     included: TransactionResult | None = None
+    is_watched: bool = True
     lost: str | None = None
     """The reason why the transaction can never be included."""
 
@@ -173,7 +177,10 @@ class TransactionSender:
         """
         deadline = asyncio.get_running_loop().time() + timeout_seconds
         pending = await self._start(to, data, value, gas, deadline)
-        result = await self._watch(pending, deadline)
+        try:
+            result = await self._watch(pending, deadline)
+        finally:
+            pending.is_watched = False
         if not result.ok:
             raise TransactionReverted(await self._revert_reason(pending, result), result)
         return result
@@ -301,21 +308,30 @@ class TransactionSender:
             if pending.lost is not None:
                 return
             tip = await self._with_retry(self._access.tip, deadline)
+            # An earlier transaction whose caller has given up would block this one until the base fee falls.
+            for earlier in list(self._tracked.values()):
+                is_abandoned = not earlier.is_watched and earlier.included is None
+                if is_abandoned and earlier.nonce < pending.nonce and earlier.fee < head.base_fee:
+                    await self._bump(earlier, head, tip, deadline)
             underpriced = pending.fee < head.base_fee + tip or pending.tip < tip
-            if pending.bumps >= BUMPS_MAX or not (waited >= STUCK_BLOCKS or (underpriced and waited > 0)):
-                return
-            pending.tip = max(_bumped(pending.tip), tip)
-            pending.fee = max(_bumped(pending.fee), 2 * head.base_fee + pending.tip)
-            pending.sent_block = head.number
-            pending.bumps += 1
-            former = pending.raw
-            self._sign(pending)
-            try:
-                await self._with_retry(lambda: self._access.send(pending.raw), deadline)
-            except TransactionRefused as error:
-                # The previous version is still pending, or has been included.
-                pending.raw = former
-                _log.info("fee.not_raised", transaction=pending.hashes[-1].hex(), reason=str(error))
+            if waited >= STUCK_BLOCKS or (underpriced and waited > 0):
+                await self._bump(pending, head, tip, deadline)
+
+    async def _bump(self, pending: _Pending, head: Head, tip: int, deadline: float) -> None:
+        if pending.bumps >= BUMPS_MAX:
+            return
+        pending.tip = max(_bumped(pending.tip), tip)
+        pending.fee = max(_bumped(pending.fee), 2 * head.base_fee + pending.tip)
+        pending.sent_block = head.number
+        pending.bumps += 1
+        former = pending.raw
+        self._sign(pending)
+        try:
+            await self._with_retry(lambda: self._access.send(pending.raw), deadline)
+        except TransactionRefused as error:
+            # The previous version is still pending, or has been included.
+            pending.raw = former
+            _log.info("fee.not_raised", transaction=pending.hashes[-1].hex(), reason=str(error))
 
     async def _replaced(self, pending: _Pending, deadline: float) -> str | None:
         """Return an error message if a different transaction has used this nonce, otherwise None.
