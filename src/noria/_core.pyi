@@ -7,7 +7,7 @@ embed in an RPC response. Every call that may take more than a few microseconds 
 
 from collections.abc import Callable, Mapping, Sequence
 from os import PathLike
-from typing import Any, final
+from typing import Any, Protocol, final
 
 __version__: str
 
@@ -195,6 +195,7 @@ class Header:
     base_fee_per_gas: int
     extra_data: bytes
     logs_bloom: bytes
+    def rlp(self) -> bytes: ...
     def next_base_fee(self) -> int:
         """Base fee of a child block (EIP-1559)."""
     def to_json(self) -> bytes:
@@ -373,16 +374,52 @@ class Engine:
         """Raise `HistoryRemoved` if pruning has deleted the canonical block with this number."""
     def enable_pruning(self) -> None:
         """Permit `prune`. Versions that cannot prune refuse the store from now on."""
-    def prune(self, first_state: int, first_block: int, limit: int) -> bool:
+    def prune(self, first_state: int, first_block: int, limit: int, keep: Sequence[int] = ()) -> bool:
         """Delete older states and blocks in one atomic step, and return whether none remain.
 
         The canonical block `first_state` must be final. A step deletes at most `limit` records plus those of
-        one block. The head's state and 256 blocks below the oldest state always stay.
+        one block. The head's state and 256 blocks below the oldest state always stay, as do the blocks
+        whose numbers are in `keep`.
         """
     def used_bytes(self) -> int:
         """Return the size of the data file's pages that hold records."""
     def count_nodes(self) -> tuple[int, int]:
         """Return the numbers of stored and of reachable trie nodes. Reads every state."""
+    # -- child chains: `anchor` is the RLP of a main-chain header, and the parent may be any stored block
+    def build_child(
+        self,
+        parent_hash: bytes,
+        anchor: bytes,
+        entries: Sequence[_Entry],
+        transactions: Sequence[Transaction],
+        *,
+        timestamp: int,
+        fee_recipient: bytes,
+        max_proof_bytes: int = 388_000,
+        max_posted_bytes: int = 119_000,
+    ) -> ChildBlock:
+        """Build a block that one transaction can prove, or raise `InvalidBlock`.
+
+        The block takes the first entries that fit, and at least one. If it takes them all, it continues with
+        the candidates until one does not fit. Invalid candidates are in ``executed.rejected``, as are those
+        that fit into no block: ``"too-much-state"``, ``"oversized"`` and ``"gas-limit"``.
+        """
+    def execute_child(
+        self, parent_hash: bytes, anchor: bytes, entries: Sequence[_Entry], posted: bytes
+    ) -> ChildBlock:
+        """Execute a posted block with exactly the entries that it takes. A false one raises `InvalidBlock`."""
+    def replay_child(self, block_hash: bytes) -> ChildBlock:
+        """Execute a stored block again. Raises `InvalidRequest` for the genesis block."""
+    def child_proof(self, block_hash: bytes) -> bytes:
+        """Return the proof of a stored block, without the length that ends the input of ``EXECUTE``."""
+    def execution_witness_json(self, block_hash: bytes) -> bytes:
+        """The ``debug_executionWitness`` object of a child's block."""
+    def forced_room(self, parent_hash: bytes, raw: bytes, *, timestamp: int) -> int:
+        """Return the least room with which a transaction runs as the first entry after this block.
+
+        The state can grow before it runs, so add a margin. Raises `InvalidTransaction` with the reason if
+        it would be left out with any room.
+        """
 
 def compact_store(path: str, progress: Callable[[int, int], object]) -> None:
     """Atomically replace a closed store's data file with a dense copy.
@@ -390,10 +427,78 @@ def compact_store(path: str, progress: Callable[[int, int], object]) -> None:
     `progress` receives the copied and the total number of records.
     """
 
+# ---------------------------------------------------------------- child chains (crates/evm/src/child)
+class _Entry(Protocol):
+    """An inbox entry, such as `noria.childchain.messages.Entry`."""
+
+    @property
+    def kind(self) -> int: ...
+    @property
+    def sender(self) -> bytes: ...
+    @property
+    def to(self) -> bytes: ...
+    @property
+    def value(self) -> int: ...
+    @property
+    def room(self) -> int: ...
+    @property
+    def time(self) -> int: ...
+    @property
+    def raw(self) -> bytes: ...
+
+@final
+class EntryResult:
+    """The result of an inbox entry."""
+
+    left_out: str | None
+    """``"room"``, ``"gas-limit"``, ``"expired"`` or another kind of `InvalidTransaction`; ``None`` if it ran."""
+    reason: str
+    """The message for `left_out`, otherwise empty."""
+    witness_bytes: int
+    """The witness size of a forced transaction, as far as it was measured."""
+
+@final
+class ChildBlock:
+    """A child's block. Pass `executed` to `Engine.commit` to store it."""
+
+    executed: ExecutedBlock
+    header: Header
+    posted: bytes
+    entries: list[EntryResult]
+    """One result for each entry that the block takes."""
+    work: int
+    inbox: int
+    """Number of entries that this block and its ancestors have taken."""
+    inbox_hash: bytes
+    outbox_root: bytes
+    proof_bytes: int
+    """An upper bound for the length of the proof."""
+
+def child_specification(chain_id: int, gateway: bytes) -> bytes:
+    """Return the specification of a child's `Engine`, given the code of ``Gateway``."""
+
+def check_child_transaction(transaction: Transaction) -> None:
+    """Raise `InvalidTransaction` if it lacks replay protection, or its gas limit exceeds a block's work."""
+
+def split_blocks(blocks: bytes) -> list[tuple[bytes, bytes, int, int]]:
+    """Split concatenated posted blocks as ``BLOCKS`` does, or raise `InvalidBlock`.
+
+    Each row is (posted bytes, block hash, time, entries taken). The transactions are not checked.
+    """
+
+def execute_proof(input: bytes, gateway: bytes, gas: int, now: int) -> tuple[bytes, int]:
+    """Run ``EXECUTE`` at the main chain's time ``now``. Return output and gas used, or raise `InvalidBlock`."""
+
 # ---------------------------------------------------------------- conformance
-def run_state_test(document: bytes, forks: Sequence[str] | None = None) -> list[dict[str, Any]]:
+def run_state_test(
+    document: bytes, forks: Sequence[str] | None = None, witness: bool = False
+) -> list[dict[str, Any]]:
     """Run one GeneralStateTest file. One row per case:
-    ``{"name", "fork", "index", "pass", "stateRoot", "error"}`` (``error`` is ``""`` when it passed)."""
+    ``{"name", "fork", "index", "pass", "stateRoot", "error"}`` (``error`` is ``""`` when it passed).
+
+    With ``witness``, each case runs a second time on only the nodes and codes that it has read. The row then
+    describes that run, and also has ``"witness_nodes"``.
+    """
 
 # ---------------------------------------------------------------- sandbox (crates/sandbox)
 INSTRUMENTER_VERSION: int
