@@ -435,3 +435,23 @@ async def test_a_job_is_opened_on_a_real_chain(tmp_path: Path) -> None:
 
 def test_an_unreachable_node_is_not_a_refusal() -> None:
     assert not issubclass(NodeAway, TransactionRefused | CallReverted)
+
+
+@pytest.mark.parametrize(("estimate", "limit"), [(15_700_000, 2**24), (20_000_000, 25_020_000)])
+def test_the_margin_respects_the_gas_cap_of_a_chain_that_has_one(estimate: int, limit: int) -> None:
+    assert sending.with_margin(estimate, b"proof") == limit
+
+
+async def test_an_abandoned_transaction_does_not_block_later_ones(
+    chain: FakeChain, sender: TransactionSender
+) -> None:
+    abandoned = start(sender.send_call(TO, b"first"))
+    await chain.until_watched()
+    abandoned.cancel()
+    await asyncio.wait([abandoned])
+    chain.base_fee *= 10
+    later = start(sender.send_call(TO, b"second"))
+    await chain.until_sent(3)
+    await chain.mine()
+    await later
+    assert [tx.nonce for tx in chain.blocks[0]] == [0, 1]

@@ -323,6 +323,10 @@ class RpcAccess:
         """Return an account's balance."""
         return Wei(_number(await self.ask("eth_getBalance", "0x" + account.hex(), "latest", kind=str)))
 
+    async def code(self, account: Address) -> bytes:
+        """Return an account's code."""
+        return _bytes(await self.ask("eth_getCode", "0x" + account.hex(), "latest", kind=str))
+
     async def tip(self) -> int:
         """Return the suggested priority fee in wei per gas."""
         return _number(await self.ask("eth_maxPriorityFeePerGas", kind=str))

@@ -191,3 +191,7 @@ class ParentAccess(HistoryAccess, Protocol):
     async def raw_header(self, number: int) -> bytes | None:
         """Return the RLP of a canonical block's header, or None if the node does not have it."""
         ...
+
+    async def code(self, account: Address) -> bytes:
+        """Return an account's code."""
+        ...

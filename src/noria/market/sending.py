@@ -61,6 +61,26 @@ def with_margin(estimate: int, data: bytes) -> int:
     return min(gas, GAS_CAP) if estimate <= GAS_CAP else gas
 
 
+def sign_transaction(
+    key: PrivateKey,
+    *,
+    chain_id: int,
+    nonce: int,
+    tip: int,
+    fee: int,
+    gas: int,
+    to: Address,
+    value: int,
+    data: bytes,
+) -> bytes:
+    """Return a signed EIP-1559 transaction. `tip` and the maximum `fee` are in wei per gas."""
+    numbers = map(rlp.integer_to_bytes, (chain_id, nonce, tip, fee, gas))
+    fields: list[rlp.RlpItem] = [*numbers, to, rlp.integer_to_bytes(value), data, []]
+    signature = key.sign(keccak256(DYNAMIC_FEE_TYPE + rlp.encode(fields)))
+    r, s = (rlp.integer_to_bytes(int.from_bytes(part, "big")) for part in (signature[:32], signature[32:64]))
+    return DYNAMIC_FEE_TYPE + rlp.encode([*fields, rlp.integer_to_bytes(signature[64]), r, s])
+
+
 class TransactionReverted(ChainAccessError):
     """A transaction was included but reverted. The message is the revert reason.
 
@@ -257,22 +277,17 @@ class TransactionSender:
         return with_margin(estimate, data)
 
     def _sign(self, pending: _Pending) -> None:
-        fields: list[rlp.RlpItem] = [
-            rlp.integer_to_bytes(self._access.chain_id),
-            rlp.integer_to_bytes(pending.nonce),
-            rlp.integer_to_bytes(pending.tip),
-            rlp.integer_to_bytes(pending.fee),
-            rlp.integer_to_bytes(pending.gas),
-            pending.to,
-            rlp.integer_to_bytes(pending.value),
-            pending.data,
-            [],
-        ]
-        signature = self._key.sign(keccak256(DYNAMIC_FEE_TYPE + rlp.encode(fields)))
-        r, s = (
-            rlp.integer_to_bytes(int.from_bytes(part, "big")) for part in (signature[:32], signature[32:64])
+        pending.raw = sign_transaction(
+            self._key,
+            chain_id=self._access.chain_id,
+            nonce=pending.nonce,
+            tip=pending.tip,
+            fee=pending.fee,
+            gas=pending.gas,
+            to=pending.to,
+            value=pending.value,
+            data=pending.data,
         )
-        pending.raw = DYNAMIC_FEE_TYPE + rlp.encode([*fields, rlp.integer_to_bytes(signature[64]), r, s])
         pending.hashes.append(keccak256(pending.raw))
 
     def _track(self, pending: _Pending) -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, TypeVar
 
 import msgspec
 
-from noria._core import CallResult, Header, InvalidRequest, NoriaError
+from noria._core import CallResult, Header, InvalidRequest, NoriaError, UnknownBlock, rlp_decode, rlp_encode
 from noria.chain.consensus_chain import ConsensusChain
 from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
 from noria.execution.rejections import RejectedTransaction
@@ -64,6 +64,7 @@ class _Receipt(msgspec.Struct):
     logs: list[_Log]
 
 
+_T = TypeVar("_T")
 _LOGS: Final = msgspec.json.Decoder(list[_Log])
 _RECEIPT: Final = msgspec.json.Decoder(_Receipt)
 
@@ -105,6 +106,23 @@ class NodeAccess:
         """Return the head."""
         head = self._chain.execution.head
         return Head(head.number, Hash32(head.hash), head.timestamp, head.next_base_fee())
+
+    async def block(self, number: int) -> Head | None:
+        """Return a block of the canonical chain, or `None` if the node does not have it."""
+        found = self._canonical(number, self._chain.execution.engine.header)
+        return found and Head(found.number, Hash32(found.hash), found.timestamp, found.next_base_fee())
+
+    async def raw_header(self, number: int) -> bytes | None:
+        """Return the RLP of a canonical block's header, or `None` if the node does not have it."""
+        block = self._canonical(number, self._chain.execution.engine.block_rlp)
+        return block and rlp_encode(rlp_decode(block)[0])
+
+    def _canonical(self, number: int, read: Callable[[bytes], _T | None]) -> _T | None:
+        try:
+            block_hash = self._chain.execution.engine.canonical_hash(number)
+            return None if block_hash is None else read(block_hash)
+        except UnknownBlock:
+            return None
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
         """Return the head once its number exceeds ``after``, or the current head on timeout."""
@@ -220,6 +238,11 @@ class NodeAccess:
         execution = self._chain.execution
         found = await self._read(execution.engine.account, execution.head.hash, account)
         return Wei(found.balance)
+
+    async def code(self, account: Address) -> bytes:
+        """Return an account's code."""
+        execution = self._chain.execution
+        return bytes(await self._read(execution.engine.code, execution.head.hash, account))
 
     async def tip(self) -> int:
         """Return a priority fee that gets a transaction included soon, in wei per gas.
