@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT, is_test_root
+from noria.execution.hub_parameters import MAIN_HUB, HubParameters
 from noria.execution.spec_checks import SpecError, check_length, check_range, quote
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, artifact
 from noria.primitives.hashes import keccak256
@@ -22,12 +23,16 @@ Schedule: TypeAlias = tuple[tuple[str, int], ...]
 
 MAX_TIMESTAMP_SECONDS: Final = 2**40
 MAX_ROOT_BYTES: Final = 4096
+PARENT_GAS_LIMIT_MIN: Final = 2**24
 
 HARDFORKS: Final = ("cancun", "prague", "osaka")
 """Ethereum's hardforks, oldest first. Earlier ones lack the parent beacon block root that all blocks need."""
 
 ENCLAVES: Final = "enclaves"
 """The fork that puts quotes on chain and lets jobs hire attested miners without a bond."""
+
+CHILDREN: Final = "children"
+"""The fork that lets the chain secure child chains."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +69,7 @@ def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) ->
     Parameters
     ----------
     immutables
-        The result of `noria.execution.system_contracts.immutable_values`.
+        The values of the contracts' immutables by name.
     root
         The root certificate for quotes, in DER.
     """
@@ -133,6 +138,18 @@ def check_enclave_root(root: bytes | None, simulated: bool, forks: Schedule) -> 
         )
     if root == INTEL_ROOT and simulated:
         raise SpecError("enclave_root: is Intel's root, which accepts no simulated enclave: remove it")
+
+
+def check_hub(hub: HubParameters, forks: Schedule, gas_limit: int) -> None:
+    """Raise `SpecError` if ``hub`` has no effect, or if the chain cannot secure the children it allows."""
+    if CHILDREN not in dict(forks):
+        if hub != MAIN_HUB:
+            raise SpecError(f'hub: needs the fork {CHILDREN}: add "{CHILDREN}": TIME to "forks"')
+    elif gas_limit < PARENT_GAS_LIMIT_MIN:
+        raise SpecError(
+            f"gas_limit: {gas_limit} is too low for the proof of a child's block: raise it to"
+            f" {PARENT_GAS_LIMIT_MIN} or remove the fork {CHILDREN}"
+        )
 
 
 def _check_schedule(where: str, schedule: Schedule, known: Sequence[str]) -> None:

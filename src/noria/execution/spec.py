@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 import msgspec
 
 from noria.execution.forks import (
+    CHILDREN,
     ENCLAVES,
     MAX_TIMESTAMP_SECONDS,
     Schedule,
@@ -37,12 +38,8 @@ from noria.execution.genesis import (
     read_parameters,
     read_work,
 )
-from noria.execution.genesis_storage import (
-    ledger_storage,
-    pool_storage,
-    program_storage,
-    registry_storage,
-)
+from noria.execution.genesis_storage import ledger_storage, pool_storage, program_storage, registry_storage
+from noria.execution.hub_parameters import MAIN_HUB, HubParameters, file_hub, read_hub
 from noria.execution.parameters import DEVNET, ChainParameters
 from noria.execution.spec_checks import (
     SpecError,
@@ -149,6 +146,8 @@ class ChainSpec:
     """Root certificate for quotes, in DER. `None` is Intel's, or the test root if `simulated_enclaves`."""
     simulated_enclaves: bool = False
     """Whether the chain accepts simulated enclaves, whose quotes anybody can forge."""
+    hub: HubParameters = MAIN_HUB
+    """The periods and limits of child chains."""
 
     def __post_init__(self) -> None:
         """Check every bound, and freeze ``alloc``."""
@@ -202,9 +201,10 @@ class ChainSpec:
 
     def _at_genesis(self) -> Self:
         forks = tuple((name, 0) for name, time in self.forks if time <= self.timestamp)
+        hub = self.hub if self.is_active(CHILDREN, self.timestamp) else MAIN_HUB
         if self.is_active(ENCLAVES, self.timestamp):
-            return replace(self, forks=forks)
-        return replace(self, forks=forks, enclave_root=None, simulated_enclaves=False)
+            return replace(self, forks=forks, hub=hub)
+        return replace(self, forks=forks, hub=hub, enclave_root=None, simulated_enclaves=False)
 
     @classmethod
     def load(cls, path: Path, *, is_stored: bool = False) -> Self:
@@ -260,6 +260,7 @@ class ChainSpec:
             reward_vault=read_amount("reward_vault", raw.reward_vault),
             enclave_root=None if raw.enclave_root is None else read_bytes("enclave_root", raw.enclave_root),
             simulated_enclaves=raw.simulated_enclaves,
+            hub=read_hub(raw.hub),
         )
 
     def to_json(self) -> bytes:
@@ -270,6 +271,7 @@ class ChainSpec:
             "forks": dict(self.forks),
             "enclave_root": self.enclave_root and format_data(self.enclave_root),
             "simulated_enclaves": self.simulated_enclaves,
+            "hub": file_hub(self.hub),
         }
         return _pretty(
             {
@@ -310,7 +312,8 @@ class ChainSpec:
         rules: dict[str, Any] = {"hardforks": self.hardforks, "noria_precompiles": True}
         if self.forks:
             root = trusted_root(self.enclave_root, self.simulated_enclaves)
-            rules["forks"] = engine_forks(self.forks, immutable_values(self.parameters, self.timestamp), root)
+            immutables = immutable_values(self.parameters, self.timestamp) | self.hub.immutables()
+            rules["forks"] = engine_forks(self.forks, immutables, root)
         return _pretty({**rules, **self._genesis(), "alloc": alloc})
 
     def _genesis(self) -> dict[str, Any]:
@@ -371,6 +374,7 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
     forks: dict[str, int] = {}
     enclave_root: str | None = None
     simulated_enclaves: bool = False
+    hub: dict[str, Any] = {}
 
 
 class _AccountDocument(msgspec.Struct, forbid_unknown_fields=True):

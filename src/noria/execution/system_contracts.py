@@ -48,6 +48,12 @@ REWARD_POOL: Final = Address(_NAMESPACE + b"\x00\x08")
 ATTESTATION_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x09")
 """Attested enclaves and their miners, from the fork ``enclaves`` on."""
 
+CHAIN_HUB: Final = Address(_NAMESPACE + b"\x00\x0b")
+"""The money and the batches of all child chains, from the fork ``children`` on."""
+
+GATEWAY: Final = Address(_NAMESPACE + b"\x00\x0c")
+"""The outbox of a child chain. It has no code on the main chain."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,
@@ -74,17 +80,23 @@ BLS_VERIFY_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x02")
 QUOTE_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x03")
 """Verify an enclave's quote, from the fork ``enclaves`` on; 150,000 gas + 6 per word."""
 
+EXECUTE_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x05")
+"""Execute a child's block from a proof, from the fork ``children`` on."""
+
+BLOCKS_PRECOMPILE: Final = Address(_NAMESPACE + b"\x01\x06")
+"""Summarise the posted blocks of a child's batch, from the fork ``children`` on."""
+
 SYSTEM_CALLER: Final = Address(bytes.fromhex("fffffffffffffffffffffffffffffffffffffffe"))
 """Sender of system calls. The address has no known key."""
 
 PREV_RANDAO_HISTORY: Final = 8192
 """Number of blocks whose prevRandao `Consensus` stores, including the current one."""
 
-_BEACON_ROOTS_CODE: Final = bytes.fromhex(
+BEACON_ROOTS_CODE: Final = bytes.fromhex(
     "3373fffffffffffffffffffffffffffffffffffffffe14604d57602036146024575f5ffd5b5f35801560495762001fff"
     "810690815414603c575f5ffd5b62001fff01545f5260205ff35b5f5ffd5b62001fff42064281555f359062001fff015500"
 )
-_BLOCK_HASHES_CODE: Final = bytes.fromhex(
+BLOCK_HASHES_CODE: Final = bytes.fromhex(
     "3373fffffffffffffffffffffffffffffffffffffffe14604657602036036042575f35600143038111604257611fff81"
     "430311604257611fff9006545f5260205ff35b5f5ffd5b5f35611fff60014303065500"
 )
@@ -154,8 +166,8 @@ def genesis_contracts(parameters: ChainParameters, genesis_seconds: int) -> tupl
             SystemContract(name, address, artifact(name).deployed_code(values))
             for name, address in NORIA_CONTRACTS.items()
         ),
-        SystemContract("EIP-4788", BEACON_ROOTS, _BEACON_ROOTS_CODE),
-        SystemContract("EIP-2935", BLOCK_HASHES, _BLOCK_HASHES_CODE),
+        SystemContract("EIP-4788", BEACON_ROOTS, BEACON_ROOTS_CODE),
+        SystemContract("EIP-2935", BLOCK_HASHES, BLOCK_HASHES_CODE),
     )
 
 

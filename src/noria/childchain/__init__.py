@@ -1,0 +1,1 @@
+"""Child chains: application-specific EVM chains whose money the main chain secures."""

@@ -1,0 +1,1 @@
+"""Python bindings of `ChainHub` and `Gateway` (``docs/child-hub.md``)."""

@@ -1,0 +1,36 @@
+"""The amounts that `ChainHub` demands and allows. A `base_fee` is in wei per gas."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from noria.childchain.hub.views import ChildState
+from noria.execution.hub_parameters import HubParameters
+from noria.primitives.types import Wei
+
+PROOF_GAS: Final = 2**24
+GAS_PER_ROOM: Final = 40
+LOCKED_PER_BOND: Final = 100
+_GWEI: Final = 10**9
+
+
+def challenge_deposit(base_fee: int) -> Wei:
+    """Return the deposit of a challenge."""
+    return Wei(PROOF_GAS * max(100 * _GWEI, 8 * base_fee))
+
+
+def force_fee(room: int, base_fee: int) -> Wei:
+    """Return the fee of a forced transaction with `room` bytes of witness."""
+    return Wei(GAS_PER_ROOM * room * max(_GWEI, base_fee))
+
+
+def bond_to_take(parameters: HubParameters, locked: int) -> Wei:
+    """Return the smallest bond for a child that holds `locked` wei."""
+    return Wei(max(parameters.bond_min_wei, -(-locked // LOCKED_PER_BOND)))
+
+
+def deposit_room(parameters: HubParameters, state: ChildState, total_locked: int) -> Wei:
+    """Return the largest deposit that a child accepts now."""
+    if state.operator is None:
+        return Wei(0)
+    return Wei(max(0, min(LOCKED_PER_BOND * state.bond - state.locked, parameters.cap_wei - total_locked)))

@@ -1,0 +1,209 @@
+"""Batches, inbox entries and outbox messages, with the hashes and Merkle trees that the contracts check."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import astuple, dataclass, field
+from enum import IntEnum
+from itertools import accumulate
+from typing import Final
+
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32
+
+BLOCKS_DEPTH: Final = 12
+OUTBOX_DEPTH: Final = 48
+
+_EMPTY_ROOTS: Final = tuple(
+    accumulate(range(OUTBOX_DEPTH), lambda node, _: keccak256(node + node), initial=ZERO_HASH)
+)
+EMPTY_OUTBOX_ROOT: Final = _EMPTY_ROOTS[OUTBOX_DEPTH]
+
+BATCH_ABI: Final = (
+    "(uint256,uint256,uint256,uint256,bytes32,bytes32,bytes32,uint256,bytes32,"
+    "uint256,bytes32,bytes32,uint256,uint256,address,uint256,uint256)"
+)
+MESSAGE_ABI: Final = "(uint256,address,uint256,address,uint256)"
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Consecutive blocks of a child, as the hub records them.
+
+    Attributes
+    ----------
+    child, n
+        Numbers of the child and of the batch. Both start at 1.
+    first, last, first_time, last_time
+        Numbers and times of the first and the last block.
+    before, last_hash
+        Hashes of the block before the batch and of its last block.
+    anchor, anchor_hash
+        The main-chain block that all blocks of the batch refer to.
+    inbox, inbox_hash, outbox_root
+        The state of `Gateway` after the last block. `inbox` counts all entries taken since genesis.
+    operator, time, number
+        The sender of the commit, and the time and number of its main-chain block. The hub fills these in.
+    """
+
+    child: int
+    n: int
+    first: int
+    last: int
+    before: Hash32
+    last_hash: Hash32
+    blocks_root: Hash32
+    anchor: int
+    anchor_hash: Hash32
+    inbox: int
+    inbox_hash: Hash32
+    outbox_root: Hash32
+    first_time: int
+    last_time: int
+    operator: Address = ZERO_ADDRESS
+    time: int = 0
+    number: int = 0
+
+    @property
+    def hash(self) -> Hash32:
+        """The batch's identity. A later batch can have the same `n`, but never the same hash."""
+        return _hash_words(*astuple(self))
+
+    @property
+    def count(self) -> int:
+        """Number of blocks."""
+        return self.last - self.first + 1
+
+
+class EntryKind(IntEnum):
+    """The kinds of inbox entries."""
+
+    DEPOSIT = 0
+    FORCED = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A deposit of `value` wei for `to`, or a forced transaction `raw` with `room` bytes of witness.
+
+    The fields of the other kind are zero or empty. `time` is that of the entry's main-chain block.
+    """
+
+    kind: EntryKind
+    sender: Address
+    to: Address
+    value: int
+    room: int
+    time: int
+    raw: bytes = field(repr=False)
+
+    def chained(self, previous_hash: bytes) -> Hash32:
+        """Return the inbox hash after this entry. The hash of an empty inbox is zero."""
+        fields = (self.kind, self.sender, self.to, self.value, self.room, self.time)
+        return _hash_words(previous_hash, *fields, keccak256(self.raw))
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """`value` wei that leave a child for `to` on the main chain (`chain` 0) or on the child `chain`."""
+
+    index: int
+    sender: Address
+    chain: int
+    to: Address
+    value: int
+
+    @property
+    def leaf(self) -> Hash32:
+        """The message's leaf in the outbox."""
+        return _hash_words(self.index, self.sender, self.chain, self.to, self.value)
+
+
+@dataclass(frozen=True, slots=True)
+class BlockLeaf:
+    """A block's hash, and the Keccak-256 hash of its posted form."""
+
+    block_hash: Hash32
+    posted_hash: Hash32
+
+    @property
+    def hash(self) -> Hash32:
+        """The block's leaf in its batch's tree."""
+        return keccak256(self.block_hash + self.posted_hash)
+
+
+class MerkleTree:
+    """An append-only tree of fixed depth whose empty leaves are zero.
+
+    It gives the root and the paths of any earlier size in O(depth). All methods raise `ValueError` for a
+    position outside the tree.
+    """
+
+    def __init__(self, depth: int, leaves: Iterable[bytes] = ()) -> None:
+        self._depth = depth
+        # The roots of the complete subtrees, by height.
+        self._levels: list[list[Hash32]] = [[] for _ in range(depth + 1)]
+        for leaf in leaves:
+            self.append(leaf)
+
+    def __len__(self) -> int:
+        return len(self._levels[0])
+
+    def append(self, leaf: bytes) -> None:
+        """Add a leaf."""
+        if len(self) >> self._depth:
+            raise ValueError(f"the tree is full with {len(self)} leaves")
+        node = Hash32(leaf)
+        for level in self._levels:
+            level.append(node)
+            if len(level) % 2:
+                return
+            node = keccak256(level[-2] + node)
+
+    def truncate(self, count: int) -> None:
+        """Keep only the first `count` leaves."""
+        count = self._size(count)
+        for height, level in enumerate(self._levels):
+            del level[count >> height :]
+
+    def root(self, count: int | None = None) -> Hash32:
+        """Return the root of the first `count` leaves; of all by default."""
+        return self._node(self._depth, 0, self._size(count))
+
+    def path(self, index: int, count: int | None = None) -> tuple[Hash32, ...]:
+        """Return the siblings from a leaf up to the root of the first `count` leaves."""
+        count = self._size(count)
+        if not 0 <= index < count:
+            raise ValueError(f"leaf {index} is not among the first {count}")
+        return tuple(self._node(height, index >> height ^ 1, count) for height in range(self._depth))
+
+    def _size(self, count: int | None) -> int:
+        if count is not None and not 0 <= count <= len(self):
+            raise ValueError(f"the tree has {len(self)} leaves, not {count}")
+        return len(self) if count is None else count
+
+    def _node(self, height: int, position: int, count: int) -> Hash32:
+        if position << height >= count:
+            return _EMPTY_ROOTS[height]
+        if position < count >> height:
+            return self._levels[height][position]
+        left = self._node(height - 1, 2 * position, count)
+        return keccak256(left + self._node(height - 1, 2 * position + 1, count))
+
+
+def blocks_root(leaves: Sequence[BlockLeaf]) -> Hash32:
+    """Return the root of a batch's blocks."""
+    return MerkleTree(BLOCKS_DEPTH, (leaf.hash for leaf in leaves)).root()
+
+
+def root_from_path(leaf: bytes, index: int, path: Sequence[bytes]) -> Hash32:
+    """Return the root that a path leads to. The caller must check the path's length."""
+    node = Hash32(leaf)
+    for height, sibling in enumerate(path):
+        node = keccak256(sibling + node if index >> height & 1 else node + sibling)
+    return node
+
+
+def _hash_words(*values: int | bytes) -> Hash32:
+    words = (value.to_bytes(32) if isinstance(value, int) else value.rjust(32, b"\0") for value in values)
+    return keccak256(b"".join(words))

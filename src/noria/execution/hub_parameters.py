@@ -1,0 +1,102 @@
+"""The parameters of `ChainHub`: their bounds, their presets and their form in a specification."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from typing import Any, Final
+
+from noria.execution.spec_checks import SpecError, check_range, quote, read_amount
+from noria.primitives.amounts import format_amount
+from noria.primitives.types import NOR
+
+_HOUR: Final = 3_600
+_DAY: Final = 24 * _HOUR
+_BOUNDS: Final = {
+    # A forced transaction expires after 30 days, and must outlive 2 · FORCE + WINDOW + ANSWER.
+    "force_seconds": (2, 2 * _DAY),
+    "window_seconds": (1, 14 * _DAY),
+    "answer_seconds": (1, 7 * _DAY),
+    "proof_seconds": (0, _HOUR),
+    "block_seconds": (0, _DAY),
+    "bond_min_wei": (1, 2**100 - 1),
+    # `EXECUTE` refuses larger balances.
+    "cap_wei": (1, 2**100 - 1),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class HubParameters:
+    """The periods and limits of all child chains. Raises `SpecError` for a value out of bounds."""
+
+    force_seconds: int
+    """``FORCE``: how long an operator may let an inbox entry wait."""
+    window_seconds: int
+    """``WINDOW``: time to challenge a batch."""
+    answer_seconds: int
+    """``ANSWER``: time to prove a block."""
+    proof_seconds: int
+    """Time that each challenge adds to the queue of proofs."""
+    block_seconds: int
+    """A period also needs one block for each so many seconds of it; 0 if blocks do not count."""
+    bond_min_wei: int
+    """Minimum bond of an operator."""
+    cap_wei: int
+    """Most money that all children together may hold."""
+
+    def __post_init__(self) -> None:
+        for name, value in asdict(self).items():
+            if type(value) is not int:
+                raise SpecError(f"hub.{name}: {quote(str(value))} is not an integer")
+            check_range(f"hub.{name}", value, *_BOUNDS[name])
+
+    def immutables(self) -> dict[str, int]:
+        """Return the values by the names of the contract's immutables."""
+        return {name.upper(): value for name, value in asdict(self).items()}
+
+
+MAIN_HUB: Final = HubParameters(
+    force_seconds=12 * _HOUR,
+    window_seconds=7 * _DAY,
+    answer_seconds=3 * _DAY,
+    proof_seconds=60,
+    block_seconds=14,
+    bond_min_wei=1_000 * NOR,
+    cap_wei=1_000_000 * NOR,
+)
+"""The main network's values, and the defaults of a specification."""
+
+GROUP_HUB: Final = replace(
+    MAIN_HUB,
+    force_seconds=_HOUR,
+    window_seconds=30 * _HOUR,
+    answer_seconds=30 * _HOUR,
+    proof_seconds=15,
+    block_seconds=6,
+)
+"""For a group on several machines. Disputes outlast the day for which a group can be partitioned."""
+
+LOCAL_HUB: Final = replace(
+    MAIN_HUB, force_seconds=40, window_seconds=30, answer_seconds=20, proof_seconds=1, block_seconds=0
+)
+"""For development on one machine."""
+
+
+def read_hub(raw: Mapping[str, Any]) -> HubParameters:
+    """Read the field ``hub`` of a specification file; raise `SpecError`."""
+    values = dict(raw)
+    for name, value in raw.items():
+        if name not in _BOUNDS:
+            raise SpecError(f"hub: {quote(name)} is not among {', '.join(_BOUNDS)}")
+        if name.endswith("_wei") and isinstance(value, str):
+            values[name] = read_amount(f"hub.{name}", value)
+    return replace(MAIN_HUB, **values)
+
+
+def file_hub(hub: HubParameters) -> dict[str, Any]:
+    """Serialise the values that differ from the defaults."""
+    return {
+        name: format_amount(value) if name.endswith("_wei") else value
+        for name, value in asdict(hub).items()
+        if value != getattr(MAIN_HUB, name)
+    }
