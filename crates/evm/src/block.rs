@@ -9,8 +9,10 @@ use alloy_eips::eip1559::BaseFeeParams;
 use alloy_eips::{eip2935, eip4788};
 use alloy_primitives::{Address, B256, Bloom, Bytes, Log};
 use noria_state::Root;
+use revm::context::result::ExecutionResult;
 use revm::primitives::hardfork::SpecId;
 
+use crate::block_codec::encode_system_calls;
 use crate::errors::{BlockError, TransactionError};
 use crate::evm::Machine;
 use crate::machine::{Rules, RunError, block_env, machine, run_system_call, run_transaction};
@@ -25,7 +27,7 @@ const MIN_GAS_LIMIT: u64 = 5_000;
 /// A child's gas limit differs from its parent's by less than 1/1024 of it.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1_024;
 /// Minimum gas of any transaction.
-const MIN_TRANSACTION_GAS: u64 = 21_000;
+pub(crate) const MIN_TRANSACTION_GAS: u64 = 21_000;
 
 /// A contract and the calldata of a call made by the system at block start.
 pub type SystemCall = (Address, Bytes);
@@ -87,8 +89,8 @@ pub struct Executed {
     pub transactions: Vec<Arc<SignedTransaction>>,
     /// Their outcomes.
     pub outcomes: Vec<Outcome>,
-    /// Calls made at block start, kept for replays.
-    pub system_calls: Vec<SystemCall>,
+    /// The encoded inputs that a replay needs besides the block: its system calls, or a child's anchor and entries.
+    pub replay_inputs: Vec<u8>,
     /// New nodes and code.
     pub change: StateChange,
     /// Hash and error of each candidate that the builder skipped as invalid in this state.
@@ -149,7 +151,7 @@ pub fn open_block<S: StateSource>(
 }
 
 /// Runs transactions in order and collects their outcomes.
-struct Progress {
+pub(crate) struct Progress {
     transactions: Vec<Arc<SignedTransaction>>,
     outcomes: Vec<Outcome>,
     gas_used: u64,
@@ -157,13 +159,17 @@ struct Progress {
 }
 
 impl Progress {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // Reserve space for the header and the list prefixes.
         Self { transactions: Vec::new(), outcomes: Vec::new(), gas_used: 0, bytes: 1_024 }
     }
 
     fn run<S: StateSource>(&mut self, machine: &mut Machine<S>, tx: &Arc<SignedTransaction>) -> Result<(), RunError> {
-        let result = run_transaction(machine, tx.env())?;
+        self.push(tx, run_transaction(machine, tx.env())?);
+        Ok(())
+    }
+
+    pub(crate) fn push(&mut self, tx: &Arc<SignedTransaction>, result: ExecutionResult) {
         self.gas_used += result.tx_gas_used();
         self.bytes += tx.raw.len() + 4;
         self.outcomes.push(Outcome {
@@ -173,15 +179,14 @@ impl Progress {
             logs: result.into_logs(),
         });
         self.transactions.push(Arc::clone(tx));
-        Ok(())
     }
 }
 
-fn seal<S: StateSource>(
+pub(crate) fn seal<S: StateSource>(
     mut header: Header,
     machine: Machine<S>,
     progress: Progress,
-    system_calls: Vec<SystemCall>,
+    replay_inputs: Vec<u8>,
     rejected: Vec<(B256, TransactionError)>,
 ) -> Result<Executed, BlockError> {
     let change = machine.into_state().finish()?;
@@ -198,7 +203,7 @@ fn seal<S: StateSource>(
         hash,
         transactions: progress.transactions,
         outcomes: progress.outcomes,
-        system_calls,
+        replay_inputs,
         change,
         rejected,
     })
@@ -245,7 +250,7 @@ pub fn build<S: StateSource>(
             Err(error @ RunError::Read(_)) => return Err(error.into()),
         }
     }
-    seal(header, machine, progress, attributes.system_calls, rejected)
+    seal(header, machine, progress, encode_system_calls(&attributes.system_calls), rejected)
 }
 
 /// Validates a block against its parent, executes it and checks the results against its header.
@@ -274,7 +279,7 @@ pub fn execute<S: StateSource>(
             other => other.into(),
         })?;
     }
-    let executed = seal(header.clone(), machine, progress, system_calls, Vec::new())?;
+    let executed = seal(header.clone(), machine, progress, encode_system_calls(&system_calls), Vec::new())?;
     compare("gas-used", &header.gas_used, &executed.header.gas_used)?;
     compare("transactions-root", &header.transactions_root, &executed.header.transactions_root)?;
     compare("receipts-root", &header.receipts_root, &executed.header.receipts_root)?;

@@ -13,6 +13,7 @@ use revm::{ExecuteEvm, InspectEvm};
 use revm_inspectors::access_list::AccessListInspector;
 
 use crate::block::rules;
+use crate::child::rules::MAX_WORK;
 use crate::errors::RequestError;
 use crate::evm::Machine;
 use crate::machine::{RunError, block_env, machine};
@@ -285,7 +286,8 @@ pub fn estimate_gas<S: StateSource>(
     gas_cap: u64,
 ) -> Result<(u64, CallResult), RequestError> {
     let rules = rules(at.spec, at.header);
-    let transaction_cap = rules.config().tx_gas_limit_cap().min(at.header.gas_limit);
+    let block_cap = if at.spec.child { MAX_WORK } else { at.header.gas_limit };
+    let transaction_cap = rules.config().tx_gas_limit_cap().min(block_cap);
     let mut high = call_gas(request, gas_cap.min(transaction_cap));
     let mut tx = call_env(request, at.spec.chain_id, high)?;
     let mut machine = at.simulator(overrides, tx.gas_price == 0)?;

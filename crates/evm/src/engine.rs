@@ -16,7 +16,9 @@ use crate::block::{self, Attributes, Executed, MAX_BLOCK_BYTES, Parent, SystemCa
 use crate::block_codec::{decode_block, decode_system_calls, encode_system_calls};
 use crate::call::CallContext;
 use crate::errors::{BlockError, RequestError};
+use crate::evm::Machine;
 use crate::json::BlockRef;
+use crate::machine::run_transaction;
 use crate::overlay::{Overlay, StoredAccount, read_account, read_slot};
 use crate::snapshot::{CodeCache, Snapshot};
 use crate::spec::{ChainSpec, RulesRecord};
@@ -34,7 +36,7 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    fn parent(&self) -> Parent<'_> {
+    pub(crate) fn parent(&self) -> Parent<'_> {
         Parent { header: &self.header, hash: self.hash, state: self.state }
     }
 
@@ -58,7 +60,6 @@ impl Engine {
         let spec = ChainSpec::parse(genesis)?;
         let store = Store::open(path, options)?;
         let mut genesis = genesis_block(&spec)?;
-        genesis.hash = spec.genesis_header(genesis.state_root.hash).hash_slow();
         let genesis_hash = genesis.hash;
         genesis.extra = vec![(RULES_KEY.to_vec(), Some(to_json(&spec.rules_record())))];
         store.init_genesis(&genesis)?;
@@ -76,7 +77,16 @@ impl Engine {
         self.genesis_hash
     }
 
-    fn snapshot(&self) -> Result<Snapshot, StoreError> {
+    /// Fails if an operation for a child is used on a main chain, or the reverse.
+    pub(crate) fn require_child(&self, child: bool) -> Result<(), BlockError> {
+        if self.spec.child == child {
+            return Ok(());
+        }
+        let kind = if child { "child" } else { "main" };
+        Err(BlockError::invalid("chain", format!("this operation exists only on a {kind} chain")))
+    }
+
+    pub(crate) fn snapshot(&self) -> Result<Snapshot, StoreError> {
         Ok(Snapshot::new(self.store.reader()?, Arc::clone(&self.codes)))
     }
 
@@ -189,15 +199,34 @@ impl Engine {
         let block = sealed(&reader, hash)?;
         reader.require_state(block.header.number.saturating_sub(1))?;
         let parent = sealed(&reader, block.header.parent_hash)?;
-        let calls = reader.system_calls(hash)?.and_then(decode_system_calls);
-        let calls = calls.ok_or_else(|| StoreError::Damaged(format!("system calls of block {hash}")))?;
         let txs = transactions(&reader, hash, index.saturating_add(1))?;
         if txs.len() <= index {
             return Err(RequestError::invalid(format!("block {hash} has no transaction {index}")));
         }
-        let frame =
-            crate::trace::trace_transaction(&self.spec, reader, parent.parent(), &block.header, &calls, &txs, config)?;
-        Ok(to_json(&frame))
+        let machine = if self.spec.child {
+            self.child_machine_after(reader, &parent, &block, &txs[..index])?
+        } else {
+            self.machine_after(reader, &parent, &block, &txs[..index])?
+        };
+        Ok(to_json(&crate::trace::traced(machine, txs[index].env(), config)?))
+    }
+
+    /// The EVM of a stored block just before the transaction that follows `earlier`.
+    fn machine_after(
+        &self,
+        reader: Snapshot,
+        parent: &Sealed,
+        block: &Sealed,
+        earlier: &[SignedTransaction],
+    ) -> Result<Machine<Snapshot>, RequestError> {
+        let hash = block.hash;
+        let calls = reader.system_calls(hash)?.and_then(decode_system_calls);
+        let calls = calls.ok_or_else(|| StoreError::Damaged(format!("system calls of block {hash}")))?;
+        let mut machine = block::open_block(&self.spec, reader, parent.parent(), &block.header, &calls)?;
+        for tx in earlier {
+            run_transaction(&mut machine, tx.env())?;
+        }
+        Ok(machine)
     }
 
     // ------------------------------------------------------------------ building and importing
@@ -210,6 +239,7 @@ impl Engine {
         candidates: &[Arc<SignedTransaction>],
         deadline: Option<Instant>,
     ) -> Result<Executed, BlockError> {
+        self.require_child(false)?;
         let reader = self.snapshot()?;
         let parent = known_parent(&reader, parent)?;
         block::build(&self.spec, reader, parent.parent(), attributes, candidates, deadline)
@@ -217,6 +247,7 @@ impl Engine {
 
     /// Check and execute a block received as RLP.
     pub fn execute(&self, rlp: &[u8], system_calls: Vec<SystemCall>) -> Result<Executed, BlockError> {
+        self.require_child(false)?;
         if rlp.len() > MAX_BLOCK_BYTES {
             return Err(BlockError::invalid(
                 "size",
@@ -249,7 +280,7 @@ impl Engine {
             transaction_hashes: executed.transactions.iter().map(|tx| tx.hash).collect(),
             senders: executed.transactions.iter().map(|tx| tx.sender).collect(),
             receipts: executed.outcomes.iter().map(|outcome| alloy_rlp::encode(outcome).into()).collect(),
-            system_calls: encode_system_calls(&executed.system_calls),
+            system_calls: executed.replay_inputs.clone(),
             state_root: executed.change.root,
             nodes: executed.change.nodes.clone(),
             codes: executed.change.codes.clone(),
@@ -296,7 +327,7 @@ fn check_rules(spec: &ChainSpec, store: &Store) -> Result<(), RequestError> {
     Ok(())
 }
 
-fn genesis_block(spec: &ChainSpec) -> Result<NewBlock, RequestError> {
+pub(crate) fn genesis_block(spec: &ChainSpec) -> Result<NewBlock, StoreError> {
     let mut overlay = Overlay::new(noria_state::MemoryNodes::new(), Root::EMPTY, B256::ZERO, 0, true);
     for (address, account) in &spec.alloc {
         overlay.edit(*address, |info| {
@@ -314,6 +345,7 @@ fn genesis_block(spec: &ChainSpec) -> Result<NewBlock, RequestError> {
     let change = overlay.finish()?;
     let header = spec.genesis_header(change.root.hash);
     Ok(NewBlock {
+        hash: header.hash_slow(),
         header_rlp: alloy_rlp::encode(&header),
         system_calls: encode_system_calls(&[]),
         state_root: change.root,
@@ -331,13 +363,13 @@ pub(crate) fn sealed(reader: &Reader, hash: B256) -> Result<Sealed, RequestError
 }
 
 /// Like [`sealed`], for callers that read the block's state.
-fn with_state(reader: &Reader, hash: B256) -> Result<Sealed, RequestError> {
+pub(crate) fn with_state(reader: &Reader, hash: B256) -> Result<Sealed, RequestError> {
     let block = sealed(reader, hash)?;
     reader.require_state(block.header.number)?;
     Ok(block)
 }
 
-fn known_parent(reader: &Reader, hash: B256) -> Result<Sealed, BlockError> {
+pub(crate) fn known_parent(reader: &Reader, hash: B256) -> Result<Sealed, BlockError> {
     with_state(reader, hash).map_err(|error| match error {
         RequestError::Store(store) => BlockError::Store(store),
         _ => BlockError::UnknownParent(hash),

@@ -119,6 +119,15 @@ impl RequestError {
     }
 }
 
+impl From<BlockError> for RequestError {
+    fn from(error: BlockError) -> Self {
+        match error {
+            BlockError::Store(store) => Self::Store(store),
+            other => Self::invalid(other.to_string()),
+        }
+    }
+}
+
 /// A failed read of the state while the EVM runs.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]

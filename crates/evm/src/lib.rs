@@ -3,6 +3,7 @@
 pub mod block;
 pub mod block_codec;
 pub mod call;
+pub mod child;
 pub mod engine;
 pub mod errors;
 pub mod evm;
@@ -12,8 +13,10 @@ pub mod json;
 pub mod machine;
 pub mod overlay;
 pub mod precompiles;
+pub mod recorder;
 pub mod snapshot;
 pub mod spec;
 pub mod statetest;
 pub mod trace;
 pub mod transaction;
+pub mod witness;

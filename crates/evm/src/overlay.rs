@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::Entry;
 
+use alloy_eips::eip2935::HISTORY_STORAGE_ADDRESS;
 use alloy_primitives::map::{AddressMap, B256Map, HashMap, U256Map};
 use alloy_primitives::{Address, B256, Bytes, KECCAK256_EMPTY, U256, keccak256};
 use alloy_rlp::Decodable;
@@ -12,12 +13,25 @@ use revm::state::{Account, AccountInfo, AccountStatus, Bytecode};
 
 use crate::errors::ReadError;
 
+/// Size of the ring buffer in the EIP-2935 contract.
+const HISTORY_BLOCKS: u64 = 8_191;
+
 /// The backing data of an overlay: trie nodes, contract code and earlier block hashes.
 pub trait StateSource: NodeSource {
     /// Contract code, analysed.
     fn code(&self, hash: &B256) -> Result<Option<Bytecode>, StoreError>;
     /// Hash of a block's parent; `None` for genesis.
     fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError>;
+}
+
+impl<S: StateSource + ?Sized> StateSource for &S {
+    fn code(&self, hash: &B256) -> Result<Option<Bytecode>, StoreError> {
+        (**self).code(hash)
+    }
+
+    fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError> {
+        (**self).parent_hash(block)
+    }
 }
 
 /// A source without code or earlier blocks, for building a genesis state.
@@ -106,6 +120,8 @@ pub struct Overlay<S> {
     pub block_hash_overrides: HashMap<u64, B256>,
     /// Replaces the chain as the source of block hashes. Official state tests define their own.
     pub block_hash_rule: Option<fn(u64) -> B256>,
+    /// Read block hashes from the EIP-2935 contract, so that a witness needs no old headers.
+    pub block_hashes_from_state: bool,
     /// EIP-161: delete touched empty accounts.
     state_clear: bool,
 }
@@ -123,6 +139,7 @@ impl<S: StateSource> Overlay<S> {
             next_number,
             block_hash_overrides: HashMap::default(),
             block_hash_rule: None,
+            block_hashes_from_state: false,
             state_clear,
         }
     }
@@ -298,6 +315,10 @@ impl<S: StateSource> Database for Overlay<S> {
         }
         if number >= self.next_number {
             return Ok(B256::ZERO);
+        }
+        if self.block_hashes_from_state {
+            let slot = U256::from(number % HISTORY_BLOCKS);
+            return Ok(self.storage(HISTORY_STORAGE_ADDRESS, slot)?.into());
         }
         let back = (self.next_number - 1 - number) as usize;
         while self.ancestors.len() <= back {

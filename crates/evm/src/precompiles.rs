@@ -1,7 +1,8 @@
-//! Ethereum's precompiles and Noria's additions: BLAKE3, and verification of BLS signatures and enclave quotes.
+//! Ethereum's precompiles and Noria's additions: BLAKE3, and verification of BLS signatures, enclave quotes and the
+//! blocks of child chains.
 
 use alloy_primitives::{Address, Bytes, U256, address};
-use revm::context::Cfg;
+use revm::context::{Block, Cfg};
 use revm::context_interface::ContextTr;
 use revm::handler::{EthPrecompiles, PrecompileProvider, precompile_output_to_interpreter_result};
 use revm::interpreter::{CallInputs, InterpreterResult};
@@ -10,12 +11,19 @@ use revm::primitives::AddressSet;
 use revm::primitives::hardfork::SpecId;
 use serde::{Deserialize, Serialize};
 
+use crate::child::{posted, proof};
+use crate::errors::BlockError;
+
 /// BLAKE3-256 of the input.
 pub const BLAKE3_ADDRESS: Address = address!("4e6f726961000000000000000000000000000101");
 /// BLS12-381 signature verification.
 pub const BLS_VERIFY_ADDRESS: Address = address!("4e6f726961000000000000000000000000000102");
 /// Verification of an SGX or TDX quote.
 pub const QUOTE_ADDRESS: Address = address!("4e6f726961000000000000000000000000000103");
+/// Execution of a child's block from a proof.
+pub const EXECUTE_ADDRESS: Address = address!("4e6f726961000000000000000000000000000105");
+/// Summary of the posted blocks of a batch.
+pub const BLOCKS_ADDRESS: Address = address!("4e6f726961000000000000000000000000000106");
 
 const BLAKE3_GAS: u64 = 60;
 const BLS_VERIFY_GAS: u64 = 120_000;
@@ -89,6 +97,17 @@ fn quote_claims(root: &[u8], input: &[u8]) -> Option<Bytes> {
     Some(fields.concat().into())
 }
 
+/// The result of a precompile that meters itself. Any error consumes all gas.
+fn metered(name: &str, result: Result<(Bytes, u64), BlockError>, reservoir: u64) -> PrecompileOutput {
+    match result {
+        Ok((output, gas)) => PrecompileOutput::new(gas, output, reservoir),
+        Err(BlockError::Invalid { kind: "out-of-gas", .. }) => {
+            PrecompileOutput::halt(PrecompileHalt::OutOfGas, reservoir)
+        }
+        Err(error) => PrecompileOutput::halt(PrecompileHalt::other(format!("{name}: {error}")), reservoir),
+    }
+}
+
 /// One of Noria's precompiles, with its settings.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "name", rename_all = "snake_case", deny_unknown_fields)]
@@ -102,6 +121,13 @@ pub enum Precompile {
         /// The trusted root certificate, in DER.
         root: Bytes,
     },
+    /// At [`EXECUTE_ADDRESS`].
+    Execute {
+        /// The code of every child's `Gateway`.
+        gateway: Bytes,
+    },
+    /// At [`BLOCKS_ADDRESS`].
+    Blocks,
 }
 
 impl Precompile {
@@ -110,14 +136,18 @@ impl Precompile {
             Self::Blake3 => BLAKE3_ADDRESS,
             Self::BlsVerify => BLS_VERIFY_ADDRESS,
             Self::Quote { .. } => QUOTE_ADDRESS,
+            Self::Execute { .. } => EXECUTE_ADDRESS,
+            Self::Blocks => BLOCKS_ADDRESS,
         }
     }
 
-    fn run(&self, input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput {
+    fn run(&self, input: &[u8], gas_limit: u64, reservoir: u64, now: u64) -> PrecompileOutput {
         match self {
             Self::Blake3 => blake3(input, gas_limit, reservoir),
             Self::BlsVerify => bls_verify(input, gas_limit, reservoir),
             Self::Quote { root } => verify_quote(root, input, gas_limit, reservoir),
+            Self::Execute { gateway } => metered("EXECUTE", proof::execute(input, gateway, gas_limit, now), reservoir),
+            Self::Blocks => metered("BLOCKS", posted::summarise(input, gas_limit), reservoir),
         }
     }
 }
@@ -154,7 +184,8 @@ impl<C: ContextTr<Cfg: Cfg<Spec = SpecId>>> PrecompileProvider<C> for Precompile
 
     fn run(&mut self, context: &mut C, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
         if let Some(precompile) = self.noria.iter().rfind(|each| each.address() == inputs.bytecode_address) {
-            let output = precompile.run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir);
+            let now = context.block().timestamp().saturating_to();
+            let output = precompile.run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir, now);
             return Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)));
         }
         self.ethereum.run(context, inputs)

@@ -56,6 +56,9 @@ pub struct ChainSpec {
     /// Whether BLAKE3 and BLS verification are precompiled.
     #[serde(default)]
     pub noria_precompiles: bool,
+    /// Whether blocks follow the rules of a [child chain](crate::child).
+    #[serde(default)]
+    pub child: bool,
     /// Genesis state.
     pub alloc: BTreeMap<Address, GenesisAccount>,
     /// `hardforks`, resolved.

@@ -19,8 +19,10 @@ use serde::Deserialize;
 
 use crate::machine::{Rules, RunError, machine, run_transaction};
 use crate::overlay::{Overlay, StateSource, bytecode};
+use crate::recorder::Recorder;
 use crate::spec::hardfork;
 use crate::transaction::SignedTransaction;
+use crate::witness::Witness;
 
 /// The result of one test case.
 #[derive(Debug, Clone)]
@@ -37,6 +39,8 @@ pub struct CaseResult {
     pub state_root: B256,
     /// The reason for a failure; otherwise empty.
     pub error: String,
+    /// Number of nodes in the witness, if the case ran on one.
+    pub witness_nodes: Option<usize>,
 }
 
 #[derive(Deserialize)]
@@ -132,7 +136,9 @@ impl StateSource for Fixture {
 }
 
 /// Run every case of a fixture file, or only those of these hardforks.
-pub fn run(document: &[u8], forks: Option<&[String]>) -> Result<Vec<CaseResult>, String> {
+///
+/// With `witness`, the result is that of a second run on only the state that the first has read.
+pub fn run(document: &[u8], forks: Option<&[String]>, witness: bool) -> Result<Vec<CaseResult>, String> {
     let tests: BTreeMap<String, Test> =
         serde_json::from_slice(document).map_err(|error| format!("not a state test: {error}"))?;
     let mut results = Vec::new();
@@ -142,28 +148,47 @@ pub fn run(document: &[u8], forks: Option<&[String]>) -> Result<Vec<CaseResult>,
                 continue;
             }
             for (index, case) in cases.iter().enumerate() {
-                let outcome = catch_unwind(AssertUnwindSafe(|| run_case(test, fork, case)))
-                    .unwrap_or_else(|_| (B256::ZERO, Err("the engine panicked".to_owned())));
-                let (state_root, verdict) = outcome;
+                let ((state_root, verdict), witness_nodes) =
+                    catch_unwind(AssertUnwindSafe(|| run_case(test, fork, case, witness)))
+                        .unwrap_or_else(|_| Err("the engine panicked".to_owned()))
+                        .unwrap_or_else(|error| ((B256::ZERO, Err(error)), None));
                 let error = verdict.err().unwrap_or_default();
                 let (name, fork) = (name.clone(), fork.clone());
-                results.push(CaseResult { name, fork, index, pass: error.is_empty(), state_root, error });
+                results.push(CaseResult {
+                    name,
+                    fork,
+                    index,
+                    pass: error.is_empty(),
+                    state_root,
+                    error,
+                    witness_nodes,
+                });
             }
         }
     }
     Ok(results)
 }
 
-fn run_case(test: &Test, fork: &str, case: &Post) -> (B256, Result<(), String>) {
-    let Some(spec) = hardfork(fork) else {
-        return (B256::ZERO, Err(format!("unknown hardfork {fork}")));
-    };
-    let (fixture, root) = match pre_state(test) {
-        Ok(state) => state,
-        Err(error) => return (B256::ZERO, Err(error)),
-    };
+/// The state root after a case, and the reason if the case has failed.
+type Verdict = (B256, Result<(), String>);
+
+fn run_case(test: &Test, fork: &str, case: &Post, witness: bool) -> Result<(Verdict, Option<usize>), String> {
+    let spec = hardfork(fork).ok_or_else(|| format!("unknown hardfork {fork}"))?;
+    let (fixture, root) = pre_state(test)?;
+    if !witness {
+        return Ok((run_on(&fixture, root, test, spec, case), None));
+    }
+    let recorder = Recorder::new(&fixture, Vec::new());
+    run_on(&recorder, root, test, spec, case).1?;
+    let reads = recorder.finish().map_err(|error| error.to_string())?;
+    let nodes = reads.nodes();
+    let witness = Witness::new(root.hash, &nodes, &reads.codes()).ok_or("the witness is malformed")?;
+    Ok((run_on(&witness, witness.root, test, spec, case), Some(nodes.len())))
+}
+
+fn run_on(source: &dyn StateSource, root: Root, test: &Test, spec: SpecId, case: &Post) -> Verdict {
     let state_clear = spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);
-    let mut overlay = Overlay::new(fixture, root, B256::ZERO, 0, state_clear);
+    let mut overlay = Overlay::new(source, root, B256::ZERO, 0, state_clear);
     // The suite defines the hash of block n as the hash of n written in decimal.
     overlay.block_hash_rule = Some(|number| keccak256(number.to_string()));
     let chain_id = test.env.current_chain_id.map_or(1, |id| id.saturating_to());

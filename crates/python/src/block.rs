@@ -111,6 +111,10 @@ impl Header {
         convert::bytes(py, self.header.logs_bloom)
     }
 
+    fn rlp<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
+        convert::bytes(py, alloy_rlp::encode(&self.header))
+    }
+
     fn next_base_fee(&self) -> u64 {
         next_base_fee(&self.header)
     }
@@ -194,7 +198,7 @@ pub struct ExecutedBlock(pub Executed);
 #[pymethods]
 impl ExecutedBlock {
     #[getter]
-    fn header(&self) -> Header {
+    pub fn header(&self) -> Header {
         Header { header: self.0.header.clone(), hash: self.0.hash }
     }
 

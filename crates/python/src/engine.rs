@@ -7,16 +7,19 @@ use std::time::{Duration, Instant};
 use alloy_primitives::U256;
 use alloy_rpc_types_eth::TransactionRequest;
 use noria_evm::call::{self, Overrides};
+use noria_evm::child::build::Limits;
+use noria_evm::child::rules::Inputs;
 use noria_evm::engine::{Engine as Chain, to_json};
 use noria_evm::errors::RequestError;
 use noria_evm::history::LogFilter;
-use noria_evm::{statetest, trace};
+use noria_evm::trace;
 use noria_state::{Horizon, Options, Reader, Store, StoreError};
 use pyo3::prelude::*;
-use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use pyo3::types::{PyBytes, PyDict, PyInt, PyList};
+use pyo3::pybacked::PyBackedBytes;
+use pyo3::types::{PyBytes, PyInt};
 
 use crate::block::{Account, BlockAttributes, CallResult, Calls, ExecutedBlock, Header, system_calls};
+use crate::child::{self, ChildBlock, EntryFields};
 use crate::transaction::Transaction;
 use crate::{convert, errors};
 
@@ -404,6 +407,65 @@ impl Engine {
         Ok((list(change.removed), list(change.added)))
     }
 
+    // ---------------------------------------------------------------- child chains
+
+    #[pyo3(signature = (parent_hash, anchor, entries, transactions, *, timestamp, fee_recipient,
+                        max_proof_bytes = 388_000, max_posted_bytes = 119_000))]
+    #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
+    fn build_child(
+        &self,
+        py: Python<'_>,
+        parent_hash: &[u8],
+        anchor: &[u8],
+        entries: Vec<EntryFields>,
+        transactions: Vec<Bound<'_, Transaction>>,
+        timestamp: u64,
+        fee_recipient: &[u8],
+        max_proof_bytes: usize,
+        max_posted_bytes: usize,
+    ) -> PyResult<ChildBlock> {
+        let (chain, hash, entries) = (self.chain()?, convert::hash(parent_hash)?, child::entries(&entries)?);
+        let (anchor, fee_recipient) = (child::anchor(anchor)?, convert::address(fee_recipient)?);
+        let inputs = Inputs { anchor, entries: &entries, time: timestamp, fee_recipient };
+        let limits = Limits { proof_bytes: max_proof_bytes, posted_bytes: max_posted_bytes };
+        let candidates: Vec<_> = transactions.iter().map(|tx| Arc::clone(&tx.get().0)).collect();
+        ChildBlock::new(py, py.detach(|| chain.build_child(hash, inputs, &candidates, limits)).map_err(errors::block)?)
+    }
+
+    fn execute_child(
+        &self,
+        py: Python<'_>,
+        parent_hash: &[u8],
+        anchor: &[u8],
+        entries: Vec<EntryFields>,
+        posted: &[u8],
+    ) -> PyResult<ChildBlock> {
+        let (chain, hash) = (self.chain()?, convert::hash(parent_hash)?);
+        let (anchor, entries) = (child::anchor(anchor)?, child::entries(&entries)?);
+        ChildBlock::new(py, py.detach(|| chain.execute_child(hash, anchor, &entries, posted)).map_err(errors::block)?)
+    }
+
+    fn replay_child(&self, py: Python<'_>, block_hash: &[u8]) -> PyResult<ChildBlock> {
+        let hash = convert::hash(block_hash)?;
+        ChildBlock::new(py, self.read(py, |chain| chain.replay_child(hash))?)
+    }
+
+    fn child_proof<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Bytes<'py>> {
+        let hash = convert::hash(block_hash)?;
+        Ok(convert::bytes(py, self.read(py, |chain| chain.child_proof(hash))?))
+    }
+
+    fn execution_witness_json<'py>(&self, py: Python<'py>, block_hash: &[u8]) -> PyResult<Bytes<'py>> {
+        let hash = convert::hash(block_hash)?;
+        Ok(convert::bytes(py, self.read(py, |chain| chain.execution_witness_json(hash))?))
+    }
+
+    #[pyo3(signature = (parent_hash, raw, *, timestamp))]
+    fn forced_room(&self, py: Python<'_>, parent_hash: &[u8], raw: &[u8], timestamp: u64) -> PyResult<u64> {
+        let hash = convert::hash(parent_hash)?;
+        self.read(py, |chain| chain.forced_room(hash, raw, timestamp))
+    }
+
     // ---------------------------------------------------------------- pruning
 
     #[getter]
@@ -429,8 +491,16 @@ impl Engine {
         self.store(py, Store::enable_pruning)
     }
 
-    fn prune(&self, py: Python<'_>, first_state: u64, first_block: u64, limit: usize) -> PyResult<bool> {
-        self.store(py, |store| store.prune(Horizon { first_state, first_block }, limit))
+    #[pyo3(signature = (first_state, first_block, limit, keep = Vec::new()))]
+    fn prune(
+        &self,
+        py: Python<'_>,
+        first_state: u64,
+        first_block: u64,
+        limit: usize,
+        keep: Vec<u64>,
+    ) -> PyResult<bool> {
+        self.store(py, |store| store.prune_except(Horizon { first_state, first_block }, limit, &keep))
     }
 
     fn used_bytes(&self, py: Python<'_>) -> PyResult<u64> {
@@ -454,32 +524,8 @@ fn compact_store(py: Python<'_>, path: PathBuf, progress: Py<PyAny>) -> PyResult
     reported
 }
 
-#[pyfunction]
-#[pyo3(signature = (document, forks = None))]
-fn run_state_test<'py>(
-    py: Python<'py>,
-    document: PyBackedBytes,
-    forks: Option<Vec<PyBackedStr>>,
-) -> PyResult<Bound<'py, PyList>> {
-    let forks: Option<Vec<String>> = forks.map(|forks| forks.iter().map(|fork| fork.to_string()).collect());
-    let results = py.detach(|| statetest::run(&document, forks.as_deref())).map_err(errors::InvalidRequest::new_err)?;
-    let list = PyList::empty(py);
-    for case in results {
-        let row = PyDict::new(py);
-        row.set_item("name", case.name)?;
-        row.set_item("fork", case.fork)?;
-        row.set_item("index", case.index)?;
-        row.set_item("pass", case.pass)?;
-        row.set_item("stateRoot", case.state_root.to_string())?;
-        row.set_item("error", case.error)?;
-        list.append(row)?;
-    }
-    Ok(list)
-}
-
 /// Add the class and the functions to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;
-    module.add_function(wrap_pyfunction!(compact_store, module)?)?;
-    module.add_function(wrap_pyfunction!(run_state_test, module)?)
+    module.add_function(wrap_pyfunction!(compact_store, module)?)
 }

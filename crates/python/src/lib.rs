@@ -2,6 +2,7 @@
 
 mod attestation;
 mod block;
+mod child;
 mod convert;
 mod crypto;
 mod enclave;
@@ -9,6 +10,7 @@ mod engine;
 mod errors;
 mod network;
 mod sandbox;
+mod statetest;
 mod transaction;
 
 use pyo3::prelude::*;
@@ -22,6 +24,8 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     attestation::register(module)?;
     transaction::register(module)?;
     block::register(module)?;
+    child::register(module)?;
+    statetest::register(module)?;
     engine::register(module)?;
     sandbox::register(module)?;
     enclave::register(module)?;

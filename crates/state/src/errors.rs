@@ -32,6 +32,9 @@ pub enum StateError {
     /// A key longer than [`crate::MAX_KEY_BYTES`].
     #[error("trie key of {0} bytes exceeds the limit of {max}", max = crate::update::MAX_KEY_BYTES)]
     KeyTooLong(usize),
+    /// A source that limits the size of a witness has refused a read.
+    #[error("the witness has no room for another read")]
+    NoRoom,
     /// The underlying database failed.
     #[error("cannot read the state: {0}")]
     Database(String),

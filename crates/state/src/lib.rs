@@ -41,6 +41,7 @@ mod schema;
 mod store;
 mod update;
 mod verify;
+mod witness;
 
 pub use batch::NodeBatch;
 pub use block::{HeadChange, NewBlock, StoredHeader, TransactionLocation};
@@ -58,3 +59,4 @@ pub use schema::SCHEMA_VERSION;
 pub use store::{Options, Store};
 pub use update::{MAX_KEY_BYTES, update};
 pub use verify::{Verified, verify};
+pub use witness::{MAX_NODE_BYTES, WitnessNodes, witness_node};

@@ -109,6 +109,11 @@ impl Link {
         }
     }
 
+    /// The link to a node with this hash.
+    pub(crate) fn to_hash(id: NodeId, hash: B256) -> Self {
+        Self { id, length: 32, reference: hash.0 }
+    }
+
     pub(crate) fn exists(&self) -> bool {
         self.id != 0
     }

@@ -50,6 +50,12 @@ impl Store {
     /// state and [`BLOCKHASH_DEPTH`] blocks below the oldest state stay, whatever the goal. A step deletes at most
     /// `limit` records plus those that one block wrote.
     pub fn prune(&self, goal: Horizon, limit: usize) -> Result<bool, StoreError> {
+        self.prune_except(goal, limit, &[])
+    }
+
+    /// Like [`Store::prune`], but the canonical blocks with the numbers in `keep` lose only their states.
+    pub fn prune_except(&self, goal: Horizon, limit: usize, keep: &[u64]) -> Result<bool, StoreError> {
+        let keep = keep.iter().copied().collect();
         if goal.first_block > 1 && self.is_sync_deferred()? {
             self.sync()?;
         }
@@ -61,7 +67,7 @@ impl Store {
             let head = tables.meta_hash(txn, "head")?.ok_or(StoreError::NoGenesis)?;
             let first_state = goal.first_state.min(tables.stored(txn, head)?.0);
             let mut step = Step { tables, horizon: tables.horizon(txn)?, txn, left: limit.max(1) };
-            Ok(step.remove_states(first_state)? && step.remove_blocks(goal.first_block)?)
+            Ok(step.remove_states(first_state)? && step.remove_blocks(goal.first_block, &keep)?)
         })
     }
 
@@ -233,18 +239,22 @@ impl Step<'_, '_> {
         child.map(|raw| hash_of(raw, "fork record")).transpose()
     }
 
-    fn remove_blocks(&mut self, first_block: u64) -> Result<bool, Failure> {
+    fn remove_blocks(&mut self, first_block: u64, keep: &HashSet<u64>) -> Result<bool, Failure> {
         while self.horizon.first_block < first_block.min(self.horizon.first_state.saturating_sub(BLOCKHASH_DEPTH)) {
             if self.left == 0 {
                 return Ok(false);
             }
-            let hash = self.canonical(self.horizon.first_block)?;
-            for transaction in self.tables.hashes_in(self.txn, hash)? {
-                self.tables.transactions.delete(self.txn, transaction.as_slice())?;
+            if keep.contains(&self.horizon.first_block) {
                 self.spend(1);
+            } else {
+                let hash = self.canonical(self.horizon.first_block)?;
+                for transaction in self.tables.hashes_in(self.txn, hash)? {
+                    self.tables.transactions.delete(self.txn, transaction.as_slice())?;
+                    self.spend(1);
+                }
+                self.remove_block(hash)?;
+                self.tables.canonical.delete(self.txn, &self.horizon.first_block)?;
             }
-            self.remove_block(hash)?;
-            self.tables.canonical.delete(self.txn, &self.horizon.first_block)?;
             self.horizon.first_block += 1;
             self.tables.meta.put(self.txn, "first_block", &self.horizon.first_block.to_le_bytes())?;
         }

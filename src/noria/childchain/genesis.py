@@ -6,19 +6,17 @@ from typing import Final
 
 from noria._core import child_specification
 from noria.execution.system_contracts import artifact
-from noria.primitives.types import UINT64_MAX
 
 _IDS_PER_PARENT: Final = 2**24
+_PARENT_IDS: Final = 2**28 - 2
+"""Larger ids of parents wrap around, because wallets refuse chain ids near 2^52."""
 
 
 def child_chain_id(parent_chain_id: int, child: int) -> int:
     """Return the chain id of the child with this number, or raise `ValueError` if it can have none."""
     if not 0 < child < _IDS_PER_PARENT:
         raise ValueError(f"{child} is not a child's number: use 1 to {_IDS_PER_PARENT - 1}")
-    chain_id = parent_chain_id * _IDS_PER_PARENT + child
-    if chain_id > UINT64_MAX:
-        raise ValueError(f"chain id {parent_chain_id} is too large for children: use a parent below 2^40")
-    return chain_id
+    return ((parent_chain_id - 1) % _PARENT_IDS + 1) * _IDS_PER_PARENT + child
 
 
 def child_engine_json(chain_id: int) -> bytes:
