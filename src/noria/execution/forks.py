@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT, is_test_root
 from noria.execution.hub_parameters import MAIN_HUB, HubParameters
 from noria.execution.spec_checks import SpecError, check_length, check_range, quote
-from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, artifact
+from noria.execution.system_contracts import ATTESTATION_REGISTRY, CHAIN_HUB, JOB_MARKET, artifact
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
@@ -56,6 +56,7 @@ FORKS: Final = {
         contracts={ATTESTATION_REGISTRY: "AttestationRegistry", JOB_MARKET: "JobMarket.enclaves"},
         precompiles=("quote",),
     ),
+    CHILDREN: Fork(contracts={CHAIN_HUB: "ChainHub"}, precompiles=("execute", "blocks")),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -74,7 +75,10 @@ def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) ->
         The root certificate for quotes, in DER.
     """
     values = {**immutables, "ROOT_HASH": int.from_bytes(keccak256(root))}
-    settings = {"quote": {"root": format_data(root)}}
+    settings = {
+        "quote": {"root": format_data(root)},
+        "execute": {"gateway": artifact("Gateway").runtime_bytecode},
+    }
     return [
         {
             "name": name,

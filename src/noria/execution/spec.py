@@ -22,6 +22,7 @@ from noria.execution.forks import (
     check_enclave_root,
     check_forks,
     check_hardforks,
+    check_hub,
     engine_forks,
     trusted_root,
 )
@@ -162,6 +163,7 @@ class ChainSpec:
         check_hardforks(self.hardforks, self.timestamp)
         check_forks(self.forks)
         check_enclave_root(self.enclave_root, self.simulated_enclaves, self.forks)
+        check_hub(self.hub, self.forks, self.gas_limit)
         _check_alloc(self.alloc)
         _check_programs(self.programs)
         check_miners(self.miners, self.parameters, self.origin)
