@@ -1,0 +1,82 @@
+"""Turns a follower's actions into transactions on the main chain."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from noria.childchain.escape import next_escape_call
+from noria.childchain.follower_duties import Action, Duty
+from noria.childchain.hub import calls
+from noria.childchain.hub.prices import challenge_deposit
+from noria.childchain.hub.views import read_owed
+from noria.childchain.messages import Batch
+from noria.childchain.replica import Replica
+from noria.execution.system_contracts import CHAIN_HUB
+from noria.market.sending import TransactionSender, with_margin
+
+SEND_SECONDS: Final = 1_800.0
+"""Long, because a call that is given up is due again and would then be paid for twice."""
+FINALIZE_GAS: Final = 300_000
+COLLECT_GAS: Final = 40_000
+BASE_FEE_MARGIN: Final = 2
+"""A challenge's deposit allows for this factor on the base fee. The hub returns the change."""
+
+
+class HubCaller:
+    """Sends calls for one child and waits for their blocks. All methods raise `ChainAccessError`."""
+
+    def __init__(self, replica: Replica, sender: TransactionSender) -> None:
+        self.account = sender.address
+        self._replica, self._sender = replica, sender
+        self._proving = asyncio.Lock()
+
+    async def perform(self, action: Action) -> None:
+        """Make one call, unless the hub would refuse it."""
+        replica, index = self._replica, action.index
+        match action.duty, action.batch:
+            case Duty.CHALLENGE, Batch() as batch:
+                deposit = challenge_deposit(BASE_FEE_MARGIN * replica.history.head.base_fee)
+                await self._send(calls.challenge_call(batch, index), value=deposit)
+            case Duty.PROVE, Batch() as batch:
+                await self._prove(batch, index)
+            case Duty.SLASH, Batch() as batch:
+                await self._send(calls.slash_call(batch, index, replica.history.batch(batch.n - 1)))
+            case Duty.REFUND, Batch() as batch:
+                await self._send(calls.refund_call(batch, index))
+            case Duty.HALT, _:
+                await self._send(calls.halt_call(replica.child))
+            case Duty.ESCAPE, _:
+                await self._send(await next_escape_call(replica))
+            case Duty.COLLECT, _:
+                await self._send(calls.collect_call())
+
+    async def finalize(self, batches: Sequence[Batch]) -> None:
+        """Finalise consecutive batches at once: a busy child commits several in each main-chain block."""
+        data = [calls.finalize_call(batch) for batch in batches]
+        await self._replica.access.call(CHAIN_HUB, data[0])
+        sends = (self._send(each, gas=FINALIZE_GAS) for each in data)
+        for outcome in await asyncio.gather(*sends, return_exceptions=True):
+            if outcome is not None:
+                raise outcome
+
+    async def is_worth_collecting(self) -> bool:
+        """Return whether the hub owes the account more than it costs to collect."""
+        access, base_fee = self._replica.access, self._replica.history.head.base_fee
+        owed = await read_owed(access, self.account)
+        return owed > 0 and owed > COLLECT_GAS * (base_fee + await access.tip())
+
+    async def cause_block(self) -> None:
+        """Send an empty transfer, for a development chain that mines only when it gets a transaction."""
+        await self._sender.send_call(self.account, b"", timeout_seconds=SEND_SECONDS)
+
+    async def _prove(self, batch: Batch, index: int) -> None:
+        # This lock and the sender's are fair, so the nonces follow the order of the deadlines.
+        async with self._proving:
+            data = await self._replica.prove_call(batch, index)
+            gas = await self._replica.access.estimate_gas(self.account, CHAIN_HUB, data, 0)
+        await self._send(data, gas=with_margin(gas, data))
+
+    async def _send(self, data: bytes, *, value: int = 0, gas: int | None = None) -> None:
+        await self._sender.send_call(CHAIN_HUB, data, value, gas=gas, timeout_seconds=SEND_SECONDS)

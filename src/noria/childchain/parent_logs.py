@@ -1,0 +1,192 @@
+"""Mirrors a contract's logs into a database, across reorganisations and restarts.
+
+The mirror reads pages of blocks. One database transaction applies a page's logs and stores a mark: the page's
+last block, and a digest of all logs so far. If a mark leaves the canonical chain, its page is undone.
+
+A query for a range of blocks does not say which branch answered it. Pages are therefore read once more when
+their blocks are final, and undone if the digest differs. A missed challenge would cost an operator its bond.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from noria.market.access import ChainAccessError, EventLog, Head, HistoryAccess
+from noria.primitives.databases import transaction
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Address, Hash32
+
+PAGE_BLOCKS: Final = 4_096
+PAGE_BYTES: Final = 2 << 20
+"""Pages shrink while their logs are larger than this."""
+RECENT_BLOCKS: Final = 256
+"""Of the confirmed marks that are older than this, one remains for each `PAGE_BLOCKS`."""
+ATTEMPTS_MAX: Final = 5
+
+Progress = Callable[[str], None]
+
+
+class ParentChanged(ChainAccessError):
+    """The main chain's node gave answers that do not belong to one chain."""
+
+
+class LogSink(Protocol):
+    """Stores logs. Both methods run inside a transaction of the mirror's database."""
+
+    def apply(self, log: EventLog) -> None:
+        """Store the next log, or raise `ParentChanged` if it cannot follow the earlier ones."""
+
+    def undo(self, after: int) -> None:
+        """Forget the logs of all blocks above this number."""
+
+
+class _Mark(NamedTuple):
+    number: int
+    hash: bytes | None
+    """None if the node had pruned the block."""
+    digest: bytes
+    is_confirmed: bool
+
+
+_START: Final = _Mark(-1, None, b"", True)
+
+
+class LogMirror:
+    """Keeps a sink in step with the canonical logs that match an address and topics."""
+
+    def __init__(
+        self,
+        access: HistoryAccess,
+        database: sqlite3.Connection,
+        sink: LogSink,
+        address: Address,
+        topics: Sequence[Sequence[Hash32] | None],
+    ) -> None:
+        self._access, self._database, self._sink = access, database, sink
+        self._address, self._topics = address, topics
+        self._span = PAGE_BLOCKS
+        database.execute(
+            "CREATE TABLE IF NOT EXISTS marks "
+            "(number INTEGER PRIMARY KEY, hash BLOB, digest BLOB, is_confirmed INTEGER, is_kept INTEGER)"
+        )
+
+    async def sync(self, progress: Progress | None = None) -> tuple[Head, int]:
+        """Read up to the head. Return it and the last final block's number, or raise `ChainAccessError`."""
+        for _ in range(ATTEMPTS_MAX - 1):
+            try:
+                return await self._sync(progress)
+            except ParentChanged:
+                continue
+        return await self._sync(progress)
+
+    async def _sync(self, progress: Progress | None) -> tuple[Head, int]:
+        final = await self._access.finalised_number()
+        head = await self._access.head()
+        final = min(final, head.number)
+        await self._undo_orphans(head, final)
+        await self._confirm(final)
+        while (mark := self._mark()).number < head.number:
+            if progress is not None and head.number - mark.number > self._span:
+                progress(f"reading block {mark.number + 1:,} of {head.number:,} of the main chain")
+            await self._advance(mark, head, final)
+        return head, final
+
+    async def _advance(self, mark: _Mark, head: Head, final: int) -> None:
+        logs, last = await self._page(mark.number + 1, final if mark.number < final else head.number)
+        block = head if last == head.number else await self._block(last, final)
+        # The head was canonical before the earlier marks were checked. If it still is, all is one chain.
+        current = await self._access.block(head.number)
+        if current is None or current.hash != head.hash:
+            raise _reorganising()
+        is_confirmed = mark.is_confirmed and last <= final
+        is_kept = last // PAGE_BLOCKS != mark.number // PAGE_BLOCKS
+        try:
+            with transaction(self._database) as database:
+                for log in logs:
+                    self._sink.apply(log)
+                database.execute(
+                    "INSERT INTO marks VALUES (?, ?, ?, ?, ?)",
+                    (last, block and block.hash, _digest(mark.digest, logs), is_confirmed, is_kept),
+                )
+                oldest = self._mark("is_confirmed").number - RECENT_BLOCKS
+                database.execute("DELETE FROM marks WHERE number < ? AND NOT is_kept", (oldest,))
+        except ParentChanged:
+            self._undo(self._mark("is_confirmed"))
+            raise
+
+    async def _page(self, first: int, limit: int) -> tuple[list[EventLog], int]:
+        """Return the logs of as many blocks as the node serves at once, and the last of these blocks."""
+        while True:
+            last = min(first + self._span - 1, limit)
+            try:
+                logs = await self._access.logs([self._address], self._topics, first, last)
+            except ChainAccessError:
+                if last == first:
+                    raise
+                # Nodes word their limits in different ways. If this node answers at all, ask for less.
+                await self._access.head()
+                self._span = max((last - first + 1) // 4, 1)
+                continue
+            if sum(len(log.data) for log in logs) > PAGE_BYTES:
+                self._span = max((last - first + 1) // 2, 1)
+            else:
+                self._span = min(self._span + self._span // 2 + 1, PAGE_BLOCKS)
+            return logs, last
+
+    async def _undo_orphans(self, head: Head, final: int) -> None:
+        latest = self._mark()
+        mark, depth = self._mark("number <= ?", head.number), 1
+        while mark is not _START:
+            block = head if mark.number == head.number else await self._block(mark.number, final)
+            # `_confirm` decides about a pruned block.
+            if block is None or mark.hash in (None, block.hash):
+                break
+            mark, depth = self._mark("number <= ?", mark.number - depth), 2 * depth
+        if mark != latest:
+            self._undo(mark)
+
+    async def _confirm(self, final: int) -> None:
+        confirmed, target = self._mark("is_confirmed"), self._mark("number <= ?", final)
+        if target.is_confirmed:
+            return
+        last, digest = confirmed.number, confirmed.digest
+        while last < target.number:
+            logs, last = await self._page(last + 1, target.number)
+            digest = _digest(digest, logs)
+        if digest == target.digest:
+            self._database.execute(
+                "UPDATE marks SET is_confirmed = 1 WHERE number BETWEEN ? AND ?", (confirmed.number, last)
+            )
+        else:
+            self._undo(confirmed)
+
+    async def _block(self, number: int, final: int) -> Head | None:
+        """Return a block below the head, or None if it is final and pruned."""
+        block = await self._access.block(number)
+        if block is None and number > final:
+            raise _reorganising()
+        return block
+
+    def _mark(self, condition: str = "1", *values: int) -> _Mark:
+        """Return the latest mark that meets a condition."""
+        query = f"SELECT number, hash, digest, is_confirmed FROM marks WHERE {condition} ORDER BY number DESC"
+        row = self._database.execute(f"{query} LIMIT 1", values).fetchone()
+        return _START if row is None else _Mark(*row)
+
+    def _undo(self, mark: _Mark) -> None:
+        with transaction(self._database) as database:
+            self._sink.undo(mark.number)
+            database.execute("DELETE FROM marks WHERE number > ?", (mark.number,))
+
+
+def _reorganising() -> ParentChanged:
+    return ParentChanged("the main chain keeps reorganising while it is read: try again when it has settled")
+
+
+def _digest(digest: bytes, logs: Sequence[EventLog]) -> bytes:
+    for log in logs:
+        number = log.block_number.to_bytes(8, "big")
+        digest = keccak256(b"".join((digest, number, log.transaction, *log.topics, log.data)))
+    return digest

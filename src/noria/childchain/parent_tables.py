@@ -1,0 +1,114 @@
+"""The tables that hold the hub's events for one child.
+
+Every row and every later change to it carries the number of its main-chain block, so it can be undone.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from msgspec.json import encode
+
+from noria.childchain.hub import events
+from noria.childchain.messages import Batch
+from noria.childchain.parent_logs import ParentChanged
+from noria.market.access import EventLog
+from noria.primitives.hashes import keccak256
+
+SCHEMA: Final = """
+CREATE TABLE IF NOT EXISTS operators (block INTEGER, operator BLOB);
+CREATE TABLE IF NOT EXISTS entries (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB, hash BLOB, entry BLOB);
+CREATE INDEX IF NOT EXISTS entries_by_block ON entries (block);
+CREATE INDEX IF NOT EXISTS entries_by_transaction ON entries (sent);
+CREATE TABLE IF NOT EXISTS batches (
+    hash BLOB PRIMARY KEY, lineage BLOB UNIQUE, block INTEGER, removed INTEGER, n INTEGER, last INTEGER,
+    batch BLOB, blocks BLOB);
+CREATE INDEX IF NOT EXISTS batches_by_block ON batches (block);
+CREATE INDEX IF NOT EXISTS batches_by_n ON batches (removed, n);
+CREATE INDEX IF NOT EXISTS batches_by_last ON batches (removed, last);
+CREATE TABLE IF NOT EXISTS finals (n INTEGER PRIMARY KEY, block INTEGER);
+CREATE INDEX IF NOT EXISTS finals_by_block ON finals (block);
+CREATE TABLE IF NOT EXISTS challenges (
+    batch BLOB, position INTEGER, block INTEGER, closed INTEGER, removed INTEGER, n INTEGER, due INTEGER,
+    challenger BLOB, event BLOB, PRIMARY KEY (batch, position));
+CREATE INDEX IF NOT EXISTS challenges_by_deadline ON challenges (closed, removed, due);
+CREATE TABLE IF NOT EXISTS claims (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB);
+CREATE INDEX IF NOT EXISTS claims_by_block ON claims (block);
+"""
+_TABLES: Final = ("operators", "entries", "batches", "finals", "challenges", "claims")
+_CHANGES: Final = (("batches", "removed"), ("challenges", "removed"), ("challenges", "closed"))
+
+
+class HubTables:
+    """Writes events to the tables: the `noria.childchain.parent_logs.LogSink` of a child."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+
+    def apply(self, log: EventLog) -> None:
+        """Store the next log, or raise `ParentChanged` if it cannot follow the earlier ones."""
+        block = log.block_number
+        match event := events.decode_event(log):
+            case events.Created() | events.Taken():
+                self._insert("operators", block, event.operator)
+            case events.Halted():
+                self._insert("operators", block, None)
+            case events.Queued():
+                self._check_next("entry", event.index, "SELECT coalesce(max(id), -1) FROM entries")
+                entry = encode(event.entry)
+                self._insert("entries", event.index, block, log.transaction, event.inbox_hash, entry)
+            case events.Committed():
+                self._add_batch(block, event.batch, event.blocks)
+            case events.Escaped():
+                self._add_batch(block, event.batch, None)
+            case events.Finalized():
+                self._insert("finals", event.n, block)
+            case events.Challenged():
+                details = (event.n, event.time + event.seconds, event.challenger, encode(event))
+                self._insert("challenges", event.batch_hash, event.index, block, None, None, *details)
+            case events.Proven() | events.Refunded():
+                self._close(block, event.batch_hash, event.index)
+            case events.Slashed():
+                self._close(block, event.batch_hash, event.index)
+                self._insert("operators", block, None)
+                for table in ("batches", "challenges"):
+                    self._database.execute(
+                        f"UPDATE {table} SET removed = ? WHERE removed IS NULL AND n >= ?", (block, event.n)
+                    )
+            case events.Claimed():
+                self._insert("claims", event.index, block, log.transaction)
+
+    def undo(self, after: int) -> None:
+        """Forget the events of all blocks above this number."""
+        for table in _TABLES:
+            self._database.execute(f"DELETE FROM {table} WHERE block > ?", (after,))
+        for table, column in _CHANGES:
+            self._database.execute(f"UPDATE {table} SET {column} = NULL WHERE {column} > ?", (after,))
+
+    def _add_batch(self, block: int, batch: Batch, blocks: bytes | None) -> None:
+        self._check_next("batch", batch.n, "SELECT coalesce(max(n), 0) FROM batches WHERE removed IS NULL")
+        # A batch's hash does not cover the earlier batches, which may differ on another branch.
+        query = "SELECT lineage FROM batches WHERE removed IS NULL AND n = ?"
+        (previous,) = self._database.execute(query, (batch.n - 1,)).fetchone() or (b"",)
+        lineage = keccak256(previous + batch.hash)
+        self._insert("batches", batch.hash, lineage, block, None, batch.n, batch.last, encode(batch), blocks)
+
+    def _close(self, block: int, batch_hash: bytes, index: int) -> None:
+        self._database.execute(
+            "UPDATE challenges SET closed = ? WHERE batch = ? AND position = ?", (block, batch_hash, index)
+        )
+
+    def _check_next(self, what: str, number: int, last_query: str) -> None:
+        expected = self._database.execute(last_query).fetchone()[0] + 1
+        if number != expected:
+            raise ParentChanged(
+                f"the main chain's node sent {what} {number} in place of {what} {expected}: "
+                "use a node that has all logs of the hub"
+            )
+
+    def _insert(self, table: str, *values: object) -> None:
+        try:
+            self._database.execute(f"INSERT INTO {table} VALUES ({', '.join('?' * len(values))})", values)
+        except sqlite3.IntegrityError:
+            raise ParentChanged("the main chain's node sent an event twice: use another node") from None
