@@ -110,12 +110,24 @@ impl Linker<'_, '_> {
     /// Links the child that `item` names or embeds, and raises `longest` to the size of its longest path.
     fn child(&mut self, item: &[u8], position: Position, longest: &mut usize) -> Option<Link> {
         if item.len() < 32 {
-            return Some(Link::to(self.node(item, position)?.id, item));
+            return Some(Link::to(self.embedded(item, position)?, item));
         }
         let hash = B256::try_from(string(item)?).ok()?;
         let subtrie = self.hashed(hash, position)?;
         *longest = subtrie.path_bytes.max(*longest);
         Some(Link::to_hash(subtrie.id, hash))
+    }
+
+    /// Only leaves may be embedded. Nested nodes would be slow for their size, and need keys that share 224 bits.
+    fn embedded(&mut self, mut item: &[u8], position: Position) -> Option<NodeId> {
+        let mut rest = Header::decode_bytes(&mut item, true).ok()?;
+        let (path, is_leaf) = Nibbles::from_hex_prefix(Header::decode_bytes(&mut rest, false).ok()?)?;
+        let value = Header::decode_bytes(&mut rest, false).ok()?;
+        if !is_leaf || !rest.is_empty() {
+            return None;
+        }
+        self.leaf(path, value, position.below(path.len())?)?;
+        Some(self.records.len() as NodeId)
     }
 
     fn node(&mut self, mut rlp: &[u8], position: Position) -> Option<Subtrie> {
