@@ -22,7 +22,7 @@ SOURCE = """
 # pragma evm-version prague
 refuse: public(bool)
 to: public(address)
-data: public(Bytes[1024])
+data: public(Bytes[2048])
 entered: public(uint256)
 
 @external
@@ -34,7 +34,7 @@ def __default__():
         done: bool = raw_call(self.to, self.data, revert_on_failure=False)
 
 @external
-def reply(refuse: bool, to: address, data: Bytes[1024]):
+def reply(refuse: bool, to: address, data: Bytes[2048]):
     self.refuse = refuse
     self.to = to
     self.data = data

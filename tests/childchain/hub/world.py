@@ -1,0 +1,279 @@
+"""A main chain and its children on real engines, driven one transaction at a time."""
+
+import json
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+
+import pytest
+
+from noria._core import ChildBlock, Engine, decode_transaction
+from noria.childchain.genesis import child_chain_id, child_engine_json
+from noria.childchain.hub import calls, periods, views
+from noria.childchain.hub.events import Queued, decode_event, decode_message
+from noria.childchain.hub.prices import challenge_deposit
+from noria.childchain.messages import OUTBOX_DEPTH, Batch, BlockLeaf, MerkleTree, blocks_root
+from noria.execution.dev_mining import dev_attributes
+from noria.execution.hub_parameters import MAIN_HUB
+from noria.execution.reverts import revert_reason
+from noria.execution.system_contracts import CHAIN_HUB, GATEWAY
+from noria.market.access import CallReverted, EventLog, Head
+from noria.market.sending import sign_transaction
+from noria.primitives.hashes import keccak256
+from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.types import NOR, ZERO_ADDRESS
+from tests.childchain.parent import KEYS, parent_spec
+
+OPERATOR, ALICE, WATCHER, STRANGER = KEYS[:4]
+RECIPIENT = b"\x42" * 20
+FALSE = b"\xfa" * 32
+HUB = replace(MAIN_HUB, block_seconds=0)
+BOND = HUB.bond_min_wei
+DEPOSIT = challenge_deposit(0)
+
+
+def refused(reason: str):
+    return pytest.raises(CallReverted, match=reason)
+
+
+def logs(engine: Engine, block_hashes) -> list[EventLog]:
+    return [
+        EventLog(
+            parse_data(log["address"]), tuple(map(parse_data, log["topics"])), parse_data(log["data"]), 0, b""
+        )
+        for log in json.loads(engine.logs_json(block_hashes, [], [], 10_000))
+    ]
+
+
+def call(engine: Engine, block_hash, to, data, value=0, **options) -> bytes:
+    request = {
+        "from": format_data(ALICE.address),
+        "to": format_data(to),
+        "data": format_data(data),
+        "value": hex(value),
+    }
+    result = engine.call(block_hash, json.dumps(request).encode(), gas_cap=2**23, **options)
+    if result.status != "success":
+        raise CallReverted(revert_reason(result.output))
+    return result.output
+
+
+class World(ExitStack):
+    """The main chain. Each transaction gets a block, one second after the last."""
+
+    def __init__(self, folder, hub=HUB, **fields) -> None:
+        super().__init__()
+        self.folder, self.hub, self.events = folder, hub, []
+        self.engine = self.open("main", parent_spec(hub, **fields).engine_json())
+        self.chain_id = self.engine.chain_id
+
+    def open(self, name: str, genesis: bytes) -> Engine:
+        return self.enter_context(closing(Engine(str(self.folder / name), genesis, sync=False)))
+
+    @property
+    def next(self) -> Head:
+        """The block in which the next transaction will run."""
+        head = self.engine.head
+        return Head(head.number + 1, b"", head.timestamp + 1, head.next_base_fee())
+
+    def mine(self, seconds=1, transactions=()):
+        head = self.engine.head
+        attributes = dev_attributes(head, timestamp=head.timestamp + seconds, gas_limit=head.gas_limit)
+        block = self.engine.build(head.hash, attributes, list(transactions))
+        assert len(block.transaction_hashes) == len(transactions), block.rejected
+        self.engine.commit(block, make_head=True)
+        return block.header
+
+    def reach(self, deadline, early=0) -> None:
+        """Let the next transaction run at a deadline's time, or `early` seconds before it."""
+        if (seconds := deadline.time - early - self.next.timestamp) > 0:
+            self.mine(seconds)
+
+    def send(self, key, data, value=0, to=CHAIN_HUB) -> list:
+        nonce = self.engine.account(self.engine.head.hash, key.address).nonce
+        fields = {"tip": 0, "fee": self.next.base_fee, "gas": 2**24, "to": to, "value": value, "data": data}
+        raw = sign_transaction(key, chain_id=self.chain_id, nonce=nonce, **fields)
+        block = self.mine(1, [decode_transaction(raw)]).hash
+        if json.loads(self.engine.receipt_json(block, 0))["status"] != "0x1":
+            trace = json.loads(self.engine.trace_transaction_json(block, 0, b'{"onlyTopCall":true}'))
+            raise CallReverted(revert_reason(parse_data(trace.get("output", "0x"))) or trace["error"])
+        events = [decode_event(log) for log in logs(self.engine, [block])]
+        assert None not in events
+        self.events += events
+        return events
+
+    async def call(self, to, data) -> bytes:
+        return call(self.engine, self.engine.head.hash, to, data)
+
+    def read(self, view, *arguments):
+        """Run a reader of `views`. It never suspends, because `call` does not."""
+        try:
+            view(self, *arguments).send(None)
+        except StopIteration as done:
+            return done.value
+        raise AssertionError("the reader suspended")
+
+    def balance(self, address) -> int:
+        return self.engine.account(self.engine.head.hash, address).balance
+
+    def owed(self, key) -> int:
+        return self.read(views.read_owed, key.address)
+
+    def create(self, bond=BOND) -> "Child":
+        [created] = self.send(OPERATOR, calls.create_call(), bond)
+        return Child(self, created.child)
+
+
+@dataclass
+class Draft:
+    """A batch with the true blocks behind it."""
+
+    batch: Batch
+    blocks: list[ChildBlock]
+
+    @property
+    def posted(self) -> bytes:
+        return b"".join(block.posted for block in self.blocks)
+
+    @property
+    def leaves(self) -> list[BlockLeaf]:
+        return [BlockLeaf(block.header.hash, keccak256(block.posted)) for block in self.blocks]
+
+
+class Child:
+    """A child chain, and the moves of its operator and its users."""
+
+    def __init__(self, world: World, number: int) -> None:
+        self.world, self.number = world, number
+        self.engine = world.open(str(number), child_engine_json(child_chain_id(world.chain_id, number)))
+        self.committed: list[Draft] = []
+
+    @property
+    def state(self) -> views.ChildState:
+        return self.world.read(views.read_child, self.number)
+
+    @property
+    def tip(self) -> bytes:
+        return self.committed[-1].blocks[-1].header.hash if self.committed else self.engine.genesis_hash
+
+    @property
+    def queued(self) -> list[Queued]:
+        return [each for each in self.world.events if isinstance(each, Queued) and each.child == self.number]
+
+    def balance(self, address) -> int:
+        return self.engine.account(self.tip, address).balance
+
+    def sign(self, to, value=0, data=b"", *, key=ALICE, ahead=0, gas=200_000, tip=0) -> bytes:
+        nonce = self.engine.account(self.tip, key.address).nonce + ahead
+        fields = {"tip": tip, "fee": 7 + tip, "gas": gas, "to": to, "value": value, "data": data}
+        return sign_transaction(key, chain_id=self.engine.chain_id, nonce=nonce, **fields)
+
+    def withdrawal(self, value=NOR, to=RECIPIENT, chain=0, **fields) -> bytes:
+        return self.sign(GATEWAY, value, calls.send_call(chain, to), **fields)
+
+    def deposit(self, value=10 * NOR, to=ALICE.address) -> Queued:
+        return self.world.send(ALICE, calls.deposit_call(self.number, to), value)[0]
+
+    def force(self, raw=b"junk", room=80_000) -> Queued:
+        return self.world.send(ALICE, calls.force_call(self.number, raw, room), 10 * NOR)[0]
+
+    def draft(self, *contents, entries=None, anchor=None, time=None, fee_recipient=ZERO_ADDRESS) -> Draft:
+        """Build one block for each list of transactions. By default they take the waiting entries."""
+        state, anchor = self.state, anchor or self.world.engine.head
+        time = time or self.world.engine.head.timestamp
+        waiting = [each.entry for each in self.queued[state.inbox :]] if entries is None else entries
+        blocks, previous = [], self.tip
+        for raws in contents or [[]]:
+            transactions = list(map(decode_transaction, raws))
+            block = self.engine.build_child(
+                previous, anchor.rlp(), waiting, transactions, timestamp=time, fee_recipient=fee_recipient
+            )
+            self.engine.commit(block.executed, make_head=False)
+            blocks.append(block)
+            previous, waiting = block.header.hash, waiting[len(block.entries) :]
+        batch = Batch(
+            child=self.number,
+            n=state.batches + 1,
+            first=state.last + 1,
+            last=state.last + len(blocks),
+            before=state.last_hash,
+            last_hash=previous,
+            blocks_root=blocks_root(Draft(None, blocks).leaves),
+            anchor=anchor.number,
+            anchor_hash=anchor.hash,
+            inbox=block.inbox,
+            inbox_hash=block.inbox_hash,
+            outbox_root=block.outbox_root,
+            first_time=time,
+            last_time=time,
+        )
+        return Draft(batch, blocks)
+
+    def commit(self, draft=None, key=OPERATOR, **false_fields) -> Draft:
+        draft = draft or self.draft()
+        [event] = self.world.send(key, calls.commit_call(replace(draft.batch, **false_fields), draft.posted))
+        assert event.blocks == draft.posted
+        self.committed.append(Draft(event.batch, draft.blocks))
+        return self.committed[-1]
+
+    def proof(self, draft, index=0) -> bytes:
+        return self.engine.child_proof(draft.blocks[index].header.hash)
+
+    def challenge(self, draft, index=0, key=WATCHER):
+        return self.world.send(key, calls.challenge_call(draft.batch, index), 100 * NOR)[0]
+
+    def prove(self, draft, index=0, key=STRANGER, proof=None):
+        data = calls.prove_call(draft.batch, index, draft.leaves, proof or self.proof(draft, index))
+        return self.world.send(key, data)[0]
+
+    def slash(self, draft, index=0):
+        kept = self.committed[: draft.batch.n - 1]
+        [event] = self.world.send(
+            STRANGER, calls.slash_call(draft.batch, index, kept[-1].batch if kept else None)
+        )
+        self.committed = kept
+        return event
+
+    def overthrow(self, draft, index=0):
+        """Challenge a block, wait in vain for its proof, and slash."""
+        self.world.reach(periods.answer_end(self.world.hub, self.challenge(draft, index)))
+        return self.slash(draft, index)
+
+    def refund(self, draft, index=0):
+        return self.world.send(STRANGER, calls.refund_call(draft.batch, index))[0]
+
+    def finalize(self, draft):
+        return self.world.send(STRANGER, calls.finalize_call(draft.batch))[0]
+
+    def settle(self) -> None:
+        """Wait for all batches and finalise them."""
+        for draft in self.committed[self.state.final :]:
+            self.world.reach(periods.window_end(self.world.hub, draft.batch))
+            self.finalize(draft)
+
+    def halt(self, key=OPERATOR):
+        return self.world.send(key, calls.halt_call(self.number))[0]
+
+    def take(self, key=STRANGER, bond=BOND):
+        return self.world.send(key, calls.take_call(self.number), bond)[0]
+
+    def escape(self, draft=None) -> Draft:
+        draft = draft or self.draft()
+        event, _ = self.world.send(
+            STRANGER, calls.escape_call(self.number, draft.batch.anchor, self.proof(draft))
+        )
+        self.committed.append(Draft(event.batch, draft.blocks))
+        return self.committed[-1]
+
+    def messages(self, n=None) -> list:
+        hashes = [block.header.hash for draft in self.committed[:n] for block in draft.blocks]
+        return [decode_message(log) for log in logs(self.engine, hashes)]
+
+    def claim_call(self, index=0, n=None, /, **false_fields) -> bytes:
+        messages = self.messages(n)
+        path = MerkleTree(OUTBOX_DEPTH, (message.leaf for message in messages)).path(index)
+        return calls.claim_call(
+            self.number, n or len(self.committed), replace(messages[index], **false_fields), path
+        )
+
+    def claim(self, index=0, n=None, /, **false_fields) -> list:
+        return self.world.send(STRANGER, self.claim_call(index, n, **false_fields))
