@@ -88,6 +88,7 @@ struct Posted:
     first_time: uint256
     last_time: uint256
     taken: uint256
+    work: uint256
 
 event Created:
     child: indexed(uint256)
@@ -189,6 +190,8 @@ PROOF_GAS: constant(uint256) = 2**24
 GAS_PRICE_MIN: constant(uint256) = 10**9
 LOCKED_PER_BOND: constant(uint256) = 100
 ESCAPE_LAG_SECONDS: constant(uint256) = 3_600
+WORK_PER_SECOND: constant(uint256) = 20_000_000
+WORK_PER_BLOCK: constant(uint256) = 200_000
 DEPOSIT: constant(uint256) = 0
 FORCED: constant(uint256) = 1
 LOW_48: constant(uint256) = 2**48 - 1
@@ -219,6 +222,8 @@ _inbox_hashes: HashMap[uint256, HashMap[uint256, bytes32]]
 _stamps: HashMap[uint256, HashMap[uint256, uint256]]
 # One bit for each message.
 _claimed: HashMap[uint256, HashMap[uint256, uint256]]
+# By child: the time at which a follower has checked all commits, multiplied by WORK_PER_SECOND.
+_load: HashMap[uint256, uint256]
 
 @deploy
 def __init__(values: uint256[7]):
@@ -240,6 +245,9 @@ def create() -> uint256:
     """
     child: uint256 = self.count + 1
     assert child < CHILD_IDS, "ChainHub: too many children"
+    # Without anchors or proofs, deposits could never leave. Only a gas estimate runs in block 0.
+    has_history: bool = block.number == 0 or self._block_hash(block.number - 1) != empty(bytes32)
+    assert has_history and block.gaslimit >= PROOF_GAS, "ChainHub: needs Prague and blocks of 2**24 gas"
     self.count = child
     self._appoint(child, msg.value)
     self.children[child].created = block.number
@@ -325,8 +333,8 @@ def commit(proposed: Batch, blocks: Bytes[BLOCKS_BYTES_MAX]):
     assert not self._has_waited(batch.child, FORCE_SECONDS), "ChainHub: an entry is overdue"
 
     ok: bool = False
-    output: Bytes[160] = b""
-    ok, output = raw_call(BLOCKS, blocks, max_outsize=160, is_static_call=True, revert_on_failure=False)
+    output: Bytes[192] = b""
+    ok, output = raw_call(BLOCKS, blocks, max_outsize=192, is_static_call=True, revert_on_failure=False)
     assert ok, "ChainHub: malformed blocks"
     posted: Posted = abi_decode(output, Posted)
     assert (
@@ -336,6 +344,10 @@ def commit(proposed: Batch, blocks: Bytes[BLOCKS_BYTES_MAX]):
         and posted.last_time == batch.last_time
         and inbox_before + posted.taken == batch.inbox
     ), "ChainHub: the blocks do not match the batch"
+    # Without a limit, an operator could hide a false batch behind more true ones than anyone checks in time.
+    work: uint256 = posted.work + WORK_PER_BLOCK * posted.count
+    assert work <= self._work_left(batch.child), "ChainHub: more work than followers can check"
+    self._load[batch.child] = max(self._load[batch.child], block.timestamp * WORK_PER_SECOND) + work
     log Committed(child=batch.child, batch=batch, blocks=blocks)
 
 @external
@@ -398,12 +410,8 @@ def _append(batch: Batch, lag_seconds: uint256):
         and batch.before == self.children[child].last_hash
     ), "ChainHub: does not follow the last batch"
     assert batch.anchor >= self.children[child].anchor, "ChainHub: the anchor is older than the last one"
-    ok: bool = False
-    known: Bytes[32] = b""
-    ok, known = raw_call(
-        BLOCK_HASHES, abi_encode(batch.anchor), max_outsize=32, is_static_call=True, revert_on_failure=False
-    )
-    assert ok and convert(known, bytes32) == batch.anchor_hash, "ChainHub: unknown anchor"
+    known: bytes32 = self._block_hash(batch.anchor)
+    assert known != empty(bytes32) and known == batch.anchor_hash, "ChainHub: unknown anchor"
     self._check_inbox(child, batch.inbox, batch.inbox_hash)
     assert max(batch.first_time, batch.last_time) <= block.timestamp, "ChainHub: a block is in the future"
     assert batch.first_time + lag_seconds >= block.timestamp, "ChainHub: a block is too old"
@@ -430,6 +438,24 @@ def _finalize(batch: Batch, batch_hash: bytes32):
 
 @internal
 @view
+def _work_left(child: uint256) -> uint256:
+    burst: uint256 = min(max(WINDOW_SECONDS // 4, 600), 86_400) * WORK_PER_SECOND
+    checked: uint256 = block.timestamp * WORK_PER_SECOND
+    return burst + checked - max(self._load[child], checked)
+
+@internal
+@view
+def _block_hash(number: uint256) -> bytes32:
+    # Zero for a block that is not in the history of EIP-2935.
+    ok: bool = False
+    known: Bytes[32] = b""
+    ok, known = raw_call(BLOCK_HASHES, abi_encode(number), max_outsize=32, is_static_call=True, revert_on_failure=False)
+    if not ok:
+        return empty(bytes32)
+    return convert(known, bytes32)
+
+@internal
+@view
 def _pending(batch: Batch) -> bytes32:
     batch_hash: bytes32 = keccak256(abi_encode(batch))
     assert batch_hash == self._batch_hash(batch.child, batch.n), "ChainHub: unknown or removed batch"
@@ -439,7 +465,9 @@ def _pending(batch: Batch) -> bytes32:
 @internal
 @view
 def _batch_hash(child: uint256, n: uint256) -> bytes32:
-    return self._batches[child][n] if n <= self.children[child].batches else empty(bytes32)
+    if n > self.children[child].batches:
+        return empty(bytes32)
+    return self._batches[child][n]
 
 @internal
 @view
@@ -738,6 +766,14 @@ def entry(child: uint256, index: uint256) -> (bytes32, uint256, uint256, uint256
     """
     stamp: uint256 = self._stamps[child][index + 1]
     return self._inbox_hashes[child][index + 1], stamp & LOW_48, (stamp >> 48) & LOW_48, stamp >> 96
+
+@external
+@view
+def work_left(child: uint256) -> uint256:
+    """
+    @notice The work that a child may commit now.
+    """
+    return self._work_left(child)
 
 @external
 @view

@@ -18,8 +18,8 @@ event Sent:
 
 SYSTEM_CALLER: constant(address) = 0xffffFFFfFFffffffffffffffFfFFFfffFFFfFFfE
 
-# A full outbox would freeze all money, and an operator pays no gas on its own chain. Posting the blocks that
-# fill 2**32 leaves takes hours of the main chain's gas; 2**48 leaves take decades.
+# A full outbox would freeze all money, and an operator pays no gas on its own chain. It could fill 2**32 leaves
+# within months.
 DEPTH: constant(uint256) = 48
 
 inbox_count: public(uint256)

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from noria.childchain.hub import calls, events, periods, views
-from noria.childchain.messages import EMPTY_OUTBOX_ROOT
-from noria.childchain.rules import MAX_BATCH_BYTES
+from noria.childchain.hub import calls, events, periods, prices, views
+from noria.childchain.messages import EMPTY_OUTBOX_ROOT, blocks_root
+from noria.childchain.rules import MAX_BATCH_BYTES, MAX_WORK
 from noria.execution.hub_parameters import LOCAL_HUB
 from noria.execution.system_contracts import CHAIN_HUB, artifact
 from noria.primitives.hexes import format_data
@@ -141,6 +141,47 @@ def test_block_times_are_bounded(world, child, limit, step, reason):
     with refused(reason):
         child.commit(child.draft(anchor=anchor, time=world.next.timestamp + limit + step))
     child.commit(child.draft(anchor=anchor, time=world.next.timestamp + limit))
+
+
+def test_a_child_cannot_outrun_its_followers(tmp_path):
+    with World(tmp_path, LOCAL_HUB) as world:
+        child, other = world.create(), world.create()
+        child.deposit()
+        child.commit()
+
+        def commit(count):
+            draft = child.draft([child.sign(b"", data=b"\xfe", gas=MAX_WORK)])
+            draft.blocks *= count
+            child.commit(draft, last=draft.batch.first + count - 1, blocks_root=blocks_root(draft.leaves))
+
+        commit(700)
+        burst, work = 600 * prices.WORK_PER_SECOND, 700 * (MAX_WORK + prices.WORK_PER_BLOCK)
+        assert world.read(views.read_work_left, child.number) == burst - work
+        assert world.read(views.read_work_left, other.number) == burst
+        world.mine((2 * work - burst) // prices.WORK_PER_SECOND - 2)
+        with refused("more work than followers"):
+            commit(700)
+        commit(700)
+        assert world.read(views.read_work_left, child.number) == 0
+
+
+def test_children_need_the_history_of_block_hashes(tmp_path):
+    with World(tmp_path, hardforks=(("cancun", 0), ("prague", 2**31))) as world:
+        with refused("needs Prague"):
+            world.create()
+        world.mine(2**31)
+        child = world.create()
+        with refused("unknown anchor"):
+            child.commit(anchor=0, anchor_hash=ZERO_HASH)
+        with refused("blocks of 2"):
+            call(
+                world.engine,
+                world.mine().hash,
+                CHAIN_HUB,
+                calls.create_call(),
+                BOND,
+                block_overrides=b'{"gasLimit":"0xffffff"}',
+            )
 
 
 def test_a_batch_leaves_no_overdue_entry(world, child):

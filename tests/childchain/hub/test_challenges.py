@@ -137,7 +137,7 @@ def test_the_last_block_must_reach_the_inbox_count(child):
     draft = child.draft([], [], entries=[])
     fields = rlp.decode(draft.blocks[0].posted)
     draft.blocks[0] = SimpleNamespace(
-        header=draft.blocks[0].header, posted=rlp.encode([*fields[:3], b"\1", []])
+        header=draft.blocks[0].header, posted=rlp.encode([*fields[:3], b"\1", *fields[4:]])
     )
     draft = child.commit(
         draft, blocks_root=blocks_root(draft.leaves), inbox=1, inbox_hash=child.queued[0].inbox_hash

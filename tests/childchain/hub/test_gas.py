@@ -11,7 +11,7 @@ INVALID = b"\xfe"
 
 
 def padded(proof: bytes, length: int) -> bytes:
-    """Fill a proof with the costliest real content: the shortest nodes that have a hash, without zero bytes."""
+    """Fill a proof with the costliest content: the shortest nodes that have a hash, without zero bytes."""
     fields = rlp.decode(proof)
     keys = (b" %015d" % i for i in range((length - len(proof) - 8) // 33))
     fields[5] += [rlp.encode([key, b"\1" * 13]) for key in keys]

@@ -204,7 +204,8 @@ def decode_event(log: EventLog) -> HubEvent | None:
     elif kind is Claimed:
         values[1] = Message(*values[1])
     elif kind is Queued:
-        code, *fields = *values[1], values.pop(2)
+        code, *fields = values[1]
+        fields.append(values.pop(2))
         if code > max(EntryKind):
             return None
         values[1] = Entry(EntryKind(code), *fields)

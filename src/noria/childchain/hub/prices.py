@@ -11,6 +11,10 @@ from noria.primitives.types import Wei
 PROOF_GAS: Final = 2**24
 GAS_PER_ROOM: Final = 40
 LOCKED_PER_BOND: Final = 100
+WORK_PER_SECOND: Final = 20_000_000
+"""The rate at which a child's allowance of work recovers."""
+WORK_PER_BLOCK: Final = 200_000
+"""The allowance that a committed block uses in addition to its own work."""
 _GWEI: Final = 10**9
 
 

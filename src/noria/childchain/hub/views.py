@@ -123,6 +123,11 @@ async def read_child(access: ChainAccess, child: int) -> ChildState | None:
     return state if state.created else None
 
 
+async def read_work_left(access: ChainAccess, child: int) -> int:
+    """Return the work that a child may commit now. Each block also counts as `prices.WORK_PER_BLOCK`."""
+    return int(await _read(access, "uint256", "work_left(uint256)", child))
+
+
 async def read_batch_hash(access: ChainAccess, child: int, n: int) -> Hash32 | None:
     """Return the hash of a batch, or None if it does not exist or was removed."""
     found = await _read(access, "bytes32", "batch_hash(uint256,uint256)", child, n)
