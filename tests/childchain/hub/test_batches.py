@@ -1,6 +1,5 @@
 """Creating a child, and committing and finalising its batches."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -9,8 +8,7 @@ from noria.childchain.hub import calls, events, periods, prices, views
 from noria.childchain.messages import EMPTY_OUTBOX_ROOT, blocks_root
 from noria.childchain.rules import MAX_BATCH_BYTES, MAX_WORK
 from noria.execution.hub_parameters import LOCAL_HUB
-from noria.execution.system_contracts import CHAIN_HUB, artifact
-from noria.primitives.hexes import format_data
+from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.types import NOR, ZERO_HASH
 from tests.childchain.hub.world import (
     BOND,
@@ -22,6 +20,7 @@ from tests.childchain.hub.world import (
     Draft,
     World,
     call,
+    overriding,
     refused,
 )
 
@@ -43,10 +42,7 @@ def test_children_are_numbered_and_start_at_the_genesis(world):
 
 def test_the_numbers_end_before_chain_ids_overlap(world):
     def create(count):
-        slots = {
-            format_data(artifact("ChainHub").storage["count"].to_bytes(32)): format_data(count.to_bytes(32))
-        }
-        overrides = json.dumps({format_data(CHAIN_HUB): {"stateDiff": slots}}).encode()
+        overrides = overriding(CHAIN_HUB, "ChainHub", "count", count)
         return call(
             world.engine, world.mine().hash, CHAIN_HUB, calls.create_call(), BOND, state_overrides=overrides
         )

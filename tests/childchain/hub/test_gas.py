@@ -25,21 +25,18 @@ def send_at_the_limit(world, make_call, proof, overhead):
     world.send(
         STRANGER, data[: overhead - 32] + b"\1" * (MAX_CALLDATA_BYTES - len(data)) + data[overhead - 32 :]
     )
-    print("GAS", world.engine.head.gas_used)
     assert 15_000_000 < world.engine.head.gas_used < 16_500_000
 
 
 def test_a_transfer_in_a_full_batch_costs_at_most_5000_gas(world, child):
     child.commit()
-    print("GAS", world.engine.head.gas_used)
     raws = [
-        child.sign(keccak256(b"%d" % i)[:20], 10**15 + i, ahead=i, gas=21_000, tip=10**9) for i in range(960)
+        child.sign(keccak256(b"%d" % i)[:20], 10**15 + i, ahead=i, gas=21_000, tip=10**9) for i in range(945)
     ]
-    draft = child.commit(child.draft(*(raws[i : i + 120] for i in range(0, 960, 120))))
-    assert sum(len(block.executed.transaction_hashes) for block in draft.blocks) == 960
+    draft = child.commit(child.draft(*(raws[i : i + 135] for i in range(0, 945, 135))))
+    assert sum(len(block.executed.transaction_hashes) for block in draft.blocks) == 945
     assert len(draft.posted) > MAX_BATCH_BYTES * 0.95
-    print("GAS", world.engine.head.gas_used / 960)
-    assert world.engine.head.gas_used <= 5_000 * 960
+    assert world.engine.head.gas_used <= 5_000 * 945
 
 
 def test_the_largest_proof_of_a_full_block_fits_one_transaction(world, child):

@@ -19,6 +19,7 @@ from tests.childchain.hub.world import (
     RECIPIENT,
     World,
     call,
+    overriding,
     refused,
 )
 from tests.childchain.parent import parent_spec
@@ -114,6 +115,19 @@ def test_the_gateway_refuses_all_but_real_payments(child):
     ]:
         with refused(reason):
             call(child.engine, child.tip, GATEWAY, data, value)
+
+
+def test_a_full_outbox_takes_no_money(child):
+    def send(count):
+        overrides = overriding(GATEWAY, "Gateway", "outbox_count", count)
+        return call(
+            child.engine, child.tip, GATEWAY, calls.send_call(0, RECIPIENT), 1, state_overrides=overrides
+        )
+
+    child.commit()
+    assert int.from_bytes(send(2**48 - 1)) == 2**48 - 1
+    with refused("outbox is full"):
+        send(2**48)
 
 
 def test_each_message_is_paid_once_under_any_root(world, child):

@@ -15,7 +15,7 @@ from noria.childchain.messages import OUTBOX_DEPTH, Batch, BlockLeaf, MerkleTree
 from noria.execution.dev_mining import dev_attributes
 from noria.execution.hub_parameters import MAIN_HUB
 from noria.execution.reverts import revert_reason
-from noria.execution.system_contracts import CHAIN_HUB, GATEWAY
+from noria.execution.system_contracts import CHAIN_HUB, GATEWAY, artifact
 from noria.market.access import CallReverted, EventLog, Head
 from noria.market.sending import sign_transaction
 from noria.primitives.hashes import keccak256
@@ -55,6 +55,13 @@ def call(engine: Engine, block_hash, to, data, value=0, **options) -> bytes:
     if result.status != "success":
         raise CallReverted(revert_reason(result.output))
     return result.output
+
+
+def overriding(address, contract: str, variable: str, value: int) -> bytes:
+    """State overrides that set one variable of a contract."""
+    slot = artifact(contract).storage[variable]
+    words = {format_data(slot.to_bytes(32)): format_data(value.to_bytes(32))}
+    return json.dumps({format_data(address): {"stateDiff": words}}).encode()
 
 
 class World(ExitStack):
