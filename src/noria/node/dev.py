@@ -16,7 +16,8 @@ import structlog
 from noria._core import Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
 from noria.execution.dev_chain import DevChain
-from noria.execution.forks import FORKS_AT_GENESIS
+from noria.execution.forks import CHILDREN, FORKS_AT_GENESIS, PARENT_GAS_LIMIT_MIN
+from noria.execution.hub_parameters import LOCAL_HUB, MAIN_HUB, HubParameters
 from noria.execution.mempool import MempoolLimits
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.node.data_dir import save_spec, saved_spec, store_path
@@ -52,6 +53,8 @@ class DevConfig:
         Whether a new chain trusts the test root instead of Intel's. An existing chain keeps its root.
     mempool
         Mempool limits. ``None`` selects the defaults for a development chain.
+    hub
+        The periods and limits of a new chain's children. A gas limit below 2**24 allows no children.
     """
 
     data_dir: Path | None = None
@@ -63,6 +66,7 @@ class DevConfig:
     gas_limit: int | None = None
     simulated_enclaves: bool = False
     mempool: MempoolLimits | None = None
+    hub: HubParameters = LOCAL_HUB
 
     def __post_init__(self) -> None:
         """Raise `InvalidConfiguration` if a value is out of bounds."""
@@ -207,11 +211,13 @@ class DevNode:
     def _new_specification(self) -> ChainSpec:
         spec = dev_spec([account.address for account in self.accounts], int(time.time()))
         chain_id, gas_limit = self.config.chain_id, self.config.gas_limit
+        fits_proofs = gas_limit is None or gas_limit >= PARENT_GAS_LIMIT_MIN
         return dataclasses.replace(
             spec,
             chain_id=spec.chain_id if chain_id is None else chain_id,
             gas_limit=spec.gas_limit if gas_limit is None else gas_limit,
-            forks=FORKS_AT_GENESIS,
+            forks=tuple(fork for fork in FORKS_AT_GENESIS if fits_proofs or fork[0] != CHILDREN),
+            hub=self.config.hub if fits_proofs else MAIN_HUB,
             simulated_enclaves=self.config.simulated_enclaves,
         )
 

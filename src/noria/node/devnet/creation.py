@@ -17,6 +17,7 @@ from noria.chain.genesis_work import GenesisBatch
 from noria.chain.work_archive import WorkArchive
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.genesis import origin_root
+from noria.execution.hub_parameters import LOCAL_HUB, HubParameters
 from noria.execution.parameters import DEVNET, ChainParameters
 from noria.execution.spec import DEV_CHAIN_ID, ChainSpec
 from noria.network.transport import peer_id
@@ -65,6 +66,8 @@ class NetworkPlan:
         Number of processes that run the genesis work.
     enclaves
         Whether each miner runs a simulated enclave, which the chain then accepts.
+    hub
+        The periods and limits of child chains.
     """
 
     nodes: int = 4
@@ -72,6 +75,7 @@ class NetworkPlan:
     parameters: ChainParameters = DEVNET
     workers: int = max(1, (os.cpu_count() or 1))
     enclaves: bool = False
+    hub: HubParameters = LOCAL_HUB
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -200,6 +204,7 @@ def _specification(
         parameters=plan.parameters,
         funds={Address(account.address): DEV_FUNDS for account in dev_accounts()},
         simulated_enclaves=plan.enclaves,
+        hub=plan.hub,
     )
     return spec, [batch for _, batch in signed]
 

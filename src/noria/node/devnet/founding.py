@@ -9,6 +9,7 @@ from typing import Final
 from noria.chain.genesis_work import GenesisBatch, run_genesis_work
 from noria.execution.forks import FORKS_AT_GENESIS
 from noria.execution.genesis import GenesisMiner, GenesisWork, possession_message
+from noria.execution.hub_parameters import LOCAL_HUB, HubParameters
 from noria.execution.parameters import ChainParameters
 from noria.execution.spec import DEV_BASE_FEE, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
 from noria.node.devnet.tiles import miner_inputs, module
@@ -67,6 +68,7 @@ def founding_spec(
     parameters: ChainParameters,
     funds: Mapping[Address, Wei],
     simulated_enclaves: bool = False,
+    hub: HubParameters = LOCAL_HUB,
 ) -> ChainSpec:
     """Return a specification that gives all founders the same bond and grant, or raise `SpecError`."""
     # The bond covers the smallest miner's work, and the grant is larger. No quarter of the founders can then
@@ -91,6 +93,7 @@ def founding_spec(
         reward_vault=VAULT,
         forks=FORKS_AT_GENESIS,
         simulated_enclaves=simulated_enclaves,
+        hub=hub,
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from noria.execution.hub_parameters import GROUP_HUB
 from noria.execution.parameters import DEVNET
 from noria.execution.spec import ChainSpec, SpecError
 from noria.node.devnet.founding import Founder, founding_spec
@@ -45,6 +46,7 @@ def group_spec(name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Fo
         extra_data=b"noria-group",
         parameters=PARAMETERS,
         funds={keys.fund.address: FUND},
+        hub=GROUP_HUB,
     )
 
 
