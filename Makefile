@@ -112,7 +112,7 @@ conformance: build tools ## Run the full Ethereum suites, and the sandbox on ten
 			[print("FAILED", row["file"], row["name"], row["fork"], row["index"], row["error"]) for row in bad[:20]]; \
 			print(f"{len(rows) - len(bad)} of {len(rows)} cases passed"); sys.exit(bool(bad) or not rows)' \
 			build/conformance/statetests.jsonl && exit $$status
-	$(call say,Tries and RLP)
+	$(call say,Witnesses$(comma) tries and RLP)
 	@$(PYTEST) -m 'conformance or not conformance' \
 		tests/conformance tests/primitives/test_rlp_suite.py
 	$(call say,The examples in a hundred processes)

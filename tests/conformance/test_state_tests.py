@@ -22,29 +22,33 @@ QUICK = (
 )
 FORK = "Cancun"
 
+# With a witness, each case runs on the recorded nodes and codes alone, as a child's block does in a proof.
+pytestmark = pytest.mark.parametrize("witness", [False, True], ids=["state", "witness"])
 
-def failures(directory: str) -> tuple[int, list[dict[str, Any]]]:
+
+def failures(directory: str, witness: bool) -> tuple[int, list[dict[str, Any]]]:
     """Number of Cancun cases below this directory, and those that fail."""
     rows = [
         {"file": file, **row}
         for file in fixture_files(directory)
-        for row in run_state_test((fixture_root() / file).read_bytes(), [FORK])
+        for row in run_state_test((fixture_root() / file).read_bytes(), [FORK], witness=witness)
     ]
+    assert any(row.get("witness_nodes") for row in rows) == witness
     return len(rows), [row for row in rows if not row["pass"]]
 
 
 @pytest.mark.parametrize("directory", QUICK)
-def test_quick_part_of_the_state_tests(directory: str) -> None:
+def test_quick_part_of_the_state_tests(directory: str, witness: bool) -> None:
     require_fixture(f"{SUITE}/{directory}")
-    count, failed = failures(f"{SUITE}/{directory}")
+    count, failed = failures(f"{SUITE}/{directory}", witness)
     assert count > 0
     assert failed == []
 
 
 @pytest.mark.conformance
-def test_all_state_tests() -> None:
+def test_all_state_tests(witness: bool) -> None:
     require_fixture(SUITE)
-    count, failed = failures(SUITE)
+    count, failed = failures(SUITE, witness)
     # The collection holds 3,782; a filter that loses cases must not look like a success.
     assert count > 3500
     assert failed == []
