@@ -26,6 +26,8 @@ IN_FLIGHT_MAX: Final = 16
 """Most transactions in flight for each duty, so that a flood of proofs never holds up a challenge."""
 FAILURES_MAX: Final = 1_024
 POLL_SECONDS: Final = 1.0
+CHECK_SECONDS: Final = 3.0
+"""A follower that is behind attends to its duties at this interval."""
 RETRY_SECONDS: Final = 3.0
 IDLE_SECONDS: Final = 3
 """A main chain counts as idle if it has no block this long after the end of a period."""
@@ -115,17 +117,9 @@ class Follower:
     async def step(self) -> None:
         """Synchronise and start the calls that are due. Raises the errors of `Replica.sync`."""
         async with self._stepping:
-            # A call that ends during the sync stays listed, because the history may not show it yet.
-            for action in [action for action, task in self._running.items() if task.done()]:
-                self._running.pop(action).result()
-            caller = self._caller
-            collects = (
-                caller is not None and Duty.COLLECT in self.duties and await caller.is_worth_collecting()
-            )
-            await self.replica.sync(self._report)
-            self._observe()
-            if caller is not None:
-                self._start_due(caller, collects)
+            await self._step()
+            while self.replica.is_behind:
+                await self._step()
 
     async def close(self) -> None:
         """Stop waiting for the transactions in flight."""
@@ -133,6 +127,17 @@ class Follower:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _step(self) -> None:
+        # A call that ends during the sync stays listed, because the history may not show it yet.
+        for action in [action for action, task in self._running.items() if task.done()]:
+            self._running.pop(action).result()
+        caller = self._caller
+        collects = caller is not None and Duty.COLLECT in self.duties and await caller.is_worth_collecting()
+        await self.replica.sync(self._report, limit_seconds=CHECK_SECONDS)
+        self._observe()
+        if caller is not None:
+            self._start_due(caller, collects)
 
     def _observe(self) -> None:
         self._problems.pop(Duty.NONE, None)

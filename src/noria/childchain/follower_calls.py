@@ -14,11 +14,16 @@ from noria.childchain.hub.views import read_owed
 from noria.childchain.messages import Batch
 from noria.childchain.replica import Replica
 from noria.execution.system_contracts import CHAIN_HUB
+from noria.market.access import InsufficientFunds
 from noria.market.sending import TransactionSender, with_margin
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import format_amount
+from noria.primitives.types import Wei
 
 SEND_SECONDS: Final = 1_800.0
 """Long, because a call that is given up is due again and would then be paid for twice."""
-FINALIZE_GAS: Final = 300_000
+CALL_GAS: Final = 300_000
+"""Enough for ``finalize`` and for ``challenge``."""
 COLLECT_GAS: Final = 40_000
 BASE_FEE_MARGIN: Final = 2
 """A challenge's deposit allows for this factor on the base fee. The hub returns the change."""
@@ -31,13 +36,17 @@ class HubCaller:
         self.account = sender.address
         self._replica, self._sender = replica, sender
         self._proving = asyncio.Lock()
+        self._proof_gas = 0
+        """The gas limits of the proofs in flight."""
 
     async def perform(self, action: Action) -> None:
         """Make one call, unless the hub would refuse it."""
         replica, index = self._replica, action.index
         match action.duty, action.batch:
             case Duty.CHALLENGE, Batch() as batch:
-                deposit = challenge_deposit(BASE_FEE_MARGIN * replica.history.head.base_fee)
+                deposit = self._deposit()
+                if replica.fault is None or replica.fault.batch != batch:
+                    await self._check_reserve(CALL_GAS, deposit)
                 await self._send(calls.challenge_call(batch, index), value=deposit)
             case Duty.PROVE, Batch() as batch:
                 await self._prove(batch, index)
@@ -56,7 +65,7 @@ class HubCaller:
         """Finalise consecutive batches at once: a busy child commits several in each main-chain block."""
         data = [calls.finalize_call(batch) for batch in batches]
         await self._replica.access.call(CHAIN_HUB, data[0])
-        sends = (self._send(each, gas=FINALIZE_GAS) for each in data)
+        sends = (self._send(each, gas=CALL_GAS) for each in data)
         for outcome in await asyncio.gather(*sends, return_exceptions=True):
             if outcome is not None:
                 raise outcome
@@ -75,8 +84,28 @@ class HubCaller:
         # This lock and the sender's are fair, so the nonces follow the order of the deadlines.
         async with self._proving:
             data = await self._replica.prove_call(batch, index)
-            gas = await self._replica.access.estimate_gas(self.account, CHAIN_HUB, data, 0)
-        await self._send(data, gas=with_margin(gas, data))
+            gas = with_margin(await self._replica.access.estimate_gas(self.account, CHAIN_HUB, data, 0), data)
+            if batch.operator != self.account:
+                await self._check_reserve(gas)
+        self._proof_gas += gas
+        try:
+            await self._send(data, gas=gas)
+        finally:
+            self._proof_gas -= gas
+
+    def _deposit(self) -> Wei:
+        return challenge_deposit(BASE_FEE_MARGIN * self._replica.history.head.base_fee)
+
+    async def _check_reserve(self, gas: int, value: int = 0) -> None:
+        """Refuse to spend the money for one challenge. A thief could provoke such calls before it steals."""
+        access, gas = self._replica.access, gas + self._proof_gas
+        price = BASE_FEE_MARGIN * self._replica.history.head.base_fee + await access.tip()
+        reserve = self._deposit() + CALL_GAS * price
+        if reserve <= await access.balance(self.account) < reserve + value + gas * price:
+            raise InsufficientFunds(
+                f"{checksum_address(self.account)} keeps its last {format_amount(reserve)} to challenge a "
+                "false block: send money to the account"
+            )
 
     async def _send(self, data: bytes, *, value: int = 0, gas: int | None = None) -> None:
         await self._sender.send_call(CHAIN_HUB, data, value, gas=gas, timeout_seconds=SEND_SECONDS)

@@ -118,5 +118,5 @@ def exits(replica: Replica, account: Address, until: int | None) -> Iterator[Act
         return
     if history.operator is not None:
         yield Action(Duty.HALT, index=taken, start=halt_start(replica.terms, *queued))
-    elif replica.fault is None and replica.safe_count == history.final_count():
+    elif replica.safe_count == history.final_count() and history.batch(replica.safe_count + 1) is None:
         yield Action(Duty.ESCAPE, index=taken)

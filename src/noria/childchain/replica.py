@@ -8,6 +8,8 @@ all earlier ones are in the hub's history, which covers both reorganisations and
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -171,6 +173,11 @@ class Replica:
         last = self._last_check()
         return 0 if last is None else last.batch.n
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether a batch still has to be checked."""
+        return self.fault is None and self.history.batch(self.safe_count + 1) is not None
+
     def message(self, index: int) -> Message | None:
         """Return a message of a true batch."""
         return next(iter(self.messages(start=index, limit=1)), None) if index >= 0 else None
@@ -244,8 +251,10 @@ class Replica:
 
     # ------------------------------------------------------------ following
 
-    async def sync(self, progress: Progress | None = None) -> None:
+    async def sync(self, progress: Progress | None = None, *, limit_seconds: float = math.inf) -> None:
         """Read the hub's logs up to the main chain's head, and check all new batches.
+
+        After `limit_seconds` of checking, it begins no further batch, and `is_behind` stays true.
 
         Raises
         ------
@@ -258,7 +267,7 @@ class Replica:
             await self.history.sync(progress)
             with store_errors(self.history.path):
                 self._forget_outdated()
-                await self._check_batches(progress)
+                await self._check_batches(progress, limit_seconds)
                 self.unprovable = self._find_unprovable()
                 await self._publish()
 
@@ -277,13 +286,15 @@ class Replica:
         ):
             self.fault = None
 
-    async def _check_batches(self, progress: Progress | None) -> None:
-        last = self.history.last_batch
+    async def _check_batches(self, progress: Progress | None, limit_seconds: float) -> None:
+        last, deadline = self.history.last_batch, time.monotonic() + limit_seconds
         while self.fault is None and last and (batch := self.history.batch(self.safe_count + 1)):
             if progress is not None and batch.n % PROGRESS_BATCHES == 0 and batch.n < last.n:
                 progress(f"checking batch {batch.n:,} of {last.n:,}")
             self.fault = await self._check(batch)
             await self._publish()
+            if time.monotonic() >= deadline:
+                return
 
     async def _check(self, batch: Batch) -> Fault | None:
         """Execute the next batch. Record it if it is true, otherwise return its fault."""

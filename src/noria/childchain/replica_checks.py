@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from noria._core import ChildBlock, Engine, EntryResult, rlp_decode, rlp_encode
-from noria.childchain.hub.calls import PROVE_OVERHEAD_BYTES
+from noria._core import ChildBlock, Engine, EntryResult, InvalidEncoding, rlp_decode, rlp_encode
 from noria.childchain.messages import Batch, Entry, Message
 from noria.childchain.replica_outbox import block_messages
 from noria.childchain.rules import MAX_CALLDATA_BYTES
@@ -16,7 +15,8 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import ZERO_ADDRESS
 
-MAX_PROOF_BYTES: Final = MAX_CALLDATA_BYTES - PROVE_OVERHEAD_BYTES
+MAX_PROOF_BYTES: Final = MAX_CALLDATA_BYTES
+"""No longer proof fits into ``prove``. A hostile prover can let a shorter one overlap unused arguments."""
 FALSE_ROOT: Final = "outbox-root"
 UNPROVABLE: Final = "unprovable"
 _ANY_SIZE: Final = 2**32
@@ -98,18 +98,22 @@ def recognise(
 ) -> TrueBlock | None:
     """Return a stored block without entries if these are exactly its parent, anchor and posted form.
 
-    The hash alone shows nothing: a thief can post a true hash with other content.
+    The hash alone shows nothing: a thief can post a true hash with other content. Only execution
+    checks the declared work, so this is for an operator's own blocks.
     """
     header, stored = engine.header(block_hash), engine.block_rlp(block_hash)
     if header is None or stored is None:
+        return None
+    try:
+        fields = rlp_decode(posted)
+    except InvalidEncoding:
         return None
     raws = [raw if isinstance(raw, bytes) else rlp_encode(raw) for raw in rlp_decode(stored)[1]]
     is_same = (
         header.parent_hash == parent
         and header.parent_beacon_block_root == keccak256(anchor)
         and read_gateway(engine, parent).inbox == read_gateway(engine, block_hash).inbox
-        and posted
-        == rlp_encode([block_hash, integer_to_bytes(header.timestamp), header.fee_recipient, b"", raws])
+        and fields[:-1] == [block_hash, integer_to_bytes(header.timestamp), header.fee_recipient, b"", raws]
     )
     return TrueBlock(block_hash, (), block_messages(engine, block_hash), True) if is_same else None
 
