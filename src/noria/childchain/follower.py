@@ -193,7 +193,9 @@ class Follower:
     def _draw_turn(self, first: Action, account: bytes) -> None:
         """Draw a new delay whenever another party has made a duty's previous call."""
         is_own = first.batch is not None and first.batch.operator == account
-        if self._clock is None or first.duty not in _SHARED or is_own:
+        # A development chain mines each call at once, so calls hardly collide.
+        is_instant = self.replica.history.final_number == self.replica.history.head.number
+        if self._clock is None or first.duty not in _SHARED or is_own or is_instant:
             self._turns.pop(first.duty, None)
             return
         turn = self._turns.get(first.duty)

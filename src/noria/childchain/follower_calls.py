@@ -17,7 +17,6 @@ from noria.execution.system_contracts import CHAIN_HUB
 from noria.market.access import InsufficientFunds
 from noria.market.sending import TransactionSender, with_margin
 from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import format_amount
 from noria.primitives.types import Wei
 
 SEND_SECONDS: Final = 1_800.0
@@ -101,9 +100,9 @@ class HubCaller:
         access, gas = self._replica.access, gas + self._proof_gas
         price = BASE_FEE_MARGIN * self._replica.history.head.base_fee + await access.tip()
         reserve = self._deposit() + CALL_GAS * price
-        if reserve <= await access.balance(self.account) < reserve + value + gas * price:
+        if challenge_deposit(0) <= await access.balance(self.account) < reserve + value + gas * price:
             raise InsufficientFunds(
-                f"{checksum_address(self.account)} keeps its last {format_amount(reserve)} to challenge a "
+                f"{checksum_address(self.account)} keeps its last money to challenge a "
                 "false block: send money to the account"
             )
 

@@ -199,7 +199,7 @@ class Replica:
 
     def message_batch(self, index: int) -> Batch | None:
         """Return the first batch whose outbox root covers a message."""
-        check = self.message(index) and self._first_with_message(index)
+        check = None if self.message(index) is None else self._first_with_message(index)
         return None if check is None else check.batch
 
     def message_proof(self, index: int) -> MessageProof | None:

@@ -9,7 +9,16 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from noria._core import CallResult, Header, InvalidRequest, NoriaError, UnknownBlock, rlp_decode, rlp_encode
+from noria._core import (
+    CallResult,
+    Header,
+    InvalidRequest,
+    InvalidTransaction,
+    NoriaError,
+    UnknownBlock,
+    rlp_decode,
+    rlp_encode,
+)
 from noria.chain.consensus_chain import ConsensusChain
 from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
 from noria.execution.rejections import RejectedTransaction
@@ -292,6 +301,8 @@ class NodeAccess:
             return await self._chain.execution.read(lambda: function(*arguments, **named))
         except InvalidRequest:
             raise
+        except InvalidTransaction as error:
+            raise TransactionRefused(f"this node rejected a transaction: {error.args[-1]}") from None
         except (NoriaError, RuntimeError) as error:
             raise ChainAccessError(f"this node's chain cannot be read: {error}") from None
 
