@@ -2,7 +2,7 @@
 
 `Executor` runs Python functions on miners, and `ProgramExecutor` runs WebAssembly programs there.
 `LocalExecutor` runs functions in the sandbox on this machine. `EnclaveRule` makes an `Executor` confidential.
-All are imported on first use.
+`ChildChain` starts and uses an application's own chain. All are imported on first use.
 
 Packages import only from lower layers (see ``docs/architecture.md``):
 
@@ -14,6 +14,7 @@ Packages import only from lower layers (see ``docs/architecture.md``):
 - `noria.chain`: the consensus chain: block import, fork choice, finality, block production.
 - `noria.network`: peer-to-peer transport, gossip and requests.
 - `noria.market`: the work protocol, with the miner's and the requester's side of a job.
+- `noria.childchain`: child chains: the hub's bindings, the operator and the follower.
 - `noria.node`: assembles and runs a node.
 - `noria.rpc`: Ethereum's JSON-RPC over HTTP and WebSocket.
 - `noria.client`: executors, wallet and node access for user programs.
@@ -25,11 +26,12 @@ Packages import only from lower layers (see ``docs/architecture.md``):
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from noria.client.child.chain import ChildChain
     from noria.client.local_executor import LocalExecutor
     from noria.client.network_executor import EnclaveRule, Executor, NoEnclave
     from noria.client.program_executor import ProgramExecutor
 
-__all__ = ["EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor"]
+__all__ = ["ChildChain", "EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor"]
 
 
 def __getattr__(name: str) -> Any:
@@ -53,4 +55,8 @@ def __getattr__(name: str) -> Any:
         from noria.client.network_executor import NoEnclave
 
         return NoEnclave
+    if name == "ChildChain":
+        from noria.client.child.chain import ChildChain
+
+        return ChildChain
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -12,7 +12,7 @@ import typer
 from noria.cli.endpoint import DEFAULT_URL, Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
-from noria.cli.node_access import RPC_DEFAULT, rpc_url
+from noria.cli.node_access import RPC_DEFAULT, amount_option, rpc_url
 from noria.cli.secrets import (
     KeystoreOption,
     PasswordFileOption,
@@ -25,9 +25,14 @@ _RECEIVER: Final = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"
 EXAMPLES: Final = examples(
     f'noria send --to {_RECEIVER} --value "1.5 NOR" --from 0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266',
     f'noria send --to {_RECEIVER} --value "20 gwei" --private-key-file key.txt --rpc {DEFAULT_URL}',
+    f'noria send --to {_RECEIVER} --value "1 NOR" --child shop',
 )
 FIRST_PAUSE_SECONDS: Final = 0.05
 LONGEST_PAUSE_SECONDS: Final = 1.0
+MAX_FEE: Final = "0.01 NOR"
+MaxFeeOption = Annotated[
+    str, typer.Option("--max-fee", help="The most that a child's operator may charge.", metavar="AMOUNT")
+]
 
 
 def send(
@@ -42,7 +47,7 @@ def send(
         typer.Option(
             "--from",
             metavar="ADDRESS",
-            help="Sender: an account in the keystore, or one unlocked by `noria dev`.",
+            help="Sender: the wallet, an account in the keystore, or one unlocked by `noria dev`.",
         ),
     ] = None,
     private_key_file: Annotated[
@@ -62,6 +67,15 @@ def send(
     json_output: Annotated[bool, typer.Option("--json", help="Print the receipt as JSON.")] = False,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
+    child: Annotated[
+        str | None,
+        typer.Option(
+            "--child",
+            metavar="CHILD",
+            help="Send on this child chain, by default from the wallet. --rpc is then a main-chain node.",
+        ),
+    ] = None,
+    max_fee: MaxFeeOption = MAX_FEE,
 ) -> None:
     """Send a payment or call a contract.
 
@@ -81,15 +95,27 @@ def send(
         expected = parse_address(sender) if sender is not None else None
     except ValueError as error:
         raise BadArgument(str(error)) from None
-    if expected is None and private_key_file is None:
-        raise BadArgument("no sender: pass --from ADDRESS or --private-key-file FILE")
-    node = Endpoint(rpc_url(rpc))
-    private_key = private_key_of(expected, private_key_file, keystore, password_file)
-    if private_key is None:
-        assert expected is not None
-        transaction_hash = _send_unlocked(node, expected, transaction)
+    if child is not None:
+        from noria.cli.child.options import account_key
+        from noria.cli.child.payment import send_on_child
+
+        limit = amount_option(max_fee, "--max-fee")
+        key = account_key(sender, private_key_file, keystore, password_file)
+        node, transaction_hash = send_on_child(child, rpc, key, transaction, limit)
+    elif max_fee != MAX_FEE:
+        raise BadArgument("--max-fee applies to a child chain: name it with --child")
+    elif expected is None and private_key_file is None:
+        raise BadArgument(
+            "no sender: pass --from ADDRESS or --private-key-file FILE (with --child, the wallet pays)"
+        )
     else:
-        transaction_hash = send_signed(node, private_key, transaction)
+        node = Endpoint(rpc_url(rpc))
+        private_key = private_key_of(expected, private_key_file, keystore, password_file)
+        if private_key is None:
+            assert expected is not None
+            transaction_hash = _send_unlocked(node, expected, transaction)
+        else:
+            transaction_hash = send_signed(node, private_key, transaction)
     if wait_seconds == 0:
         print(transaction_hash)
         return
@@ -103,6 +129,7 @@ def private_key_of(
     sender: bytes | None, private_key_file: Path | None, keystore: Path | None, password_file: Path | None
 ) -> bytes | None:
     """Return the sender's private key, or None if it is not on this machine."""
+    from noria.client.wallet import open_wallet, wallet_folder
     from noria.execution.accounts import Keystore, key_address, parse_private_key
     from noria.primitives.addresses import checksum_address
 
@@ -120,6 +147,9 @@ def private_key_of(
         if account.address == sender:
             password = read_password(password_file, f"Password for {checksum_address(account.address)}")
             return store.unlock(account.address, password)
+    if any(account.address == sender for account in Keystore(wallet_folder()).list()):
+        wallet = open_wallet()
+        return wallet.key.secret if wallet.address == sender else None
     return None
 
 

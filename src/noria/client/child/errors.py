@@ -10,4 +10,28 @@ class InvalidChildName(ChildError, ValueError):
 
 
 class UnknownChild(ChildError):
-    """This machine does not know the name, or the main chain does not know the number."""
+    """The name is unknown to this machine, or the number to the main chain."""
+
+
+class DepositRefused(ChildError):
+    """The child cannot safely take this money. Nothing was sent."""
+
+
+class UnsafeRecipient(DepositRefused):
+    """The recipient is a contract on one chain and not on the other."""
+
+
+class OperatorFailed(ChildError):
+    """The operator is absent, refuses a transaction or does not answer."""
+
+
+class LeftOut(ChildError):
+    """The child took a forced transaction from its inbox without running it."""
+
+
+class ClaimRefused(ChildError):
+    """A withdrawal is not final, was claimed or removed, or its recipient rejects it."""
+
+
+class StillWaiting(ChildError, TimeoutError):
+    """The caller's time limit has passed. What was already sent stays valid."""

@@ -12,7 +12,7 @@ import msgspec
 from platformdirs import user_data_path
 
 from noria.client.child.errors import ChildError, InvalidChildName, UnknownChild
-from noria.client.node_url import socket_url
+from noria.client.node_url import parse_url
 
 FILE: Final = "child.json"
 FILE_BYTES_MAX: Final = 1 << 14
@@ -45,7 +45,7 @@ def check_name(name: str) -> str:
     """Return `name`, or raise `InvalidChildName`."""
     if not _NAME.fullmatch(name):
         raise InvalidChildName(
-            f"{name!a:.50} is not a child's name: use up to 40 letters, digits, - and _, beginning with a letter"
+            f"{name!a:.50} is not a child's name: use a letter, then up to 39 letters, digits, - or _"
         )
     return name
 
@@ -62,7 +62,7 @@ def known_children(parent: bytes) -> list[KnownChild]:
 
 
 def lookup_child(parent: bytes, reference: str | int) -> KnownChild | None:
-    """Resolve a name or a number. Return None for an unknown name; raise `InvalidChildName` for other text."""
+    """Resolve a name or a number. Return None for an unknown name. May raise `InvalidChildName`."""
     text = str(reference)
     if _NUMBER.fullmatch(text):
         if int(text) not in NUMBERS:
@@ -104,7 +104,7 @@ def _check(child: KnownChild) -> KnownChild:
     if child.name is not None:
         check_name(child.name)
     if child.url is not None:
-        socket_url(child.url)
+        parse_url(child.url)
     return child
 
 

@@ -1,0 +1,175 @@
+"""``noria child deposit``, ``withdraw``, ``claim`` and ``leave``: moving money between chains."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import ChildArgument, KeyFileOption, ParentOption, SenderOption, account_key
+from noria.cli.child.session import claim_fields, run_session, show
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, address_option, amount_option
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+from noria.cli.send import MAX_FEE, MaxFeeOption
+
+if TYPE_CHECKING:
+    from noria.client.child.session import Session
+
+
+DEPOSIT_EXAMPLES: Final = examples('noria child deposit shop "5 NOR"')
+WITHDRAW_EXAMPLES: Final = examples(
+    'noria child withdraw shop "2 NOR" --wait', 'noria child withdraw shop "2 NOR" --to till --wait'
+)
+CLAIM_EXAMPLES: Final = examples("noria child claim shop", "noria child claim shop 17 --wait")
+LEAVE_EXAMPLES: Final = examples("noria child leave shop", "noria child leave 3 --private-key-file key.txt")
+REPEAT: Final = "run the same command again to continue"
+
+AmountArgument = Annotated[str, typer.Argument(help='Amount with its unit: "1.5 NOR".', metavar="AMOUNT")]
+RecipientOption = Annotated[
+    str | None,
+    typer.Option(help="Account that gets the money.", metavar="ADDRESS", show_default="the sender"),
+]
+YesOption = Annotated[bool, typer.Option("--yes", help="Accept a contract as the recipient.")]
+
+
+def deposit(
+    child: ChildArgument,
+    amount: AmountArgument,
+    recipient: RecipientOption = None,
+    wait: Annotated[bool, typer.Option(help="Wait until the child credits the money.")] = True,
+    yes: YesOption = False,
+    parent: ParentOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Move money from the main chain to a child."""
+    from noria.client.child import deposits
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.amounts import format_amount
+
+    wei = amount_option(amount, "AMOUNT")
+    key = account_key(sender, private_key_file, keystore, password_file)
+    to = key.address if recipient is None else address_option(recipient, "--recipient")
+
+    async def operation(session: Session) -> None:
+        sent = await deposits.deposit(session, wei, to, allow_contract=yes)
+        block = await deposits.await_deposit(session, sent) if wait else None
+        place = "arrived on" if wait else "waits in the inbox of"
+        text = f"{format_amount(wei)} {place} {session.child.label} for {checksum_address(to)}"
+        show(json_output, text, transaction=sent, wei=str(wei), recipient=to, block=block)
+
+    run_session(
+        child, parent, key, operation, "a deposit that was sent still arrives; see `noria child status`"
+    )
+
+
+def withdraw(
+    child: ChildArgument,
+    amount: AmountArgument,
+    to: Annotated[
+        str | None,
+        typer.Option("--to", help="Another child.", metavar="CHILD", show_default="the main chain"),
+    ] = None,
+    recipient: RecipientOption = None,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until it is final, and claim it.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Bypass the operator.")] = False,
+    max_fee: MaxFeeOption = MAX_FEE,
+    yes: YesOption = False,
+    parent: ParentOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Move money from a child to the main chain, or to another child."""
+    from noria.client.child import withdrawals
+    from noria.client.child.names import find_child
+    from noria.client.child.progress import Step
+    from noria.primitives.amounts import format_amount
+
+    wei, limit = amount_option(amount, "AMOUNT"), amount_option(max_fee, "--max-fee")
+    if to is not None and to.startswith("0x"):
+        raise BadArgument("--to names a child: use --recipient for an account")
+    key = account_key(sender, private_key_file, keystore, password_file)
+    receiver = key.address if recipient is None else address_option(recipient, "--recipient")
+
+    async def operation(session: Session) -> None:
+        target = None if to is None else find_child(session.child.parent, to)
+        sent = await withdrawals.withdraw(
+            session, wei, receiver, target, forced=force, allow_contract=yes, max_fee=limit
+        )
+        if wait:
+            paid = await withdrawals.await_withdrawal(session, sent)
+            show(json_output, str(paid), transaction=sent.transaction.hash, claim=claim_fields(paid))
+            return
+        terms = session.replica.terms
+        seconds = terms.window_seconds + (terms.force_seconds if force else sent.due - session.now())
+        step = Step(f"withdrawing {format_amount(wei)}", "its batch must become final", seconds)
+        text = f"{step}\nthen run {session.command('claim')}"
+        show(json_output, text, transaction=sent.transaction.hash, claim=None)
+
+    run_session(child, parent, key, operation, "`noria child claim` completes a withdrawal that was sent")
+
+
+def claim(
+    child: ChildArgument,
+    index: Annotated[
+        int | None,
+        typer.Argument(help="Number of anyone's withdrawal.", metavar="NUMBER", show_default="all of yours"),
+    ] = None,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait for withdrawals that are not final.")] = False,
+    parent: ParentOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Have the main chain pay out withdrawals that are final."""
+    from noria.client.child import claims
+
+    key = account_key(sender, private_key_file, keystore, password_file)
+    paid = run_session(child, parent, key, lambda session: claims.claim(session, index, wait=wait), REPEAT)
+    show(
+        json_output,
+        "\n".join(map(str, paid)) or "nothing to claim",
+        claims=[claim_fields(each) for each in paid],
+    )
+
+
+def leave(
+    child: ChildArgument,
+    parent: ParentOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Move all of an account's money to the main chain, whatever the operator does.
+
+    It needs only the key, the child's number, a main-chain node and money for fees on the main chain. You can
+    interrupt and repeat it. First take money out of contracts with `noria child force`.
+    """
+    from noria.client.child import leaving
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.amounts import format_amount
+
+    key = account_key(sender, private_key_file, keystore, password_file)
+    left = run_session(child, parent, key, leaving.leave, REPEAT)
+    lines = [str(each) for each in left.claims] or [
+        f"nothing to withdraw for {checksum_address(key.address)} in the child's committed blocks"
+    ]
+    if left.remaining:
+        because = "" if left.problems else ", less than a withdrawal costs"
+        lines.append(f"{format_amount(left.remaining)} stays on the child{because}")
+    paid = [claim_fields(each) for each in left.claims]
+    show(json_output, "\n".join(lines), claims=paid, remaining_wei=str(left.remaining))
+    if left.problems:
+        raise CommandError("; ".join(left.problems))

@@ -1,0 +1,32 @@
+"""``noria send --child``: a transaction whose chain id and fee do not rest on the operator's word."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from noria.childchain.genesis import child_chain_id
+from noria.cli.endpoint import Endpoint
+from noria.cli.node_access import connected
+from noria.client.child.names import find_child
+from noria.client.child.payments import reach_operator, sign_payment
+from noria.primitives.addresses import parse_address
+from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.keys import PrivateKey
+
+
+def send_on_child(
+    reference: str, parent: str | None, key: PrivateKey, transaction: dict[str, Any], max_fee: int
+) -> tuple[Endpoint, str]:
+    """Sign and send a transaction; return the operator's endpoint and the hash."""
+    to, data = parse_address(transaction["to"]), parse_data(transaction["data"])
+
+    async def sent() -> tuple[Endpoint, str]:
+        async with connected(parent) as access:
+            child = find_child(access.genesis_root, reference)
+        async with reach_operator(child, child_chain_id(access.chain_id, child.number)) as operator:
+            signed = await sign_payment(operator, key, to, transaction["value"], data, max_fee=max_fee)
+            await operator.send(signed.raw)
+        return Endpoint(operator.url), format_data(signed.hash)
+
+    return asyncio.run(sent())

@@ -1,0 +1,63 @@
+"""Runs a command's operation in a session, and prints its result."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeVar
+
+import typer
+
+from noria.cli.node_access import connected
+
+if TYPE_CHECKING:
+    from noria.client.child.claims import Claim
+    from noria.client.child.session import Session
+    from noria.primitives.keys import PrivateKey
+
+_T = TypeVar("_T")
+
+
+def run_session(
+    reference: str,
+    parent: str | None,
+    key: PrivateKey,
+    operation: Callable[[Session], Awaitable[_T]],
+    interrupted: str,
+) -> _T:
+    """Run an operation. After Ctrl-C, `interrupted` tells the user how to continue."""
+    from noria.client.child.names import find_child
+    from noria.client.child.progress import print_step
+    from noria.client.child.session import Session, open_replica
+    from noria.node.logs import configure_logging
+
+    async def run() -> _T:
+        async with connected(parent) as access:
+            child = find_child(access.genesis_root, reference)
+            async with open_replica(access, child, print_step) as replica:
+                return await operation(Session(replica, child, key, print_step))
+
+    configure_logging("warning")
+    try:
+        return asyncio.run(run())
+    except KeyboardInterrupt:
+        typer.echo(f"interrupted: {interrupted}", err=True)
+        raise
+
+
+def show(json_output: bool, text: str, **fields: object) -> None:
+    """Print a result as text, or its fields as JSON."""
+    print(json.dumps(fields, default=lambda data: "0x" + data.hex()) if json_output else text)
+
+
+def claim_fields(claim: Claim) -> dict[str, object]:
+    """Describe a claim for `show`."""
+    message = claim.message
+    return {
+        "index": message.index,
+        "chain": message.chain,
+        "recipient": message.to,
+        "wei": str(message.value),
+        "transaction": claim.transaction,
+    }

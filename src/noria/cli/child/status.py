@@ -1,0 +1,157 @@
+"""``noria child status`` and ``add``: the children of a network, and their names on this machine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import ParentOption
+from noria.cli.child.session import show
+from noria.cli.errors import CommandError, one_line
+from noria.cli.formatting import short_amount
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, address_option, connected
+
+if TYPE_CHECKING:
+    from noria.client.child.status import ChildStatus
+    from noria.primitives.types import Address
+
+
+EXAMPLES: Final = examples("noria child status", "noria child status shop")
+ADD_EXAMPLES: Final = examples("noria child add shop 1 --url http://127.0.0.1:8601")
+LISTED_MAX: Final = 200
+
+
+def status(
+    child: Annotated[
+        str | None, typer.Argument(help="A child's name or number.", metavar="CHILD", show_default="all")
+    ] = None,
+    account: Annotated[
+        str | None, typer.Option(help="Account to show.", metavar="ADDRESS", show_default="the wallet")
+    ] = None,
+    parent: ParentOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """List the children, or check one and show your money on it."""
+    from noria.client.wallet import open_wallet
+
+    if child is None:
+        asyncio.run(_list(parent, json_output))
+        return
+    address = open_wallet().address if account is None else address_option(account, "--account")
+    found = asyncio.run(_read(parent, child, address))
+    fields = asdict(found)
+    for name in ("bond", "locked", "deposit_room", "price", "balance", "arriving"):
+        fields[f"{name}_wei"] = None if (wei := fields.pop(name)) is None else str(wei)
+    fields["withdrawals"] = [
+        {
+            "index": each.index,
+            "chain": each.chain,
+            "recipient": each.to,
+            "wei": str(each.value),
+            "seconds": left,
+        }
+        for each, left in found.withdrawals
+    ]
+    show(json_output, "\n".join(f"{name:<12} {one_line(text)}" for name, text in _rows(found)), **fields)
+
+
+def add(
+    name: Annotated[str, typer.Argument(help="What this machine calls the child.", metavar="NAME")],
+    number: Annotated[int, typer.Argument(help="The child's number.", metavar="NUMBER", min=1)],
+    url: Annotated[str | None, typer.Option(help="The RPC URL of its operator.", show_default=False)] = None,
+    parent: ParentOption = None,
+) -> None:
+    """Remember a name and a URL for a child that runs on another machine."""
+    from noria.client.child.names import check_name, find_child, lookup_child, remember_child
+    from noria.client.child.session import final_child
+
+    async def remember() -> None:
+        async with connected(parent) as access:
+            child = find_child(access.genesis_root, number)
+            await final_child(access, child)
+        if (other := lookup_child(child.parent, name)) is not None and other.number != number:
+            raise CommandError(
+                f"{name} is already child {other.number}: rename that one, or use another name"
+            )
+        remember_child(replace(child, name=name, url=url or child.url))
+
+    check_name(name)
+    asyncio.run(remember())
+    print(f"{name} is child {number}")
+
+
+async def _read(parent: str | None, reference: str, account: Address) -> ChildStatus:
+    from noria.client.child.names import find_child
+    from noria.client.child.progress import print_step
+    from noria.client.child.session import open_replica
+    from noria.client.child.status import read_status
+    from noria.node.logs import configure_logging
+
+    configure_logging("warning")
+    async with connected(parent) as access:
+        child = find_child(access.genesis_root, reference)
+        async with open_replica(access, child, print_step) as replica:
+            return await read_status(replica, child, account, time.time())
+
+
+def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
+    from noria.client.child.progress import format_duration
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.amounts import format_amount
+
+    yield "child", f"{found.name} (number {found.number})" if found.name else str(found.number)
+    yield "chain id", str(found.chain_id)
+    leaving = f"about {format_duration(found.leave_seconds)}" if found.leave_seconds else "a few blocks"
+    if found.operator is None:
+        yield "operator", "none; see `noria child leave` and `noria child take`"
+    else:
+        yield "operator", checksum_address(found.operator)
+        yield "url", found.url or "unknown; see `noria child add`"
+        yield "price", "no answer" if found.price is None else f"{format_amount(found.price)} per gas"
+        leaving += f", or {format_duration(found.forced_leave_seconds)} against a hostile operator"
+    yield "bond", format_amount(found.bond)
+    yield "deposits", f"{short_amount(found.locked)}, with room for {short_amount(found.deposit_room)}"
+    if (age := found.last_batch_age_seconds) is None:
+        yield "last batch", "none"
+    else:
+        yield "last batch", f"{found.batches}, {format_duration(age)} ago; {found.final_batches} final"
+    yield "blocks", f"FALSE: {found.fault}; run `noria child leave` now" if found.fault else "all true"
+    yield "challenges", f"{found.open_challenges} open"
+    yield "inbox", f"{found.waiting_entries} waiting"
+    yield "leaving", f"takes {leaving}"
+    yield "account", checksum_address(found.account)
+    arriving = f", and {format_amount(found.arriving)} in the inbox" if found.arriving else ""
+    yield "balance", f"{format_amount(found.balance)} committed{arriving}"
+    for message, seconds in found.withdrawals:
+        due = f"final in {format_duration(seconds)}" if seconds else "ready for `noria child claim`"
+        yield "withdrawal", f"number {message.index}, {format_amount(message.value)}: {due}"
+
+
+async def _list(parent: str | None, json_output: bool) -> None:
+    from noria.childchain.hub.views import read_child, read_count
+    from noria.client.child.names import known_children
+    from noria.primitives.addresses import checksum_address
+
+    async with connected(parent) as access:
+        count, final = await read_count(access), await access.finalised_number()
+        names = {each.number: each.name for each in known_children(access.genesis_root)}
+        numbers = sorted({*names, *range(max(count - LISTED_MAX, 0) + 1, count + 1)})
+        states = await asyncio.gather(*(read_child(access, number) for number in numbers))
+    lines, children = [f"{'number':<8} {'name':<16} {'operator':<42} deposits"], []
+    for number, state in zip(numbers, states, strict=True):
+        if state is not None and state.created <= final:
+            name, operator = names.get(number), checksum_address(state.operator) if state.operator else "none"
+            lines.append(f"{number:<8} {name or '-':<16} {operator:<42} {short_amount(state.locked)}")
+            children.append(
+                {"number": number, "name": name, "operator": state.operator, "locked_wei": str(state.locked)}
+            )
+    if count > LISTED_MAX:
+        lines.append(f"of {count} children, these are yours and the newest {LISTED_MAX}")
+    text = "\n".join(lines) if children else "this network has no children: run `noria child start NAME`"
+    show(json_output, text, children=children)

@@ -1,0 +1,72 @@
+"""An event loop in the background, so that blocking calls also work where a loop already runs."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from typing import TypeVar
+
+from noria.client.child.errors import ChildError, StillWaiting
+from noria.primitives.background import cancel_all
+
+_T = TypeVar("_T")
+
+
+class LoopThread:
+    """Runs one operation at a time. `resources` close with the thread."""
+
+    def __init__(self) -> None:
+        self.resources = AsyncExitStack()
+        self._loop = asyncio.new_event_loop()
+        self._turn = asyncio.Lock()
+        self._operations: set[asyncio.Task[object]] = set()
+        self._thread = threading.Thread(target=self._serve, name="noria-child", daemon=True)
+        self._thread.start()
+
+    def run(self, operation: Callable[[], Awaitable[_T]], timeout_seconds: float | None = None) -> _T:
+        """Return an operation's result. Ctrl-C and the time limit cancel it."""
+        if not self._thread.is_alive():
+            raise ChildError("this ChildChain is closed: connect again")
+        future = asyncio.run_coroutine_threadsafe(self._perform(operation, timeout_seconds), self._loop)
+        try:
+            return future.result()
+        finally:
+            future.cancel()
+
+    def close(self) -> None:
+        """Cancel the operations, close the resources and end the thread."""
+        if self._thread.is_alive():
+            try:
+                asyncio.run_coroutine_threadsafe(self._release(), self._loop).result()
+            finally:
+                self._loop.call_soon_threadsafe(self._loop.stop)
+                self._thread.join()
+
+    async def _perform(self, operation: Callable[[], Awaitable[_T]], timeout_seconds: float | None) -> _T:
+        task = asyncio.current_task()
+        assert task is not None
+        self._operations.add(task)
+        task.add_done_callback(self._operations.discard)
+        try:
+            async with asyncio.timeout(timeout_seconds) as limit, self._turn:
+                return await operation()
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise StillWaiting(
+                f"not finished within {timeout_seconds} s: what was sent stays valid, and `status` shows it"
+            ) from None
+
+    async def _release(self) -> None:
+        for task in self._operations:
+            task.cancel()
+        async with self._turn:
+            await self.resources.aclose()
+
+    def _serve(self) -> None:
+        self._loop.run_forever()
+        cancel_all(self._loop)
+        self._loop.run_until_complete(self._loop.shutdown_default_executor())
+        self._loop.close()

@@ -1,0 +1,107 @@
+"""Ordinary transactions, sent to an operator that may lie.
+
+The chain id comes from the main chain, the fee has a limit, and a transaction is signed once. An operator
+can therefore neither use it on another chain, nor take the balance as a tip, nor have a payment repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+from noria._core import Transaction, decode_transaction
+from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
+from noria.client.child.errors import ChildError, OperatorFailed
+from noria.client.child.names import KnownChild
+from noria.client.node_url import WAIT_SECONDS
+from noria.client.rpc_access import RpcAccess
+from noria.market.access import CallReverted, ChainAccess, ChainAccessError, TransactionResult
+from noria.market.sending import sign_transaction, with_margin
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import format_amount
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import NOR, Address, Hash32
+
+MAX_FEE_WEI: Final = NOR // 100
+POLL_SECONDS_MAX: Final = 0.5
+
+
+@asynccontextmanager
+async def reach_operator(child: KnownChild, chain_id: int) -> AsyncIterator[RpcAccess]:
+    """Connect to a child's RPC. Its failures, also within the block, raise `OperatorFailed`."""
+    bypass = "`noria child force`, `withdraw --force` and `leave` need no operator"
+    if child.url is None:
+        raise OperatorFailed(
+            f"this machine does not know the URL of {child.label}: set it with "
+            f"`noria child add {child.name or 'NAME'} {child.number} --url URL`; {bypass}"
+        )
+    try:
+        async with RpcAccess(child.url) as operator:
+            if operator.chain_id != chain_id:
+                raise ChainAccessError(f"{child.url} serves chain {operator.chain_id}, not {chain_id}")
+            yield operator
+    except CallReverted:
+        raise
+    except ChainAccessError as error:
+        raise OperatorFailed(f"the operator of {child.label} failed: {error}; {bypass}") from None
+
+
+async def sign_payment(
+    operator: ChainAccess,
+    key: PrivateKey,
+    to: Address,
+    value: int,
+    data: bytes,
+    *,
+    gas: int | None = None,
+    max_fee: int = MAX_FEE_WEI,
+) -> Transaction:
+    """Sign a transaction at the price of an operator from `reach_operator`, up to `max_fee` wei in all."""
+    balance = await operator.balance(key.address)
+    tip, nonce = await operator.tip(), await operator.nonce(key.address)
+    if gas is None and value < balance:
+        gas = min(with_margin(await operator.estimate_gas(key.address, to, data, value), data), MAX_WORK)
+    gas = max(gas or 0, 21_000)
+    if nonce >= 2**64 - 1:
+        raise ChainAccessError("it reports an impossible nonce")
+    if (fee := gas * (BASE_FEE_WEI + tip)) > max_fee:
+        raise ChainAccessError(
+            f"its price of {format_amount(tip)} per gas exceeds the fee limit of {format_amount(max_fee)} "
+            "(--max-fee)"
+        )
+    if value + fee > balance:
+        raise ChildError(
+            f"according to the operator, {checksum_address(key.address)} has {format_amount(balance)} on the "
+            f"child, but needs {format_amount(value)} and up to {format_amount(fee)} for gas: "
+            "send less, or take everything with `noria child leave`"
+        )
+    raw = sign_transaction(
+        key,
+        chain_id=operator.chain_id,
+        nonce=nonce,
+        tip=tip,
+        fee=BASE_FEE_WEI + tip,
+        gas=gas,
+        to=to,
+        value=value,
+        data=data,
+    )
+    return decode_transaction(raw)
+
+
+async def submit(operator: ChainAccess, transaction: Transaction) -> TransactionResult:
+    """Send a transaction and return the operator's receipt, which only its word supports."""
+    name, pause = f"0x{transaction.hash.hex()} (nonce {transaction.nonce})", 0.002
+    try:
+        async with asyncio.timeout(WAIT_SECONDS):
+            await operator.send(transaction.raw)
+            while (result := await operator.result(Hash32(transaction.hash))) is None:
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, POLL_SECONDS_MAX)
+    except TimeoutError:
+        raise ChainAccessError(f"it has not run {name} within {WAIT_SECONDS:g} s, but still can") from None
+    if not result.ok:
+        raise ChildError(f"the transaction {name} reverted in block {result.block_number}: check its data")
+    return result
