@@ -7,7 +7,7 @@ import pytest
 from noria.cli.mine import LOCAL_LISTEN, node_config
 from noria.cli.mine_folder import MineFolder, SavedNetwork
 from noria.cli.mine_network import SPEC, find_target
-from noria.cli.mine_steps import MiningOptions
+from noria.cli.mine_options import MiningOptions
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec import dev_spec
 from noria.node.config import NodeConfig

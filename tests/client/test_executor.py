@@ -400,7 +400,8 @@ def test_there_is_at_least_one_worker(number: int) -> None:
 
 
 def test_it_is_an_attribute_of_the_package_that_costs_nothing_until_used() -> None:
-    assert noria.__all__ == ["Executor", "LocalExecutor", "ProgramExecutor"]
+    assert {"Executor", "LocalExecutor", "ProgramExecutor"} <= set(noria.__all__)
+    assert [getattr(noria, name).__name__ for name in noria.__all__] == noria.__all__
     with pytest.raises(AttributeError, match="RemoteExecutor"):
         _ = noria.RemoteExecutor
 

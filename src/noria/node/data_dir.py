@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 from pathlib import Path
 from typing import Final
 
@@ -66,7 +67,8 @@ def save_spec(data_dir: Path, spec: ChainSpec, *, replace: bool = False) -> Chai
         If the folder cannot be written.
     """
     path = data_dir / SPEC_FILE
-    partial = data_dir / f"{SPEC_FILE}.{os.getpid()}"
+    # A process id would repeat after a cancelled start, or in a restarted container.
+    partial = data_dir / f"{SPEC_FILE}.{secrets.randbits(64)}"
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
         try:
