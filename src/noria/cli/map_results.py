@@ -145,7 +145,7 @@ class FileResults:
             )
         if lines == list(self._entries):
             return
-        partial = self.path.with_name(f".{self.path.name}.{os.getpid()}.partial")
+        partial = self.path.with_name(f".{self.path.name}.{os.urandom(4).hex()}.partial")
         try:
             with partial.open("xb") as stream:
                 for line in lines:

@@ -186,7 +186,7 @@ def writer(output: Path | None) -> Iterator[Callable[[bytes], None]]:
             yield lambda data: _write_all(stream.fileno(), data)
         return
     target = output.resolve()
-    partial = target.with_name(f".{target.name}.{os.getpid()}.partial")
+    partial = target.with_name(f".{target.name}.{os.urandom(4).hex()}.partial")
     try:
         descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
     except OSError as error:
