@@ -53,7 +53,7 @@ class ExecutionChain:
     engine
         An open engine. The caller closes it.
     spec
-        The specification that the engine was opened with.
+        The specification that the engine was opened with. A child chain has none, and passes `limits`.
     limits
         Mempool limits; `default_limits` by default.
     clock
@@ -80,18 +80,18 @@ class ExecutionChain:
     def __init__(
         self,
         engine: Engine,
-        spec: ChainSpec,
+        spec: ChainSpec | None,
         *,
         limits: MempoolLimits | None = None,
         clock: Callable[[], float] = time.time,
         expiry_period_seconds: float = 60.0,
     ) -> None:
         self.engine = engine
-        self.spec = spec
+        self._spec = spec
         self.pool_head = engine.head
         self._changing = False
         self.events = Events()
-        self.mempool = Mempool(limits or default_limits(spec, self.pool_head))
+        self.mempool = Mempool(limits or default_limits(self.spec, self.pool_head))
         self._wall = clock
         self._expiry_period = expiry_period_seconds
         self._waiters = InclusionWaiters()
@@ -103,6 +103,13 @@ class ExecutionChain:
         self._tasks: list[asyncio.Task[None]] = []
         self._writes: set[asyncio.Task[Any]] = set()
         self._stopped = False
+
+    @property
+    def spec(self) -> ChainSpec:
+        """The chain's specification."""
+        if self._spec is None:
+            raise RuntimeError("a child chain has no specification")
+        return self._spec
 
     # ------------------------------------------------------------ life cycle
 

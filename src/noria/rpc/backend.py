@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
+    from noria.node.child import ChildNode
     from noria.node.view import NodeView
 
 
@@ -67,6 +68,8 @@ class Backend:
         Resolves ``safe`` and ``finalized``. Defaults to `consensus` if set, otherwise to `HeadIsFinal`.
     consensus
         The view of a full node, which enables ``noria_*``, ``/metrics`` and ``/health``.
+    child
+        The node of a child chain, for `noria.rpc.methods.child`.
     """
 
     chain: ExecutionChain
@@ -74,3 +77,4 @@ class Backend:
     accounts: DevAccounts | None = None
     finality: FinalityTags | None = None
     consensus: NodeView | None = None
+    child: ChildNode | None = None

@@ -14,6 +14,7 @@ from noria.rpc.params import BlockRef
 
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
+    from noria.node.child import ChildNode
     from noria.node.view import NodeView
     from noria.rpc.backend import Backend
     from noria.rpc.config import RpcConfig
@@ -58,6 +59,7 @@ class Services:
     registry: Registry
     dev: DevState | None = None
     consensus: NodeView | None = None
+    child: ChildNode | None = None
     tip: tuple[bytes, int] | None = None
     """Cache of the suggested tip: (head hash, wei per gas)."""
 
@@ -86,6 +88,7 @@ class Services:
             registry=registry,
             dev=None if backend.accounts is None else DevState(),
             consensus=backend.consensus,
+            child=backend.child,
         )
 
     def block_hash(self, ref: BlockRef) -> bytes | None:

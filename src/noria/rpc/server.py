@@ -228,6 +228,11 @@ def _guarded(app: ASGIApp, config: RpcConfig) -> ASGIApp:
     return HostGate(guarded, {*LOCAL_HOSTS, *own, *config.allowed_hosts})
 
 
+def check_address(host: str, port: int) -> None:
+    """Raise `CannotListen` unless a server could listen on this address now."""
+    _listen(host, port).close()
+
+
 def _listen(host: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:

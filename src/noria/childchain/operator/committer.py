@@ -1,0 +1,128 @@
+"""Posting batches on the main chain.
+
+The committer remembers nothing. A commit that is lost, to a crash or a reorganisation, leaves its blocks in
+the backlog, and they are posted again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from typing import Final
+
+import structlog
+
+from noria.childchain.hub.calls import commit_call
+from noria.childchain.messages import Batch
+from noria.childchain.operator.backlog import Announced, batch_of, first_batch
+from noria.childchain.operator.policy import GAS_PER_BYTE, Policy
+from noria.childchain.replica import Replica
+from noria.execution.chain import TRANSFER_GAS
+from noria.execution.system_contracts import CHAIN_HUB
+from noria.market.access import ChainAccessError
+from noria.market.sending import TransactionReverted, TransactionSender
+
+COMMITS_AT_ONCE: Final = 4
+"""Four full batches take about half of a main-chain block."""
+COMMIT_GAS: Final = 1_000_000
+"""A commit's gas limit without its data. One that follows a pending commit cannot be estimated."""
+INCLUSION_SECONDS: Final = 86_400.0
+"""A halted main chain keeps a commit pending. Giving up early would queue duplicates that all cost gas."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Committer:
+    """Sends the commits that are due.
+
+    Attributes
+    ----------
+    sending
+        The transactions in flight.
+    problem
+        Why the last attempt failed, if it did.
+    """
+
+    def __init__(self, replica: Replica, sender: TransactionSender, policy: Policy) -> None:
+        self._replica = replica
+        self._sender = sender
+        self._policy = policy
+        self._has_woken_parent = False
+        self._at_once = COMMITS_AT_ONCE
+        self.sending: asyncio.Task[None] | None = None
+        self.problem: str | None = None
+
+    def reap(self) -> None:
+        """Forget finished transactions. Call it before a sync, so that the sync sees their effect."""
+        if self.sending is not None and self.sending.done():
+            finished, self.sending = self.sending, None
+            finished.result()
+
+    def start_due(self, backlog: Sequence[Announced], now: int, gas_budget: int, *, flush: bool) -> None:
+        """Start the commits that are due, or all with `flush`, as far as `gas_budget` pays for them."""
+        if self.sending is not None:
+            return
+        if not backlog or not (flush or self._policy.is_due(backlog, now)):
+            self._at_once, self.problem = COMMITS_AT_ONCE, None
+            return
+        history = self._replica.history
+        head = history.head
+        is_behind = head.timestamp < (backlog[0].header.timestamp if self._has_woken_parent else now)
+        if is_behind and history.final_number == head.number and gas_budget >= COMMIT_GAS:
+            # Only a development chain's head is final. Its time moves only with a transaction.
+            self._has_woken_parent = True
+            self.sending = asyncio.create_task(self._wake_parent())
+            return
+        commits: list[tuple[Batch, bytes]] = []
+        n = history.last_batch.n if history.last_batch else 0
+        while len(commits) < self._at_once and (blocks := first_batch(backlog, head.timestamp)):
+            batch = batch_of(self._replica.child, n + len(commits) + 1, blocks)
+            data = commit_call(batch, b"".join(block.posted for block in blocks))
+            if (gas_budget := gas_budget - _gas_limit(data)) < 0:
+                break
+            commits.append((batch, data))
+            backlog = backlog[len(blocks) :]
+            if not (flush or self._policy.is_due(backlog, now)):
+                break
+        if commits:
+            self.sending = asyncio.create_task(self._post(commits))
+
+    async def close(self) -> None:
+        """Stop watching the transactions in flight."""
+        if self.sending is not None:
+            self.sending.cancel()
+            await asyncio.wait([self.sending])
+
+    async def _wake_parent(self) -> None:
+        await self._attempt(self._sender.send_call(self._sender.address, b"", gas=TRANSFER_GAS))
+
+    async def _post(self, commits: list[tuple[Batch, bytes]]) -> None:
+        trial = self._replica.access.call(CHAIN_HUB, commits[0][1], sender=self._sender.address)
+        if await self._attempt(trial):
+            self.problem = None
+            # The sender assigns nonces in the order of these calls.
+            await asyncio.gather(*(self._commit(*each) for each in commits))
+        self._has_woken_parent = False
+
+    async def _commit(self, batch: Batch, data: bytes) -> None:
+        send = self._sender.send_call
+        if await self._attempt(
+            send(CHAIN_HUB, data, gas=_gas_limit(data), timeout_seconds=INCLUSION_SECONDS)
+        ):
+            _log.info("batch_committed", n=batch.n, first=batch.first, last=batch.last, size=len(data))
+
+    async def _attempt(self, request: Awaitable[object]) -> bool:
+        try:
+            await request
+        except ChainAccessError as error:
+            if str(error) != self.problem:
+                _log.warning("commit_failed", reason=str(error))
+            self.problem = str(error)
+            if isinstance(error, TransactionReverted):
+                self._at_once = 1  # Only the first commit has a trial, and a failed one pays for its data.
+            return False
+        return True
+
+
+def _gas_limit(data: bytes) -> int:
+    return COMMIT_GAS + GAS_PER_BYTE * len(data)

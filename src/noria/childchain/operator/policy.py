@@ -1,0 +1,79 @@
+"""When the operator commits, when it stops building blocks, and what it charges."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Self
+
+from noria.childchain.operator.anchors import Anchor
+from noria.childchain.operator.backlog import Announced
+from noria.childchain.operator.errors import OperatorError
+from noria.childchain.rules import MAX_BATCH_BYTES
+from noria.market.access import Head
+
+BATCH_TRANSACTIONS: Final = 1_000
+COMMIT_SECONDS: Final = 60
+PAUSE_SECONDS: Final = 3_600
+BACKLOG_BYTES_MAX: Final = 4_000_000
+BYTES_PER_PARENT_BLOCK: Final = MAX_BATCH_BYTES
+"""The share of a main-chain block that the operator counts on."""
+GAS_PER_BYTE: Final = 40
+"""The highest price of calldata (EIP-7623)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """An operator's settings.
+
+    Attributes
+    ----------
+    commit_seconds, pause_seconds
+        The age of the oldest uncommitted block at which the operator commits, and at which it stops building.
+    price
+        The tip in wei per gas, or None to follow the main chain's gas price.
+    """
+
+    commit_seconds: float
+    pause_seconds: float
+    price: int | None = None
+
+    @classmethod
+    def of(cls, force_seconds: int, commit_seconds: float | None = None, price: int | None = None) -> Self:
+        """Fit the times to a hub that refuses blocks older than half of `force_seconds`."""
+        longest = force_seconds / 4
+        if commit_seconds is None:
+            commit_seconds = min(COMMIT_SECONDS, longest / 2)
+        if not 0 <= commit_seconds <= longest:
+            raise OperatorError(
+                f"cannot commit every {commit_seconds:g} s, because this main chain refuses blocks older "
+                f"than {force_seconds // 2} s: choose 0 to {longest:g} s"
+            )
+        return cls(commit_seconds, max(min(PAUSE_SECONDS, longest), 1.5 * commit_seconds), price)
+
+    def is_due(self, blocks: Sequence[Announced], now: int) -> bool:
+        """Return whether the first of these uncommitted blocks should be committed now."""
+        return bool(blocks) and (
+            now - blocks[0].header.timestamp >= self.commit_seconds
+            or any(block.entries for block in blocks)
+            or sum(block.transactions for block in blocks) >= BATCH_TRANSACTIONS
+            or sum(len(block.posted) for block in blocks) >= MAX_BATCH_BYTES
+        )
+
+    def backlog_bytes(self, anchor: Anchor, head: Head) -> int:
+        """Return the data that the main chain, at its recent pace, takes within `pause_seconds`."""
+        if head.timestamp <= anchor.time:
+            return BACKLOG_BYTES_MAX
+        blocks = self.pause_seconds * (head.number - anchor.number) / (head.timestamp - anchor.time)
+        return min(int(max(blocks, 1) * BYTES_PER_PARENT_BLOCK), BACKLOG_BYTES_MAX)
+
+    def tips(self, parent_gas_price: int) -> tuple[int, int]:
+        """Return the lowest and the suggested tip, in wei per gas.
+
+        Posting a transfer takes less than a quarter of its gas. A transaction with the suggested tip is still
+        accepted after the main chain's price has doubled.
+        """
+        if self.price is not None:
+            return self.price, self.price
+        lowest = -(-parent_gas_price // 4)
+        return lowest, 2 * lowest

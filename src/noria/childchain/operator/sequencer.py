@@ -1,0 +1,266 @@
+"""The sequencer: it turns inbox entries and transactions into blocks that the hub will accept."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from noria._core import Header, NoriaError, Transaction
+from noria.childchain.hub.periods import force_end
+from noria.childchain.operator.anchors import ANCHOR_DEPTH_MAX, Anchor, ParentClock, anchor_number
+from noria.childchain.operator.backlog import Announced, canonical_after, fork_point, replay
+from noria.childchain.operator.building import Branch
+from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.operator.policy import Policy
+from noria.childchain.replica import Replica
+from noria.execution.chain import TRANSFER_GAS
+from noria.execution.rejections import RejectedTransaction
+from noria.execution.transaction_admission import Outcome
+from noria.primitives.types import Address
+
+ANSWER_SECONDS: Final = 5.0
+"""Longest wait of `Sequencer.submit` for a block."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Sequencer:
+    """Builds the blocks above the replica's last committed one.
+
+    Only `follow_parent` reads the replica, so a slow main chain never delays a transaction.
+
+    Attributes
+    ----------
+    backlog, backlog_bytes
+        The uncommitted blocks, oldest first, and the size of their posted form.
+    hold
+        The owner's reason to put no transactions into blocks. Inbox entries are still taken.
+    """
+
+    def __init__(
+        self, chain: ChildExecution, replica: Replica, operator: Address, policy: Policy, clock: ParentClock
+    ) -> None:
+        self._chain = chain
+        self._replica = replica
+        self._operator = operator
+        self._policy = policy
+        self._clock = clock
+        self.backlog: list[Announced] = []
+        self.backlog_bytes = 0
+        self.hold: str | None = None
+        self._bytes_max = 0
+        self._anchor: Anchor | None = None
+        """The newest anchor. The head has taken exactly the entries up to it."""
+        self._anchored_at = 0
+        self._failure: str | None = None
+        self._lock = asyncio.Lock()
+        self._work = asyncio.Event()
+        self._round: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        chain.on_pending = self._work.set
+
+    @property
+    def paused(self) -> str | None:
+        """The reason why transactions wait in the mempool, if there is one."""
+        if reason := self.hold or self._failure:
+            return reason
+        if self._anchor is None:
+            return "the operator has no anchor on the main chain yet"
+        if self.backlog_bytes >= self._bytes_max:
+            return "the main chain has not yet taken the data of earlier blocks"
+        if self.backlog and self._clock.now() - self.backlog[0].header.timestamp > self._policy.pause_seconds:
+            return f"the main chain has taken no commit for over {self._policy.pause_seconds:g} s"
+        return None
+
+    # ------------------------------------------------------------ transactions
+
+    async def submit(self, raws: Sequence[bytes]) -> list[Outcome]:
+        """Admit transactions and wait for their block, because only a build reveals ``too-much-state``.
+
+        Plain transfers in a batch do not wait. Nor does anything while the sequencer is paused.
+        """
+        pool = self._chain.mempool
+        outcomes = await self._chain.submit(raws)
+        waiting = [
+            found.hash
+            for outcome in outcomes
+            if isinstance(outcome, bytes)
+            and (found := pool.get(outcome)) is not None
+            and (len(raws) == 1 or found.gas_limit > TRANSFER_GAS)
+            and self._is_executable(found)
+        ]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_SECONDS):
+                while waiting := [each for each in waiting if each in pool]:
+                    self._work.set()
+                    if not await asyncio.shield(self._round):
+                        break
+        for index, outcome in enumerate(outcomes):
+            if isinstance(outcome, bytes) and (left := pool.departure(outcome)) is not None:
+                outcomes[index] = RejectedTransaction(left.kind, left.message)
+        return outcomes
+
+    def _is_executable(self, transaction: Transaction) -> bool:
+        return next(self._chain.mempool.executable(transaction.sender, transaction.nonce), None) is not None
+
+    async def run(self) -> None:
+        """Build blocks from pending transactions until cancelled."""
+        while True:
+            await self._work.wait()
+            self._work.clear()
+            async with self._lock:
+                has_progress = await self._build_pending()
+            self._round.set_result(has_progress)
+            self._round = asyncio.get_running_loop().create_future()
+            if has_progress:
+                self._work.set()
+
+    async def _build_pending(self) -> bool:
+        if self.paused or self._anchor is None or not (candidates := self._chain.candidates()):
+            return False
+        # A new anchor starts a new batch, so a busy child changes it once per commit interval.
+        keeps = self.backlog and self._clock.now() - self._anchored_at < self._policy.commit_seconds
+        branch = self._branch(self._chain.head, self.backlog[-1].anchor if keeps else self._anchor)
+        branch.is_head = True
+        try:
+            return await self._chain.extend(branch, candidates)
+        except NoriaError as error:
+            self._failure = f"a block could not be stored: {error.args[-1]}"
+            _log.error("block_production_failed", error=self._failure)
+            return False
+        finally:
+            self._append(branch.blocks)
+
+    async def refresh(self) -> bool:
+        """Add an empty block if the child is idle and a newer anchor exists. Return whether it did.
+
+        Anybody may ask, so this costs the operator at most one commit per anchor and commit interval.
+        """
+        async with self._lock:
+            head, anchor = self._chain.head, self._anchor
+            if self.paused or anchor is None or anchor.hash == head.parent_beacon_block_root:
+                return False
+            if self._clock.now() - head.timestamp < max(self._policy.commit_seconds, 1):
+                return False
+            branch = self._branch(head, anchor)
+            await self._chain.writing(lambda _: branch.add_entries(()))
+            await self._chain.switch_to(branch.tip.hash)
+            self._append(branch.blocks)
+            return True
+
+    # ------------------------------------------------------------ the main chain
+
+    async def follow_parent(self) -> None:
+        """After a sync: forget committed blocks, replace those that the hub would refuse, take entries."""
+        replica, chain = self._replica, self._chain
+        history, safe = replica.history, replica.safe
+        async with self._lock:
+            is_on_safe = chain.engine.is_canonical(safe.hash)
+            if is_on_safe:
+                await self._load_backlog(safe)
+        anchors = await self._canonical_anchors()
+        number = anchor_number(history, replica.terms.force_seconds)
+        number = max([number, *(each.number for each in anchors.values())])
+        anchor = Anchor.decode(await replica.anchor(number))
+        async with self._lock:
+            kept, reason = self._acceptable(anchors) if is_on_safe else (0, "the hub has other blocks")
+            base = self.backlog[kept - 1].header if kept else safe
+            branch = self._branch(base, anchor)
+            await self._take_entries(branch, self.backlog[kept - 1].inbox if kept else history.inbox_taken)
+            if reason is not None:
+                await chain.writing(lambda _: self._repeat_transactions(branch, base, reason))
+            if branch.tip.hash != chain.head.hash:
+                await chain.switch_to(branch.tip.hash)
+            self._set_backlog(self.backlog[:kept])
+            self._append(branch.blocks)
+            self._anchor, self._failure = anchor, None
+            self._bytes_max = self._policy.backlog_bytes(anchor, history.head)
+        self._work.set()
+
+    async def stand_down(self) -> None:
+        """Go back to the last committed block, and build nothing until the next `follow_parent`."""
+        async with self._lock:
+            self._anchor = None
+            self._set_backlog([])
+            await self._chain.switch_to(self._replica.safe.hash)
+
+    async def _load_backlog(self, safe: Header) -> None:
+        blocks = [block for block in self.backlog if block.header.number > safe.number]
+        head, tip = self._chain.head, blocks[-1].header if blocks else safe
+        if len(blocks) != head.number - safe.number or tip.hash != head.hash:
+            blocks = await self._chain.read(replay, self._chain.engine, safe.number, blocks)
+        self._set_backlog(blocks)
+
+    async def _canonical_anchors(self) -> dict[bytes, Anchor]:
+        """Return the anchors in use that the main chain still has, by hash."""
+        in_use = {block.anchor.hash: block.anchor for block in self.backlog}
+        if self._anchor is not None:
+            in_use[self._anchor.hash] = self._anchor
+        return {
+            anchor.hash: anchor
+            for anchor in in_use.values()
+            if anchor.number <= self._replica.history.head.number
+            and await self._replica.access.raw_header(anchor.number) == anchor.header
+        }
+
+    def _acceptable(self, anchors: dict[bytes, Anchor]) -> tuple[int, str | None]:
+        """Return how many uncommitted blocks the hub can still accept, and why not the next one."""
+        history, age_max = self._replica.history, self._replica.terms.force_seconds // 2
+        head, last, queued = history.head, history.last_batch, history.inbox_count()
+        oldest_anchor = max(last.anchor if last else 0, head.number - ANCHOR_DEPTH_MAX)
+        skipped = self.backlog and history.queued_at(history.inbox_count(self.backlog[0].anchor.number))
+        if skipped and force_end(history.terms, *skipped).has_passed(head):
+            return 0, "an overdue inbox entry must come first"
+        latest_time = self._clock.now() + age_max
+        for count, block in enumerate(self.backlog):
+            if block.anchor.hash not in anchors or (
+                block.entries
+                and (block.inbox > queued or history.inbox_hash(block.inbox) != block.inbox_hash)
+            ):
+                return count, "the main chain has reorganised"
+            if block.header.timestamp <= head.timestamp - age_max or block.anchor.number < oldest_anchor:
+                return count, "they are too old to commit"
+            if block.header.timestamp > latest_time:
+                return count, "their time is in the future"
+        return len(self.backlog), None
+
+    async def _take_entries(self, branch: Branch, taken: int) -> None:
+        history = self._replica.history
+        stop = history.inbox_count(branch.anchor.number)
+
+        def add(_: object) -> None:
+            branch.add_entries(entries)
+
+        while taken < stop:
+            entries = history.next_entries(taken, stop)
+            await self._chain.writing(add)
+            taken = branch.blocks[-1].inbox
+
+    def _repeat_transactions(self, branch: Branch, base: Header, reason: str) -> None:
+        """Run the transactions of the abandoned blocks again, in the order that users were told.
+
+        The mempool would reorder them, and drop a payment that spends an earlier one's money. The old blocks
+        stay canonical meanwhile, so a crash loses nothing.
+        """
+        engine, count = self._chain.engine, 0
+        for block_hash in canonical_after(engine, fork_point(engine, base).number):
+            branch.add_transactions(engine.transactions(block_hash) or [])
+            count += 1
+        if count:
+            _log.warning("blocks_replaced", count=count, reason=reason, left_out=len(branch.rejected))
+
+    def _branch(self, parent: Header, anchor: Anchor) -> Branch:
+        return Branch(self._chain.engine, parent, anchor, self._clock.now(), self._operator)
+
+    def _append(self, blocks: list[Announced]) -> None:
+        if blocks and (not self.backlog or self.backlog[-1].anchor.hash != blocks[0].anchor.hash):
+            self._anchored_at = blocks[0].header.timestamp
+        self.backlog += blocks
+        self.backlog_bytes += sum(len(block.posted) for block in blocks)
+
+    def _set_backlog(self, blocks: list[Announced]) -> None:
+        self.backlog = blocks
+        self.backlog_bytes = sum(len(block.posted) for block in blocks)

@@ -1,0 +1,92 @@
+"""The operator's work after each look at the main chain."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import structlog
+
+from noria.childchain.operator.anchors import ParentClock
+from noria.childchain.operator.committer import COMMIT_GAS, Committer
+from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.operator.policy import GAS_PER_BYTE, Policy
+from noria.childchain.operator.sequencer import Sequencer
+from noria.childchain.replica import Replica
+from noria.execution.chain import TRANSACTION_GAS_CAP
+from noria.market.sending import TransactionSender
+from noria.primitives.addresses import checksum_address
+
+_log = structlog.get_logger(__name__)
+
+
+class Operator:
+    """Joins a sequencer and a committer.
+
+    Attributes
+    ----------
+    price
+        The suggested tip in wei per gas.
+    is_stopping
+        Set it to accept no more transactions and commit all blocks.
+    """
+
+    def __init__(
+        self,
+        chain: ChildExecution,
+        replica: Replica,
+        sender: TransactionSender,
+        policy: Policy,
+        wall: Callable[[], float],
+    ) -> None:
+        self._chain = chain
+        self._replica = replica
+        self._address = sender.address
+        self._policy = policy
+        self._clock = ParentClock(wall, replica.history.head)
+        self._logged: str | None = None
+        self.sequencer = Sequencer(chain, replica, sender.address, policy, self._clock)
+        self.committer = Committer(replica, sender, policy)
+        self.price = 0
+        self.is_stopping = False
+
+    @property
+    def dismissal(self) -> str | None:
+        """The reason why this account cannot extend the child, if there is one."""
+        if self._replica.history.operator != self._address:
+            return f"{checksum_address(self._address)} is not the child's operator"
+        if self._replica.fault is not None:
+            return f"the operator's key was used to commit a false batch: {self._replica.fault}"
+        return None
+
+    async def step(self) -> None:
+        """Act on the replica's last sync, or raise `ChainAccessError`."""
+        self._clock.observe(self._replica.history.head)
+        if (reason := self.dismissal) is None:
+            await self._operate()
+        else:
+            self.sequencer.hold = reason
+            await self.sequencer.stand_down()
+        if (paused := self.sequencer.paused) != self._logged and not self.is_stopping:
+            self._logged = paused
+            if paused is None:
+                _log.info("blocks_resumed")
+            else:
+                _log.warning("blocks_paused", reason=paused)
+
+    async def _operate(self) -> None:
+        access, sequencer = self._replica.access, self.sequencer
+        base_fee, tip = self._replica.history.head.base_fee, await access.tip()
+        self._chain.mempool.min_tip, self.price = self._policy.tips(base_fee + tip)
+        # An operator that spends its last money on commits loses its bond to the next challenge.
+        gas_budget = await access.balance(self._address) // max(2 * base_fee + tip, 1) - TRANSACTION_GAS_CAP
+        if self.is_stopping:
+            sequencer.hold = "the operator is stopping"
+        elif gas_budget < 2 * COMMIT_GAS + GAS_PER_BYTE * sequencer.backlog_bytes:
+            sequencer.hold = (
+                "the operator cannot pay for its commits and one proof: send money to "
+                f"{checksum_address(self._address)} on the main chain"
+            )
+        else:
+            sequencer.hold = None
+        await sequencer.follow_parent()
+        self.committer.start_due(sequencer.backlog, self._clock.now(), gas_budget, flush=self.is_stopping)

@@ -1,0 +1,175 @@
+"""``noria child start``, ``take``, ``follow`` and ``retire``: the commands that run a child's node."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from noria.cli.child.node_options import (
+    HOST,
+    AllowedHostOption,
+    BondOption,
+    CommitSecondsOption,
+    CorsOption,
+    DataDirOption,
+    HostOption,
+    LogLevelOption,
+    OwnerOption,
+    PortOption,
+    PriceOption,
+    Serving,
+    Terms,
+)
+from noria.cli.child.options import ChildArgument, KeyFileOption, ParentOption, SenderOption, account_key
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+
+app = typer.Typer()
+
+
+@app.command(
+    epilog=examples(
+        "noria child start shop",
+        'noria child start shop --bond "5000 NOR" --price "1 gwei"',
+        "noria child start 3",
+    )
+)
+def start(
+    child: Annotated[
+        str,
+        typer.Argument(help="A name for a new child, or an existing one's name or number.", metavar="CHILD"),
+    ],
+    parent: ParentOption = None,
+    new: Annotated[
+        bool,
+        typer.Option("--new", help="Create a child even if the account operates one on another machine."),
+    ] = False,
+    bond: BondOption = None,
+    price: PriceOption = None,
+    commit_seconds: CommitSecondsOption = None,
+    port: PortOption = None,
+    host: HostOption = HOST,
+    cors_origin: CorsOption = None,
+    allowed_host: AllowedHostOption = None,
+    json_output: JsonOption = False,
+    data_dir: DataDirOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    log_level: LogLevelOption = "info",
+    owner_pid: OwnerOption = None,
+) -> None:
+    """Create a child chain and operate it, or continue with an existing one.
+
+    A new child needs a bond, which the faucet supplies on a local network or a group's. The child is ready
+    when it prints `Listening on http://…`. Press Ctrl-C to stop; `noria child retire` returns the bond.
+    """
+    from noria.cli.child import node_process, node_roles
+
+    key = account_key(sender, private_key_file, keystore, password_file)
+    serving = Serving(host, port, cors_origin, allowed_host, json_output)
+    terms = Terms(bond, price, commit_seconds)
+    command = node_roles.start(child, parent, key, data_dir, terms, serving, is_new=new)
+    node_process.run(command, log_level, owner_pid)
+
+
+@app.command(
+    epilog=examples(
+        "noria child follow 3 --challenge", "noria child follow shop --operator http://127.0.0.1:8601"
+    )
+)
+def follow(
+    child: ChildArgument,
+    parent: ParentOption = None,
+    challenge: Annotated[
+        bool,
+        typer.Option(
+            "--challenge", help="Challenge false blocks, and prove true ones if the operator does not."
+        ),
+    ] = False,
+    operator: Annotated[
+        str | None,
+        typer.Option(
+            help="The operator's RPC: show its uncommitted blocks, and forward transactions to it.",
+            metavar="URL",
+            show_default=False,
+        ),
+    ] = None,
+    port: PortOption = None,
+    host: HostOption = HOST,
+    cors_origin: CorsOption = None,
+    allowed_host: AllowedHostOption = None,
+    json_output: JsonOption = False,
+    data_dir: DataDirOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    log_level: LogLevelOption = "info",
+) -> None:
+    """Rebuild a child from the main chain, check every block, and serve its JSON-RPC.
+
+    A child's money is safe only while somebody follows it with `--challenge`.
+    """
+    from noria.cli.child import node_process, node_roles
+
+    key = account_key(sender, private_key_file, keystore, password_file) if challenge else None
+    serving = Serving(host, port, cors_origin, allowed_host, json_output)
+    node_process.run(node_roles.follow(child, parent, key, data_dir, operator, serving), log_level)
+
+
+@app.command(epilog=examples("noria child take 3"))
+def take(
+    child: ChildArgument,
+    parent: ParentOption = None,
+    bond: BondOption = None,
+    price: PriceOption = None,
+    commit_seconds: CommitSecondsOption = None,
+    port: PortOption = None,
+    host: HostOption = HOST,
+    cors_origin: CorsOption = None,
+    allowed_host: AllowedHostOption = None,
+    json_output: JsonOption = False,
+    data_dir: DataDirOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    log_level: LogLevelOption = "info",
+) -> None:
+    """Become the operator of a child that has none.
+
+    Waits until the former operator's batches are final, executes overdue inbox entries, posts a bond, and
+    then runs like `noria child start`.
+    """
+    from noria.cli.child import node_process, node_roles
+
+    key = account_key(sender, private_key_file, keystore, password_file)
+    serving = Serving(host, port, cors_origin, allowed_host, json_output)
+    terms = Terms(bond, price, commit_seconds)
+    node_process.run(node_roles.take(child, parent, key, data_dir, terms, serving), log_level)
+
+
+@app.command(epilog=examples("noria child retire shop"))
+def retire(
+    child: ChildArgument,
+    parent: ParentOption = None,
+    data_dir: DataDirOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    log_level: LogLevelOption = "info",
+) -> None:
+    """Resign as a child's operator and recover the bond.
+
+    Stop `noria child start` first. This command commits the last blocks, and answers challenges until the
+    last batch is final. If it is interrupted, run it again. Users can still leave the child.
+    """
+    from noria.cli.child import node_process, node_roles
+
+    key = account_key(sender, private_key_file, keystore, password_file)
+    node_process.run(node_roles.retire(child, parent, key, data_dir), log_level)

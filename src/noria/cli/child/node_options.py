@@ -1,0 +1,82 @@
+"""The options of the commands that run a child's node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+FIRST_PORT: Final = 8601
+HOST: Final = "127.0.0.1"
+
+PortOption = Annotated[
+    int | None,
+    typer.Option(
+        min=0,
+        max=65535,
+        help="Port for HTTP and WebSocket; 0 picks any free port.",
+        show_default=f"the previous one, else the first free one from {FIRST_PORT}",
+    ),
+]
+HostOption = Annotated[str, typer.Option(help="Address to listen on.")]
+CorsOption = Annotated[
+    list[str] | None,
+    typer.Option(help="Allowed CORS origin, or * for any. May be repeated.", metavar="ORIGIN"),
+]
+AllowedHostOption = Annotated[
+    list[str] | None,
+    typer.Option(help="Host name to accept in addition to local ones. May be repeated.", metavar="NAME"),
+]
+DataDirOption = Annotated[
+    Path | None, typer.Option(help="Folder for the child's chain.", show_default="in your data folder")
+]
+LogLevelOption = Annotated[str, typer.Option(help="Log level: debug, info, warning or error.")]
+BondOption = Annotated[
+    str | None,
+    typer.Option(
+        help="The bond. Users can deposit up to 100 times as much.",
+        metavar="AMOUNT",
+        show_default="the least that the hub accepts",
+    ),
+]
+PriceOption = Annotated[
+    str | None,
+    typer.Option(
+        help='The tip per gas that transactions must pay, such as "0.5 gwei".',
+        metavar="AMOUNT",
+        show_default="follows the main chain's gas price",
+    ),
+]
+CommitSecondsOption = Annotated[
+    float | None,
+    typer.Option(
+        help="Longest wait of a block for its commit.",
+        metavar="SECONDS",
+        show_default="60, or 5 on a local network",
+    ),
+]
+OwnerOption = Annotated[
+    int | None, typer.Option(hidden=True, help="Stop when this process is no longer the parent process.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Serving:
+    """How a node serves its RPC and announces it."""
+
+    host: str
+    port: int | None
+    cors_origins: list[str] | None
+    allowed_hosts: list[str] | None
+    json_output: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """An operator's choices, as the user wrote them."""
+
+    bond: str | None = None
+    price: str | None = None
+    commit_seconds: float | None = None

@@ -1,0 +1,181 @@
+"""The methods of a child chain's node: its own, and the ``eth_*`` methods that differ on a child."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Sequence
+from typing import Any, Final
+
+from msgspec import Raw
+
+from noria.childchain.operator.signed_blocks import SignedBlock
+from noria.childchain.rules import BASE_FEE_WEI
+from noria.market.access import ChainAccessError
+from noria.node import child_view
+from noria.node.child import ChildNode
+from noria.primitives.types import Address
+from noria.rpc.context import Context
+from noria.rpc.errors import EXECUTION_REVERTED, SERVER_ERROR, RpcError, server_error
+from noria.rpc.methods import dev, eth, eth_state, registry_for
+from noria.rpc.params import (
+    HASH,
+    LATEST,
+    QUANTITY,
+    AddressArg,
+    BlockArg,
+    BlockNumberArg,
+    CallArg,
+    CountArg,
+    DataArg,
+    HashArg,
+    OverridesArg,
+    PercentilesArg,
+    an_object,
+    array_of,
+    nullable,
+)
+from noria.rpc.registry import Registry
+
+registry: Final = Registry()
+
+
+def child_registry() -> Registry:
+    """Return all methods of a child's node. The backend's `child` must be set."""
+    # Libraries ask for the accounts when they connect. The list is empty.
+    accounts = {"eth_accounts": dev.registry.methods["eth_accounts"]}
+    return Registry(registry_for(development=False).methods | accounts | registry.methods)
+
+
+def _child(context: Context) -> ChildNode:
+    child = context.node.child
+    assert child is not None, "these methods are registered only on a child's node"
+    return child
+
+
+async def _from_operator(request: Awaitable[int]) -> int:
+    try:
+        return await request
+    except ChainAccessError as error:
+        raise server_error(f"the operator is unavailable: {error}") from None
+
+
+# ---------------------------------------------------------------- the child
+
+
+@registry.method("noria_child", an_object("Child"))
+def child_status(context: Context) -> dict[str, Any]:
+    """Return the child's operator, price, blocks, batches and inbox."""
+    return child_view.status(_child(context))
+
+
+@registry.method("noria_messageProof", nullable(an_object("Message proof")))
+def message_proof(context: Context, index: CountArg) -> dict[str, Any] | None:
+    """Return a message of the outbox and, once it is committed, the arguments of the hub's ``claim``."""
+    return child_view.message_proof(_child(context), index)
+
+
+@registry.method("noria_signedBlocks", array_of(an_object("Signed block")))
+def signed_blocks(context: Context, after: HashArg) -> list[SignedBlock]:
+    """Return the operator's next uncommitted blocks, with its signatures."""
+    return child_view.signed_blocks(_child(context), after)
+
+
+@registry.method("noria_refreshAnchor", nullable({"type": "integer", "minimum": 0}))
+async def refresh_anchor(context: Context) -> int | None:
+    """Move an idle child to the newest anchor, and return the number of the head's anchor."""
+    child = _child(context)
+    if child.operator is None:
+        raise server_error("this node only follows the child: ask at the operator's URL")
+    await child.operator.sequencer.refresh()
+    return child_view.anchor(child)
+
+
+@registry.method("debug_executionWitness", an_object("Execution witness"))
+async def execution_witness(context: Context, block: BlockArg) -> Raw:
+    """Return the trie nodes, codes and headers that are needed to execute a block."""
+    node = context.node
+    return Raw(await node.workers.run(node.engine.execution_witness_json, node.state_hash(block)))
+
+
+# ---------------------------------------------------------------- transactions
+
+
+async def _send_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[str | RpcError]:
+    return [
+        "0x" + outcome.hex()
+        if isinstance(outcome, bytes)
+        else RpcError(SERVER_ERROR, outcome.message, {"kind": outcome.kind})
+        for outcome in await _child(context).submit([arguments[0] for arguments in calls])
+    ]
+
+
+@registry.method("eth_sendRawTransaction", HASH, batch=_send_batch)
+async def send_raw_transaction(context: Context, transaction: DataArg) -> str:
+    """Submit a signed transaction and return its hash, usually once it is in a block."""
+    (answer,) = await _send_batch(context, [(transaction,)])
+    if isinstance(answer, RpcError):
+        raise answer
+    return answer
+
+
+@registry.method("eth_getTransactionCount", QUANTITY)
+async def get_transaction_count(context: Context, address: AddressArg, block: BlockArg) -> str:
+    """Return an account's next nonce; ``pending`` counts its transactions in the operator's mempool."""
+    if block.tag == "pending" and (upstream := _child(context).upstream) is not None:
+        return hex(await _from_operator(upstream.rpc.nonce(Address(address))))
+    return str(eth_state.get_transaction_count(context, address, block))
+
+
+@registry.method("eth_estimateGas", QUANTITY)
+async def estimate_gas(
+    context: Context, transaction: CallArg, block: BlockArg = LATEST, state_overrides: OverridesArg = None
+) -> str:
+    """Return the lowest gas limit with which a transaction succeeds on the state of a block."""
+    assert transaction is not None
+    try:
+        return hex(await eth_state.lowest_gas_limit(context, transaction, block, state_overrides))
+    except RpcError as error:
+        # An idle child's time stands still, so a wallet would never send the call that opens a time lock.
+        operator = _child(context).operator
+        is_current = error.code == EXECUTION_REVERTED and block.tag in ("latest", "pending")
+        if not (is_current and operator and await operator.sequencer.refresh()):
+            raise
+    return hex(await eth_state.lowest_gas_limit(context, transaction, block, state_overrides))
+
+
+# ---------------------------------------------------------------- fees
+
+
+async def _price(context: Context) -> int:
+    child = _child(context)
+    if child.operator is not None:
+        return child.operator.price
+    if child.upstream is not None:
+        return await _from_operator(child.upstream.rpc.tip())
+    return await eth.current_tip(context)
+
+
+@registry.method("eth_gasPrice", QUANTITY)
+async def gas_price(context: Context) -> str:
+    """Return the base fee plus the operator's price, in wei per gas."""
+    return hex(BASE_FEE_WEI + await _price(context))
+
+
+@registry.method("eth_maxPriorityFeePerGas", QUANTITY)
+async def max_priority_fee_per_gas(context: Context) -> str:
+    """Return the operator's price in wei per gas."""
+    return hex(await _price(context))
+
+
+@registry.method("eth_feeHistory", an_object("Fee history"))
+async def fee_history(
+    context: Context,
+    block_count: CountArg,
+    newest_block: BlockNumberArg,
+    reward_percentiles: PercentilesArg = [],  # noqa: B006
+) -> dict[str, Any]:
+    """Return base fees and gas used of past blocks, with the operator's present price as every reward."""
+    answer: dict[str, Any] = await eth.fee_history(context, block_count, newest_block)
+    # Foundry and wallets derive their tip from the rewards. Past tips may be below the price, or zero.
+    if reward_percentiles and (ratios := answer["gasUsedRatio"]):
+        answer["reward"] = [[hex(await _price(context))] * len(reward_percentiles)] * len(ratios)
+    return answer

@@ -1,0 +1,59 @@
+"""``noria child start``, ``follow``, ``take`` and ``retire`` on ``noria dev``."""
+
+import json
+import os
+import subprocess
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, noria_dev, rpc
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def machine(tmp_path):
+    with noria_dev("--quiet") as dev:
+        folders = {name: str(tmp_path / name) for name in ("XDG_DATA_HOME", "XDG_STATE_HOME", "NORIA_WALLET")}
+        yield {**folders, "NORIA_NODE": dev.url}
+
+
+@contextmanager
+def running(machine, *arguments):
+    command = [*NORIA, "child", *arguments, "--port", "0", "--json"]
+    with subprocess.Popen(command, env=os.environ | machine, stdout=subprocess.PIPE) as process:
+        watchdog = threading.Timer(LIMIT_SECONDS, process.kill)
+        watchdog.start()
+        try:
+            yield process, json.loads(process.stdout.readline())
+        finally:
+            watchdog.cancel()
+            process.kill()
+
+
+def refused(machine, code, words, *arguments):
+    assert_one_line_error(noria("child", *arguments, environment=machine), code, words)
+
+
+def test_a_newcomer_starts_resumes_retires_and_returns(machine, tmp_path):
+    refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
+    refused(machine, 1, "send money", "start", "shop", "--bond", "1000000 NOR")
+    refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-seconds", "nan")
+    refused(machine, 1, "cannot listen", "start", "shop", "--port", machine["NORIA_NODE"].rpartition(":")[2])
+    refused(machine, 1, "no child 1", "follow", "1")
+    assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
+    with running(machine, "start", "shop") as (_, first):
+        assert rpc(first["url"], "eth_chainId") == hex(first["chain_id"])
+        refused(machine, 1, "already running", "retire", "shop")
+    refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
+    with running(machine, "start", "shop") as (process, second):
+        assert first["child"] == second["child"] == 1
+        process.terminate()
+        assert process.wait() == 0
+    assert "has 1099.99" in noria("child", "retire", "shop", environment=machine).stdout
+    refused(machine, 1, "noria child take shop", "start", "shop")
+    with running(machine, "take", "shop"), running(machine, "follow", "1", "--challenge") as (_, follower):
+        assert follower["operator"] == first["operator"]
+        assert rpc(follower["url"], "noria_child")["role"] == "follower"
