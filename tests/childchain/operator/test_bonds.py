@@ -65,7 +65,9 @@ async def test_only_a_final_number_is_returned(parent, access, tmp_path, monkeyp
     await create_until_killed(access, tmp_path / "shop.json", sends=True)
     await parent.mine()
     monkeypatch.setattr(access, "wait_head", lambda *_: resume.wait())
-    task = asyncio.create_task(create(access, tmp_path / "shop.json", report=lambda w, _: waits.put_nowait(w)))
+    task = asyncio.create_task(
+        create(access, tmp_path / "shop.json", report=lambda w, _: waits.put_nowait(w))
+    )
     assert "finality" in (await waits.get()).step
     with pytest.raises(OperatorError, match="another process"):
         await create(access, tmp_path / "shop.json")

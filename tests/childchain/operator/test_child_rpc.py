@@ -3,7 +3,6 @@
 from contextlib import suppress
 
 import msgspec
-import pytest
 from eth_account import Account
 
 from noria.childchain.hub import calls

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from noria.childchain.hub import calls, views
-from noria.childchain.operator import policy
+from noria.childchain.operator import policy, service
 from noria.childchain.operator.anchors import Anchor, ParentClock
 from noria.market.access import ChainAccessError, Head
 from noria.primitives import rlp
@@ -56,6 +56,7 @@ async def test_full_batches_are_sent_together(shop):
     async with shop.node() as node:
         for nonce in range(4):
             await shop.pay(node, ALICE, nonce, data=b"\xff" * 118_000, gas=5_000_000)
+        await shop.parent.mine()
         await node.step()
         await node.operator.committer.sending
         assert (await views.read_child(shop.parent.access, 1)).batches == 4
@@ -158,11 +159,27 @@ async def test_transactions_wait_while_too_much_is_uncommitted(shop, monkeypatch
         assert (await node.chain.wait_for_transaction(waiting, 120)).block_number == 3
 
 
+async def test_blocks_and_batches_keep_to_the_allowance_of_work(shop, monkeypatch):
+    async def two_small_blocks(*_):
+        return 500_000
+
+    monkeypatch.setattr(service, "read_work_left", two_small_blocks)
+    async with shop.node() as node:
+        for nonce in range(3):
+            await shop.pay(node, ALICE, nonce)
+        assert "limit on work" in node.operator.sequencer.paused
+        await shop.commit(node)
+        assert [node.replica.history.batch(n).count for n in (2, 3)] == [2, 1]
+        assert node.operator.sequencer.paused is None
+
+
 async def test_the_operator_keeps_money_for_a_proof(shop):
     parent = shop.parent
     async with shop.node() as node:
         await shop.pay(node, ALICE, 0)
-        await parent.transact(OWNER, b"", await parent.access.balance(OWNER.address) - NOR // 100, BOB.address)
+        await parent.transact(
+            OWNER, b"", await parent.access.balance(OWNER.address) - NOR // 100, BOB.address
+        )
         await parent.advance(60)
         await settle(node)
         assert node.replica.safe_count == 1

@@ -10,9 +10,11 @@ from dataclasses import dataclass
 from typing import Self
 
 from noria._core import ChildBlock, Engine, Header, UnknownBlock
+from noria.childchain.hub.prices import WORK_PER_BLOCK
 from noria.childchain.messages import Batch, BlockLeaf, blocks_root
 from noria.childchain.operator.anchors import Anchor
 from noria.childchain.rules import MAX_BATCH_BLOCKS, MAX_BATCH_BYTES
+from noria.market.access import Head
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
@@ -26,6 +28,8 @@ class Announced:
     posted: bytes
     entries: int
     transactions: int
+    work: int
+    """What the block uses of the hub's allowance."""
     inbox: int
     inbox_hash: Hash32
     outbox_root: Hash32
@@ -39,6 +43,7 @@ class Announced:
             posted=block.posted,
             entries=len(block.entries),
             transactions=len(block.executed.transaction_hashes),
+            work=block.work + WORK_PER_BLOCK,
             inbox=block.inbox,
             inbox_hash=Hash32(block.inbox_hash),
             outbox_root=Hash32(block.outbox_root),
@@ -78,16 +83,19 @@ def replay(engine: Engine, after: int, known: Iterable[Announced]) -> list[Annou
     return blocks
 
 
-def first_batch(blocks: Sequence[Announced], latest_time: int) -> Sequence[Announced]:
-    """Return the first blocks that fit into one batch and are not later than `latest_time`."""
+def first_batch(blocks: Sequence[Announced], head: Head, work_left: int) -> Sequence[Announced]:
+    """Return the first blocks that the hub accepts as one batch in a call at `head`."""
     size = 0
     for count, block in enumerate(blocks):
         size += len(block.posted)
+        work_left -= block.work
         if (
             count == MAX_BATCH_BLOCKS
             or size > MAX_BATCH_BYTES
             or block.anchor.hash != blocks[0].anchor.hash
-            or block.header.timestamp > latest_time
+            or block.header.timestamp > head.timestamp
+            or block.anchor.number >= head.number
+            or work_left < 0
         ):
             return blocks[:count]
     return blocks

@@ -58,8 +58,10 @@ class Committer:
             finished, self.sending = self.sending, None
             finished.result()
 
-    def start_due(self, backlog: Sequence[Announced], now: int, gas_budget: int, *, flush: bool) -> None:
-        """Start the commits that are due, or all with `flush`, as far as `gas_budget` pays for them."""
+    def start_due(
+        self, backlog: Sequence[Announced], now: int, gas_budget: int, work_left: int, *, flush: bool
+    ) -> None:
+        """Start the commits that are due, or all with `flush`, as far as gas and allowance suffice."""
         if self.sending is not None:
             return
         if not backlog or not (flush or self._policy.is_due(backlog, now)):
@@ -67,7 +69,9 @@ class Committer:
             return
         history = self._replica.history
         head = history.head
-        is_behind = head.timestamp < (backlog[0].header.timestamp if self._has_woken_parent else now)
+        is_behind = not first_batch(backlog[:1], head, work_left) or (
+            head.timestamp < now and not self._has_woken_parent
+        )
         if is_behind and history.final_number == head.number and gas_budget >= COMMIT_GAS:
             # Only a development chain's head is final. Its time moves only with a transaction.
             self._has_woken_parent = True
@@ -75,12 +79,13 @@ class Committer:
             return
         commits: list[tuple[Batch, bytes]] = []
         n = history.last_batch.n if history.last_batch else 0
-        while len(commits) < self._at_once and (blocks := first_batch(backlog, head.timestamp)):
+        while len(commits) < self._at_once and (blocks := first_batch(backlog, head, work_left)):
             batch = batch_of(self._replica.child, n + len(commits) + 1, blocks)
             data = commit_call(batch, b"".join(block.posted for block in blocks))
             if (gas_budget := gas_budget - _gas_limit(data)) < 0:
                 break
             commits.append((batch, data))
+            work_left -= sum(block.work for block in blocks)
             backlog = backlog[len(blocks) :]
             if not (flush or self._policy.is_due(backlog, now)):
                 break

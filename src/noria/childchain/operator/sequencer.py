@@ -37,6 +37,8 @@ class Sequencer:
     ----------
     backlog, backlog_bytes
         The uncommitted blocks, oldest first, and the size of their posted form.
+    work_left
+        The hub's allowance of work. The owner keeps it current.
     hold
         The owner's reason to put no transactions into blocks. Inbox entries are still taken.
     """
@@ -52,6 +54,8 @@ class Sequencer:
         self.backlog: list[Announced] = []
         self.backlog_bytes = 0
         self.hold: str | None = None
+        self.work_left = 0
+        self._backlog_work = 0
         self._bytes_max = 0
         self._anchor: Anchor | None = None
         """The newest anchor. The head has taken exactly the entries up to it."""
@@ -71,6 +75,8 @@ class Sequencer:
             return "the operator has no anchor on the main chain yet"
         if self.backlog_bytes >= self._bytes_max:
             return "the main chain has not yet taken the data of earlier blocks"
+        if self._backlog_work > self.work_left:
+            return "the child has reached the hub's limit on work, which lets followers keep up"
         if self.backlog and self._clock.now() - self.backlog[0].header.timestamp > self._policy.pause_seconds:
             return f"the main chain has taken no commit for over {self._policy.pause_seconds:g} s"
         return None
@@ -259,8 +265,10 @@ class Sequencer:
         if blocks and (not self.backlog or self.backlog[-1].anchor.hash != blocks[0].anchor.hash):
             self._anchored_at = blocks[0].header.timestamp
         self.backlog += blocks
+        self._backlog_work += sum(block.work for block in blocks)
         self.backlog_bytes += sum(len(block.posted) for block in blocks)
 
     def _set_backlog(self, blocks: list[Announced]) -> None:
         self.backlog = blocks
+        self._backlog_work = sum(block.work for block in blocks)
         self.backlog_bytes = sum(len(block.posted) for block in blocks)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import structlog
 
+from noria.childchain.hub.views import read_work_left
 from noria.childchain.operator.anchors import ParentClock
 from noria.childchain.operator.committer import COMMIT_GAS, Committer
 from noria.childchain.operator.execution import ChildExecution
@@ -88,5 +89,8 @@ class Operator:
             )
         else:
             sequencer.hold = None
+        sequencer.work_left = await read_work_left(access, self._replica.child)
         await sequencer.follow_parent()
-        self.committer.start_due(sequencer.backlog, self._clock.now(), gas_budget, flush=self.is_stopping)
+        self.committer.start_due(
+            sequencer.backlog, self._clock.now(), gas_budget, sequencer.work_left, flush=self.is_stopping
+        )

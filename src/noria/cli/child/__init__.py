@@ -2,9 +2,10 @@
 
 import typer
 
-from noria.cli.child import force, money, status
+from noria.cli.child import force, money, node_commands, status
 
 app = typer.Typer(help="Start, use and leave an application's own chain.", no_args_is_help=True)
+app.add_typer(node_commands.app)
 app.command("status", epilog=status.EXAMPLES)(status.status)
 app.command("add", epilog=status.ADD_EXAMPLES)(status.add)
 app.command("deposit", epilog=money.DEPOSIT_EXAMPLES)(money.deposit)
