@@ -32,6 +32,8 @@ const CHANGE_BYTES: usize = 600;
 const SIBLING_BYTES: usize = MAX_NODE_BYTES + 3;
 /// Upper bound for the chain id and the length prefixes of a proof's fields.
 const PROOF_FRAME_BYTES: usize = 48;
+/// No valid transaction uses less gas for each of its bytes.
+const MIN_BYTE_GAS: u64 = 4;
 const RANDAO_TAG: &[u8] = b"noria/randao/1";
 
 /// The main-chain block that a child's block refers to (rule 4).
@@ -383,9 +385,10 @@ pub fn execute(
         block.require_work(entry.max_work(), gas)?;
         block.take(entry)?;
     }
-    // A failure consumes all gas, so the least work of the transactions pays for recovering their senders in parallel.
+    // A failure consumes all gas, so the least work of the transactions pays for decoding them all in parallel.
     let raws = posted.transactions.strings(MAX_WORK / MIN_TRANSACTION_GAS + 1)?;
-    block.require_work(MIN_TRANSACTION_GAS * raws.len() as u64, gas)?;
+    let least_work = raws.iter().map(|raw| MIN_TRANSACTION_GAS.max(MIN_BYTE_GAS * raw.len() as u64)).sum();
+    block.require_work(least_work, gas)?;
     for (index, tx) in decode_many(&raws).into_iter().enumerate() {
         let invalid = |error| BlockError::invalid("transaction", format!("transaction {index}: {error}"));
         let tx = tx.map_err(invalid)?;
