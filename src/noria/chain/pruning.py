@@ -17,7 +17,9 @@ from noria.chain.block_store import BlockStore, BlockStoreError, StoredBlock
 from noria.consensus.slots import epoch_of, first_slot
 from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState
-from noria.execution.parameters import ChainParameters
+from noria.execution.forks import CHILDREN
+from noria.execution.hub_history import HubBlocks
+from noria.execution.spec import ChainSpec
 
 STEP_RECORDS: Final = 2_000
 """Records that one step deletes from the engine. Larger steps delay imports and bloat LMDB's free list."""
@@ -65,16 +67,16 @@ class Pruner:
     ----------
     engine, store
         The engine's store and the block store.
-    parameters
-        Gives the lengths of slots and epochs.
+    spec
+        Gives the lengths of slots and epochs. If the chain can have children, their history stays.
     retention
         The history to keep.
     """
 
-    def __init__(
-        self, engine: Engine, store: BlockStore, parameters: ChainParameters, retention: Retention
-    ) -> None:
-        self._engine, self._store, self._parameters, self._retention = engine, store, parameters, retention
+    def __init__(self, engine: Engine, store: BlockStore, spec: ChainSpec, retention: Retention) -> None:
+        self._engine, self._store, self._retention = engine, store, retention
+        self._parameters = spec.parameters
+        self._hub = HubBlocks(engine) if CHILDREN in dict(spec.forks) else None
         self._reached = Horizon(0, 1)
 
     def plan(self) -> Horizon | None:
@@ -86,6 +88,8 @@ class Pruner:
             return None
         first_state = max(self._first_state(final), self._engine.first_state)
         first_block = min(self._first_block(final), first_state - BLOCKHASH_DEPTH)
+        if self._hub is not None:
+            first_block = min(first_block, self._hub.horizon(final.height))
         goal = Horizon(first_state, max(first_block, 1))
         if goal == self._reached:
             return None
@@ -94,7 +98,8 @@ class Pruner:
 
     def step(self, goal: Horizon) -> bool:
         """Delete a bounded part of the history below a goal, and return whether the goal is reached."""
-        done = self._engine.prune(goal.first_state, goal.first_block, STEP_RECORDS)
+        limit, keep = (goal.first_block, []) if self._hub is None else self._hub.scan(goal.first_block)
+        done = self._engine.prune(goal.first_state, limit, STEP_RECORDS, keep) and limit == goal.first_block
         first_block = min(goal.first_block, self._engine.first_block)
         done &= self._store.prune(first_block, STEP_BLOCKS)
         if done:

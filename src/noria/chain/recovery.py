@@ -102,7 +102,7 @@ async def open_chain(
         clock = SlotClock(spec.parameters, spec.timestamp, wall)
         chain = ConsensusChain(rules, tree, store, execution, clock, runner, draw=draw)
         if retention is not None and _may_prune(engine, store):
-            chain.pruner = Pruner(engine, store, spec.parameters, retention)
+            chain.pruner = Pruner(engine, store, spec, retention)
         await _restore(chain)
     except BaseException:
         store.close()

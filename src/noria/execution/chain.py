@@ -23,8 +23,10 @@ from noria._core import (
 )
 from noria.execution.errors import ChainStopped
 from noria.execution.events import Events, HeadEvent, PendingEvent
+from noria.execution.forks import CHILDREN
 from noria.execution.inclusion_waiters import InclusionWaiters, TransactionLocation
 from noria.execution.mempool import Mempool, MempoolLimits
+from noria.execution.mempool_rules import HUB_TRANSACTION_BYTES_MAX
 from noria.execution.rejections import RejectedTransaction
 from noria.execution.spec import ChainSpec
 from noria.execution.transaction_admission import Outcome, TransactionAdmission
@@ -425,4 +427,5 @@ def default_limits(spec: ChainSpec, head: Header) -> MempoolLimits:
         MempoolLimits.for_dev(spec.chain_id, spec.gas_limit),
         transaction_gas_cap=TRANSACTION_GAS_CAP if "osaka" in active else None,
         calldata_floor=bool(active & {"prague", "osaka"}),
+        hub_transaction_bytes=HUB_TRANSACTION_BYTES_MAX if CHILDREN in dict(spec.forks) else 0,
     )

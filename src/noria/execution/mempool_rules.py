@@ -8,7 +8,11 @@ from noria._core import Transaction
 from noria.execution.intrinsic import check_intrinsic_gas
 from noria.execution.rejections import RejectedTransaction
 from noria.execution.sender_queue import Entry
+from noria.execution.system_contracts import CHAIN_HUB
 
+TRANSACTION_BYTES_MAX = 128 << 10
+HUB_TRANSACTION_BYTES_MAX = 416 << 10
+"""Leaves space for the largest proof of a child's block."""
 _NONCE_MAX = 2**64 - 2
 """EIP-2681: an account's nonce stays below 2^64 - 1."""
 
@@ -28,6 +32,8 @@ class MempoolLimits(msgspec.Struct, frozen=True, kw_only=True):
         Whether the calldata floor of EIP-7623 applies (Prague and later).
     transaction_bytes
         Maximum encoded size of one transaction.
+    hub_transaction_bytes
+        A higher maximum for transactions to ``ChainHub``; 0 on a chain without children.
     min_tip
         Minimum tip cap in wei per gas.
     replacement_percent
@@ -48,7 +54,8 @@ class MempoolLimits(msgspec.Struct, frozen=True, kw_only=True):
     block_gas_limit: int = 36_000_000
     transaction_gas_cap: int | None = 2**24
     calldata_floor: bool = True
-    transaction_bytes: int = 128 * 1024
+    transaction_bytes: int = TRANSACTION_BYTES_MAX
+    hub_transaction_bytes: int = 0
     min_tip: int = 0
     replacement_percent: int = 10
     account_slots: int = 64
@@ -80,9 +87,11 @@ def checked_entry(
     """
     size = transaction.size
     if size > limits.transaction_bytes:
-        raise RejectedTransaction(
-            "oversized", f"oversized data: transaction size {size}, limit {limits.transaction_bytes}"
-        )
+        most = limits.transaction_bytes
+        if transaction.to == CHAIN_HUB:
+            most = max(most, limits.hub_transaction_bytes)
+        if size > most:
+            raise RejectedTransaction("oversized", f"oversized data: transaction size {size}, limit {most}")
     chain_id = transaction.chain_id
     if chain_id is not None and chain_id != limits.chain_id:
         raise RejectedTransaction(

@@ -10,6 +10,7 @@ from noria.consensus.parameters import ChainParameters
 from noria.consensus.sent_block import sent_block_bytes_max
 from noria.consensus.slashing import EVIDENCE_BYTES_MAX
 from noria.consensus.votes import SIGNED_VOTE_BYTES_MAX
+from noria.execution.mempool_rules import HUB_TRANSACTION_BYTES_MAX, TRANSACTION_BYTES_MAX
 from noria.network import blobs
 from noria.network.cards import CARD_BYTES_MAX, PAGE_BYTES_MAX, PAGE_REQUEST_BYTES_MAX
 from noria.network.config import ProtocolSpec, TopicSpec
@@ -19,8 +20,6 @@ from noria.network.messages import RANGE_BYTES, ROOTS_BYTES_MAX, STATUS_BYTES_MA
 from noria.network.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
 from noria.primitives.types import Hash32
 
-TRANSACTION_BYTES_MAX: Final = 128 << 10
-"""Maximum size of a gossiped transaction."""
 REQUEST_SECONDS: Final = 10.0
 
 
@@ -34,6 +33,9 @@ class Topics:
         Topic for blocks with their inputs, encoded by `noria.consensus.sent_block`.
     transactions
         Topic for single transactions in Ethereum's network encoding.
+    proofs
+        Topic for the transactions to ``ChainHub`` that are too large for `transactions`. Peers that do not
+        know the fork ``children`` would penalise them, so only the others subscribe.
     votes, alarms
         Topics for single votes and alarms, encoded by `noria.consensus.votes` and `noria.consensus.alarms`.
     evidence
@@ -50,6 +52,7 @@ class Topics:
 
     blocks: str
     transactions: str
+    proofs: str
     votes: str
     evidence: str
     alarms: str
@@ -67,7 +70,7 @@ class Topics:
 def chain_topics(genesis_root: Hash32) -> Topics:
     """Return the topic and protocol names of a chain."""
     chain = genesis_root.hex()[:16]
-    gossip = ("blocks", "transactions", "votes", "evidence", "alarms", "contacts")
+    gossip = ("blocks", "transactions", "proofs", "votes", "evidence", "alarms", "contacts")
     protocols = ("status", "range", "roots", "peers", "contacts", "announce", "dial-back", "key-proof")
     return Topics(
         *(f"noria/{chain}/{name}/1" for name in gossip), *(f"/noria/{chain}/{name}/1" for name in protocols)
@@ -79,6 +82,7 @@ def topic_specs(topics: Topics, parameters: ChainParameters) -> tuple[TopicSpec,
     return (
         TopicSpec(topics.blocks, sent_block_bytes_max(parameters), 2.0),
         TopicSpec(topics.transactions, TRANSACTION_BYTES_MAX, 0.5),
+        TopicSpec(topics.proofs, HUB_TRANSACTION_BYTES_MAX, 0.5),
         TopicSpec(topics.votes, SIGNED_VOTE_BYTES_MAX),
         TopicSpec(topics.evidence, EVIDENCE_BYTES_MAX),
         TopicSpec(topics.alarms, ALARM_BYTES_MAX),

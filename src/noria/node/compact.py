@@ -79,7 +79,7 @@ def compact_chain(data_dir: Path, retention: Retention | None, progress: Progres
                 progress("finding losing forks", 0, 1)
                 store.enable_pruning()
                 engine.enable_pruning()
-                _prune(Pruner(engine, store, spec.parameters, retention), engine, store, progress)
+                _prune(Pruner(engine, store, spec, retention), engine, store, progress)
             horizon = Horizon(engine.first_state, engine.first_block)
             _require_space(folder.engine, engine.used_bytes())
         compact_store(str(folder.engine), lambda done, total: progress("copying the states", done, total))

@@ -13,7 +13,9 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool
 from noria.chain.validation_outcome import ValidationOutcome
 from noria.consensus.validity import Accepted, Rejected
+from noria.execution.mempool_rules import TRANSACTION_BYTES_MAX
 from noria.execution.rejections import RejectedTransaction
+from noria.execution.transaction_admission import Outcome
 from noria.network.errors import TransportError
 from noria.network.topics import Topics
 from noria.network.transport import Message, TransportProtocol, Verdict
@@ -24,7 +26,7 @@ from noria.primitives.subscriptions import SubscriptionClosed
 RECEIVED_MAX: Final = 32_768
 """Maximum number of received transaction hashes kept, so that the node does not republish them as its own."""
 SENDER_FAULTS: Final = frozenset(
-    {"encoding", "signature", "chain-id", "blob-unsupported", "type-unsupported", "oversized"}
+    {"encoding", "signature", "chain-id", "blob-unsupported", "type-unsupported", "oversized", "wrong-topic"}
 )
 """Rejections that are the sender's fault. Others may be due to a different head."""
 SENDING_MAX: Final = 1_024
@@ -69,18 +71,33 @@ class Gossip:
         subscribe(topics.votes, self._validator(self._operations.process_gossip_vote))
         subscribe(topics.evidence, self._validator(self._operations.process_gossip_evidence))
         subscribe(topics.alarms, self._validator(self._operations.process_gossip_alarm))
-        subscribe(topics.transactions, self._transaction)
+        for topic in self._transaction_topics():
+            subscribe(topic, self._transaction)
         self._tasks.spawn(self._own_transactions())
 
     async def stop(self) -> None:
         """Unsubscribe and stop publishing."""
         topics = self._topics
-        for topic in (topics.blocks, topics.votes, topics.evidence, topics.alarms, topics.transactions):
+        for topic in (
+            topics.blocks,
+            topics.votes,
+            topics.evidence,
+            topics.alarms,
+            *self._transaction_topics(),
+        ):
             try:
                 self._transport.unsubscribe(topic)
             except TransportError as error:
                 _log.info("topic_not_left", topic=topic, reason=str(error))
         await self._tasks.stop()
+
+    def _transaction_topics(self) -> tuple[str, ...]:
+        if self._chain.execution.mempool.limits.hub_transaction_bytes:
+            return self._topics.transactions, self._topics.proofs
+        return (self._topics.transactions,)
+
+    def _topic_for(self, raw: bytes) -> str:
+        return self._topics.proofs if len(raw) > TRANSACTION_BYTES_MAX else self._topics.transactions
 
     # ------------------------------------------------------------ incoming messages
 
@@ -97,7 +114,13 @@ class Gossip:
         return validator
 
     async def _transaction(self, message: Message) -> Verdict:
-        (outcome,) = await self._chain.execution.submit([message.data])
+        outcome: Outcome
+        if message.topic == self._topic_for(message.data):
+            (outcome,) = await self._chain.execution.submit([message.data])
+        else:
+            # If this node forwarded it, older peers would penalise the node or miss the transaction.
+            reason = f"a transaction of {len(message.data)} bytes belongs on another topic"
+            outcome = RejectedTransaction("wrong-topic", reason)
         if isinstance(outcome, RejectedTransaction):
             self.counts[message.topic, outcome.kind] += 1
             if outcome.kind not in SENDER_FAULTS:
@@ -150,7 +173,7 @@ class Gossip:
                         await asyncio.sleep(0)
                         for transaction in event.transactions:
                             if transaction.hash not in self._received:
-                                self._send(self._topics.transactions, transaction.raw)
+                                self._send(self._topic_for(transaction.raw), transaction.raw)
                 except SubscriptionClosed as closed:
                     if closed.reason != "slow-subscriber":
                         return

@@ -10,6 +10,8 @@ import msgspec
 from msgspec import Raw
 
 from noria._core import Engine, InvalidRequest
+from noria.execution.hub_history import hub_logs_json
+from noria.execution.system_contracts import CHAIN_HUB
 from noria.rpc.errors import invalid_params, limit_exceeded, server_error
 from noria.rpc.params import LATEST, LogFilter
 
@@ -62,6 +64,8 @@ async def query_logs(node: Services, criteria: LogFilter) -> Raw:
             f"block range too large: {last - first + 1} blocks, at most {node.config.max_log_blocks}; "
             "ask for a smaller range"
         )
+    if set(criteria.addresses) == {CHAIN_HUB}:
+        return await _limited(node, hub_logs_json, node.engine, first, last, topics, limit)
     read_range = node.engine.logs_range_json
     return await _limited(node, read_range, first, last, list(criteria.addresses), topics, limit)
 

@@ -1,0 +1,95 @@
+"""The old blocks that child chains are rebuilt from: those with logs of ``ChainHub``, and the anchors."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from noria._core import Engine, HistoryRemoved
+from noria.execution.system_contracts import CHAIN_HUB
+from noria.primitives.hashes import keccak256
+from noria.primitives.hexes import format_data
+
+ANCHOR_DEPTH: Final = 8_191
+"""Maximum distance from a batch back to its anchor, whose hash the hub reads from EIP-2935's contract."""
+SCAN_BLOCKS: Final = 512
+SCAN_BYTES: Final = 4 << 20
+"""One scan ends after this many blocks, or this many bytes of logs."""
+
+_BATCH: Final = (
+    "(uint256,uint256,uint256,uint256,bytes32,bytes32,bytes32,uint256,bytes32,uint256,bytes32,bytes32,"
+    "uint256,uint256,address,uint256,uint256)"
+)
+_BATCH_TOPICS: Final = frozenset(
+    format_data(keccak256(signature.encode()))
+    for signature in (f"Committed(uint256,{_BATCH},bytes)", f"Escaped(uint256,{_BATCH})")
+)
+_ANCHOR_DIGITS: Final = slice(2 + 7 * 64, 2 + 8 * 64)
+"""The anchor's number is the eighth word in the data of both logs."""
+_EVERY_LOG: Final = 2**63 - 1
+
+
+class _Log(msgspec.Struct):
+    topics: list[str]
+    data: str
+
+
+_LOGS: Final = msgspec.json.Decoder(list[_Log])
+
+
+class HubBlocks:
+    """Reads the hub's logs ahead of pruning, and collects the numbers of the blocks that must stay.
+
+    It stores nothing on disk. A log follows its anchor, so a scan from the engine's first block finds all
+    reasons to keep that block and later ones.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._next = engine.first_block
+        self._needed: set[int] = set()
+
+    def horizon(self, final_height: int) -> int:
+        """Return a height below which no batch after the final block can have its anchor."""
+        return final_height - ANCHOR_DEPTH
+
+    def scan(self, goal: int) -> tuple[int, list[int]]:
+        """Read more logs. Return how far pruning may go, and the blocks to keep below that height.
+
+        ``goal`` is the desired first block. It must not exceed `horizon`.
+        """
+        first = self._engine.first_block
+        if goal <= first:
+            return goal, []
+        goal = min(goal, first + SCAN_BLOCKS)
+        stop, size = min(goal + ANCHOR_DEPTH, self._next + SCAN_BLOCKS), 0
+        while self._next < stop and size < SCAN_BYTES:
+            logs = self._engine.logs_range_json(self._next, self._next, [CHAIN_HUB], [], _EVERY_LOG)
+            for log in _LOGS.decode(logs):
+                self._needed.add(self._next)
+                if log.topics[0] in _BATCH_TOPICS:
+                    self._needed.add(int(log.data[_ANCHOR_DIGITS], 16))
+            size += len(logs)
+            self._next += 1
+        self._needed = {number for number in self._needed if number >= first}
+        reached = max(first, min(goal, self._next - ANCHOR_DEPTH))
+        return reached, [number for number in self._needed if number < reached]
+
+
+def hub_logs_json(
+    engine: Engine, first: int, last: int, topics: Sequence[Sequence[bytes] | None], limit: int
+) -> bytes:
+    """Return the hub's logs like `Engine.logs_range_json`, also where pruning has removed other blocks."""
+    while True:
+        horizon = engine.first_block
+        old = map(engine.canonical_hash, range(first, min(last + 1, horizon)))
+        kept = engine.logs_json([block for block in old if block], [CHAIN_HUB], topics, limit)
+        left = limit - len(msgspec.json.decode(kept, type=list[msgspec.Raw]))
+        try:
+            # One call reads all blocks that can still change, so it never mixes two branches.
+            recent = engine.logs_range_json(max(first, horizon), last, [CHAIN_HUB], topics, left)
+        except HistoryRemoved:
+            continue  # Pruning has advanced meanwhile.
+        return b"[" + b",".join(part for part in (kept[1:-1], recent[1:-1]) if part) + b"]"
