@@ -71,7 +71,13 @@ class Thief:
         )
 
     async def draft_unprovable(self) -> tuple[Batch, list[bytes]]:
-        """Deposit 1,000 gwei, deploy large contracts, and draft a true block that reads them all."""
+        """Draft a true block whose proof is too large."""
+        batch, posted = await self.draft(await self.heavy_calls(), max_proof_bytes=2**32)
+        assert len(self.replica.engine.child_proof(batch.last_hash)) > MAX_PROOF_BYTES
+        return batch, posted
+
+    async def heavy_calls(self) -> list[bytes]:
+        """Deposit 1,000 gwei, deploy large contracts, and return a call to each."""
         await self.sender.send_call(CHAIN_HUB, deposit_call(self.replica.child, ACCOMPLICE.address), 10**12)
         await self.commit()
         nonce = self.replica.engine.account(self.replica.safe.hash, ACCOMPLICE.address).nonce
@@ -79,10 +85,7 @@ class Thief:
         # PUSH2 length, PUSH0, RETURN: codes of zeros that differ in length.
         codes = [b"\x61" + (24_000 + i).to_bytes(2) + b"\x5f\xf3" for i in each]
         await self.commit([self.sign(ACCOMPLICE, b"", data=codes[i], gas=5_000_000, ahead=i) for i in each])
-        calls = [self.sign(ACCOMPLICE, create_address(ACCOMPLICE.address, nonce + i), ahead=i) for i in each]
-        batch, posted = await self.draft(calls, max_proof_bytes=2**32)
-        assert len(self.replica.engine.child_proof(batch.last_hash)) > MAX_PROOF_BYTES
-        return batch, posted
+        return [self.sign(ACCOMPLICE, create_address(ACCOMPLICE.address, nonce + i), ahead=i) for i in each]
 
     async def draft(
         self, transactions: Sequence[bytes] = (), blocks: int = 1, **limits
