@@ -78,7 +78,7 @@ class Shop:
 
     async def create(self) -> None:
         await self.parent.transact(self.parent.keys[0], create_call(), BOND)
-        self.replica = await self._machine()
+        self.replica = await self.machine()
         self.operator = Thief(self.replica, self.parent.sender(self.parent.keys[0]))
 
     async def user(self, number: int = 1, funds: int = 0) -> User:
@@ -87,7 +87,7 @@ class Shop:
         if funds:
             await self.fund(key.address, funds)
             await self.serve()
-        return User(self, await self._machine(), key)
+        return User(self, await self.machine(), key)
 
     async def fund(self, account: bytes, amount: int) -> None:
         await self.parent.transact(self.parent.keys[9], deposit_call(1, account), amount)
@@ -118,7 +118,7 @@ class Shop:
         await self.replica.sync()
         return self.replica.engine.account(self.replica.safe.hash, account).balance
 
-    async def _machine(self) -> Replica:
+    async def machine(self) -> Replica:
         self._machines += 1
         replica = await Replica.open(self.parent.access, 1, self._folder / str(self._machines))
         await self._stack.enter_async_context(replica)

@@ -203,11 +203,11 @@ async def test_an_outage_of_the_node_is_endured_for_a_time(shop, alice, monkeypa
     monkeypatch.setattr("noria.client.child.session.POLL_SECONDS", 0)
     sync, outage = alice.replica.sync, [ChainAccessError("the node is down")] * failures
 
-    async def failing(*progress):
+    async def failing(*progress, **limits):
         if outage:
             await shop.parent.advance(100)
             raise outage.pop()
-        await sync(*progress)
+        await sync(*progress, **limits)
 
     monkeypatch.setattr(alice.replica, "sync", failing)
     if failures == 2:

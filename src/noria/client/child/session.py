@@ -136,11 +136,13 @@ class Session:
             while True:
                 try:
                     await follower.step()
+                    limits = (follower.escape_until, follower.finalize_until)
                     outcome = await advance(follower)
                     if isinstance(outcome, Wait):
                         self._show(outcome)
                         self._endure(follower.problem if outcome.ends is None else None)
-                        await self.pause()
+                        if limits == (follower.escape_until, follower.finalize_until):
+                            await self.pause()
                     elif outcome is not None:
                         return outcome
                 except ChainAccessError as error:

@@ -15,7 +15,9 @@ from noria.client.child.errors import ChildError, DepositRefused, OperatorFailed
 from noria.client.child.forcing import enqueue, push, sign_forced, succeeded
 from noria.client.child.names import KnownChild
 from noria.client.child.payments import MAX_FEE_WEI, reach_operator, sign_payment, submit
+from noria.client.child.progress import Step
 from noria.client.child.session import Session, final_child
+from noria.client.node_url import WAIT_SECONDS
 from noria.execution.system_contracts import GATEWAY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
@@ -63,6 +65,7 @@ async def withdraw(
         transaction = await sign_payment(
             operator, session.key, GATEWAY, amount, data, gas=SEND_GAS, max_fee=max_fee
         )
+        session.report(Step("sending the withdrawal", "the operator must run it", WAIT_SECONDS))
         await submit(operator, transaction)
     return Sent(transaction, session.now() + min(COMMIT_SECONDS, replica.terms.force_seconds // 2))
 
