@@ -143,13 +143,13 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     ):
         shop.deposit("5 NOR")
         shop.wallet.send(owner.wallet.address, "1 NOR")
-        assert owner.wallet.balance() == NOR
+        assert NOR < owner.wallet.balance() < 1.01 * NOR  # The operator also gets the tip.
         withdrawal = shop.withdraw("2 NOR", recipient=FRIEND)
         with pytest.raises(StillWaiting):
             withdrawal.wait(timeout=0)
         assert shop.force(owner.wallet.address, NOR, nonce=2).ok
         assert withdrawal.wait().message.value == balance(parent, FRIEND) == 2 * NOR
-        assert owner.status().balance == 2 * NOR
+        assert owner.status().balance == owner.wallet.balance() > 2 * NOR
         for rubbish in (1.5, -1, True, None, "5"):
             with pytest.raises(ValueError, match=r"amount|units"):
                 shop.deposit(rubbish)
