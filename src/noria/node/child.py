@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,7 @@ from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.service import Operator
 from noria.childchain.operator.signed_blocks import FollowerHead
+from noria.childchain.parent_logs import ParentChanged
 from noria.childchain.replica import Replica
 from noria.execution.rejections import RejectedTransaction
 from noria.execution.transaction_admission import Outcome
@@ -29,6 +30,9 @@ from noria.node.child_upstream import OperatorRpc, Upstream
 from noria.primitives.keys import PrivateKey
 
 POLL_SECONDS: Final = 0.5
+REST_SECONDS: Final = 0.1
+"""Least time between steps. On a development chain, each commit would otherwise cause the next step."""
+OPENING_RETRIES: Final = 3
 
 _log = structlog.get_logger(__name__)
 
@@ -153,6 +157,7 @@ class ChildNode:
                 await asyncio.sleep(POLL_SECONDS)
 
     async def _wait(self) -> None:
+        await asyncio.sleep(REST_SECONDS)
         committer = self.operator and self.operator.committer
         if committer and committer.sending:
             await asyncio.wait([committer.sending], timeout=POLL_SECONDS)
@@ -175,15 +180,23 @@ async def open_child(
     async with AsyncExitStack() as stack:
         replica = await _open_replica(access, config.child, config.folder, operates=config.policy is not None)
         await stack.enter_async_context(replica)
-        await replica.sync(progress)
+        await _despite_reorganisations(lambda: replica.sync(progress))
         # From now on the head moves only together with the mempool.
         replica.adopt = lambda _: asyncio.sleep(0)
         node = ChildNode(config, replica, await stack.enter_async_context(ChildExecution(replica.engine)))
         stack.push_async_callback(node.follower.close)
         if node.operator is not None:
             stack.push_async_callback(node.operator.committer.close)
-        await node.step()
+        await _despite_reorganisations(node.step)
         yield node
+
+
+async def _despite_reorganisations(read: Callable[[], Awaitable[None]]) -> None:
+    for _ in range(OPENING_RETRIES):
+        with suppress(ParentChanged):
+            return await read()
+        await asyncio.sleep(POLL_SECONDS)
+    return await read()
 
 
 async def _open_replica(access: ParentAccess, child: int, folder: Path, *, operates: bool) -> Replica:

@@ -62,9 +62,10 @@ class Policy:
 
     def backlog_bytes(self, anchor: Anchor, head: Head) -> int:
         """Return the data that the main chain, at its recent pace, takes within `pause_seconds`."""
-        if head.timestamp <= anchor.time:
-            return BACKLOG_BYTES_MAX
-        blocks = self.pause_seconds * (head.number - anchor.number) / (head.timestamp - anchor.time)
+        # A development chain mines at once, but each block moves its clock by a second.
+        blocks = (
+            self.pause_seconds * max(head.number - anchor.number, 1) / max(head.timestamp - anchor.time, 1)
+        )
         return min(int(max(blocks, 1) * BYTES_PER_PARENT_BLOCK), BACKLOG_BYTES_MAX)
 
     def tips(self, parent_gas_price: int) -> tuple[int, int]:

@@ -134,8 +134,8 @@ class Sequencer:
         try:
             return await self._chain.extend(branch, candidates)
         except NoriaError as error:
-            self._failure = f"a block could not be stored: {error.args[-1]}"
-            _log.error("block_production_failed", error=self._failure)
+            self._failure = "the operator cannot build or store a block: its log has the cause"
+            _log.error("block_production_failed", error=str(error))
             return False
         finally:
             self._append(branch.blocks)

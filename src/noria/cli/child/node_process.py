@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import json
 import os
 import signal
@@ -38,6 +39,8 @@ from noria.rpc.server import CannotListen, RpcServer
 PORTS: Final = range(FIRST_PORT, FIRST_PORT + 100)
 FLUSH_SECONDS: Final = 30.0
 OWNER_SECONDS: Final = 0.5
+COLLECTION_OBJECTS: Final = 20_000
+"""Allocations between garbage collections. Most transactions are freed before then."""
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
@@ -111,6 +114,8 @@ async def serve(access: RpcAccess, child: KnownChild, config: ChildConfig, servi
                 remember_child(replace(child, url=server.http_url))
             for number in _SIGNALS:
                 loop.add_signal_handler(number, stop.set)
+            gc.freeze()  # Otherwise each full collection under load walks all imported modules.
+            gc.set_threshold(COLLECTION_OBJECTS)
             _announce(node, child, server, access.url, serving)
             await node.run(stop)
         finally:
