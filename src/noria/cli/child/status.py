@@ -116,7 +116,7 @@ def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
         yield "price", "no answer" if found.price is None else f"{format_amount(found.price)} per gas"
         leaving += f", or {format_duration(found.forced_leave_seconds)} against a hostile operator"
     yield "bond", format_amount(found.bond)
-    yield "deposits", f"{short_amount(found.locked)}, with room for {short_amount(found.deposit_room)}"
+    yield "deposits", f"{short_amount(found.locked)}, with room for {format_amount(found.deposit_room)}"
     if (age := found.last_batch_age_seconds) is None:
         yield "last batch", "none"
     else:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from noria.childchain.follower import LEAVER_DUTIES, Duty, Follower
 from noria.childchain.follower_waits import Wait, message_wait
 from noria.childchain.hub.calls import claim_call
+from noria.childchain.hub.periods import window_end
 from noria.childchain.messages import Message
 from noria.client.child.errors import ClaimRefused
 from noria.client.child.forcing import await_entry
@@ -17,6 +19,9 @@ from noria.market.sending import TransactionReverted
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Hash32
+
+OPERATOR_FIRST_SECONDS: Final = 8
+"""An operator finalises its own batches. A user who raced it would pay for calls that revert."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +73,9 @@ async def advance_claim(session: Session, follower: Follower, index: int) -> Cla
     if (paid := session.history.claimed_in(index)) is not None:
         return Claim(proof.message, paid)
     if not proof.is_final:
-        follower.finalize_until = proof.batch.n
+        due = window_end(replica.terms, proof.batch).time + OPERATOR_FIRST_SECONDS
+        if session.history.operator is None or session.now() >= due:
+            follower.finalize_until = proof.batch.n
         return message_wait(replica, index)
     call = claim_call(child, proof.batch.n, proof.message, proof.path)
     try:

@@ -89,14 +89,16 @@ class Session:
         self.replica, self.access, self.history = replica, replica.access, replica.history
         self.child, self.key, self.report = child, key, report
         self.holdings = Holdings(replica, key.address)
-        self._clock = clock
+        self._clock, self._ahead_seconds = clock, 0
         self._sender = TransactionSender(self.access, key)
         self._shown: Wait | None = None
         self._failing_since: float | None = None
 
     def now(self) -> int:
-        """Return the present on the main chain's clock."""
-        return max(self.history.head.timestamp, int(self._clock()))
+        """Return the present on the main chain's clock, which a developer may have put forward."""
+        local = int(self._clock())
+        self._ahead_seconds = max(self._ahead_seconds, self.history.head.timestamp - local)
+        return local + self._ahead_seconds
 
     def end_of(self, deadline: Deadline) -> int:
         """Estimate when a period ends, on the main chain's clock."""
