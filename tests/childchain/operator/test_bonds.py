@@ -32,7 +32,7 @@ async def access(parent):
 
 
 def create(access, file, key=OWNER, report=lambda *_: None):
-    return create_child(access, key, BOND, file, report)
+    return create_child(access, key, BOND, file, report, epoch_seconds=8)
 
 
 async def create_until_killed(access, file, *, sends):

@@ -46,6 +46,7 @@ def test_a_newcomer_starts_resumes_retires_and_returns(machine, tmp_path):
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
     with running(machine, "start", "shop") as (_, first):
         assert rpc(first["url"], "eth_chainId") == hex(first["chain_id"])
+        refused(machine, 1, "has no ChainHub", "start", "till", "--parent", first["url"])
         refused(machine, 1, "already running", "retire", "shop")
     refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
     with running(machine, "start", "shop") as (process, second):

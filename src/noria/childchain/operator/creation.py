@@ -31,6 +31,8 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 
 CREATION_SECONDS: Final = 6 * 3_600.0
+FINALITY_EPOCHS: Final = 4
+"""The longest normal wait for finality, which a new network needs."""
 POLL_SECONDS: Final = 1.0
 FILE_BYTES_MAX: Final = 1 << 16
 
@@ -46,7 +48,9 @@ class CreationAccess(HistoryAccess, Protocol):
         ...
 
 
-async def create_child(access: CreationAccess, key: PrivateKey, bond: int, file: Path, report: Report) -> int:
+async def create_child(
+    access: CreationAccess, key: PrivateKey, bond: int, file: Path, report: Report, *, epoch_seconds: int
+) -> int:
     """Create the child that `file` records, and return its number once the creation is final.
 
     Raises
@@ -65,7 +69,7 @@ async def create_child(access: CreationAccess, key: PrivateKey, bond: int, file:
                     elif result.block_number <= final:
                         return _conclude(result, file)
                     else:
-                        report(await _finality_wait(access, result, final, head), head)
+                        report(await _finality_wait(access, result.block_number, head, epoch_seconds), head)
                     await access.wait_head(head.number, POLL_SECONDS)
     except TimeoutError:
         raise OperatorError(
@@ -136,10 +140,11 @@ async def _send(access: CreationAccess, key: PrivateKey, bond: int, file: Path) 
     return "the transaction waits for a main-chain block"
 
 
-async def _finality_wait(access: HistoryAccess, result: TransactionResult, final: int, head: Head) -> Wait:
-    created, settled = await access.block(result.block_number), await access.block(final)
-    ends = head.timestamp + created.timestamp - settled.timestamp if created and settled else None
-    return Wait("waiting for finality", "until then, the child's number could still change", ends)
+async def _finality_wait(access: HistoryAccess, number: int, head: Head, epoch_seconds: int) -> Wait:
+    ends = (await access.block(number) or head).timestamp + FINALITY_EPOCHS * epoch_seconds
+    if ends < head.timestamp:
+        return Wait("waiting for finality", "it is late; if this lasts, see `noria network status`")
+    return Wait("waiting for finality", "the child's number could still change", ends)
 
 
 def _read(file: Path) -> list[Transaction]:

@@ -67,7 +67,8 @@ async def start(
                 if not is_new:
                     await _check_nothing_to_resume(access, key.address, record.parent)
                 await _provide(access, key.address, bond, "the bond")
-            number = await create_child(access, key, bond, record, WaitPrinter())
+            epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
+            number = await create_child(access, key, bond, record, WaitPrinter(), epoch_seconds=epoch)
             remember_child(child := KnownChild(access.genesis_root, number, reference))
         state = await state_of(access, child)
         if state.operator is None:
