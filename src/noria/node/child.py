@@ -84,7 +84,8 @@ class ChildNode:
         self.problem: str | None = None
         self._head = FollowerHead(chain, replica)
         self._stepping = asyncio.Lock()
-        self.upstream = config.upstream and Upstream(config.upstream, chain, self._head, self._stepping)
+        rpc = config.upstream
+        self.upstream = None if rpc is None else Upstream(rpc, chain, self._head, self._stepping)
         self._safe, self._final = replica.safe, replica.final
 
     def safe(self) -> bytes:

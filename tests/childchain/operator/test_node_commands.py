@@ -37,18 +37,25 @@ def refused(machine, code, words, *arguments):
     assert_one_line_error(noria("child", *arguments, environment=machine), code, words)
 
 
-def test_a_newcomer_starts_resumes_retires_and_returns(machine, tmp_path):
-    refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
+def test_a_newcomer_starts_a_child_and_recovers_its_only_bond(machine, tmp_path):
     refused(machine, 1, "send money", "start", "shop", "--bond", "1000000 NOR")
+    assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
+    with running(machine, "start", "shop") as (_, shop):
+        assert rpc(shop["url"], "eth_chainId") == hex(shop["chain_id"])
+        refused(machine, 1, "has no ChainHub", "start", "till", "--parent", shop["url"])
+    refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
+    assert "has 1099.99" in noria("child", "retire", "shop", environment=machine).stdout
+
+
+@pytest.mark.soak
+def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine):
+    refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
     refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-seconds", "nan")
     refused(machine, 1, "cannot listen", "start", "shop", "--port", machine["NORIA_NODE"].rpartition(":")[2])
     refused(machine, 1, "no child 1", "follow", "1")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
     with running(machine, "start", "shop") as (_, first):
-        assert rpc(first["url"], "eth_chainId") == hex(first["chain_id"])
-        refused(machine, 1, "has no ChainHub", "start", "till", "--parent", first["url"])
         refused(machine, 1, "already running", "retire", "shop")
-    refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
     with running(machine, "start", "shop") as (process, second):
         assert first["child"] == second["child"] == 1
         process.terminate()

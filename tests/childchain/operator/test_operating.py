@@ -1,5 +1,6 @@
 """Sequencing and committing, through crashes and trouble on the main chain."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -138,6 +139,23 @@ async def test_a_halt_pauses_the_child_and_expired_blocks_keep_their_order(shop)
         await node.chain.wait_for_transaction(waiting, 120)
         await shop.commit(node)
         assert balance(node, CAROL) == NOR
+
+
+async def test_the_child_outlasts_an_unreachable_main_chain(shop, monkeypatch):
+    failed = asyncio.Event()
+
+    async def unreachable():
+        failed.set()
+        raise ChainAccessError("no answer")
+
+    async with shop.node() as node:
+        with monkeypatch.context() as patch:
+            patch.setattr(shop.parent.access, "head", unreachable)
+            paid = await shop.pay(node, ALICE, 0)
+            flushing = asyncio.create_task(node.flush())
+            await failed.wait()
+        await flushing
+        assert node.safe() == paid.block_hash
 
 
 async def test_an_idle_development_chain_is_made_to_mine(shop):

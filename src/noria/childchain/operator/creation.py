@@ -31,8 +31,8 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 
 CREATION_SECONDS: Final = 6 * 3_600.0
-FINALITY_EPOCHS: Final = 4
-"""The longest normal wait for finality, which a new network needs."""
+FINALITY_EPOCHS: Final = 3
+"""The longest normal wait for finality."""
 POLL_SECONDS: Final = 1.0
 FILE_BYTES_MAX: Final = 1 << 16
 
