@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from benchmarks.peers import CHAIN_ID, Node
+from benchmarks.peers import Node
 from benchmarks.traffic import DEV_KEY, TRANSFER_GAS, address, sign_fee_market
 
 ANSWER_SECONDS: Final = 60.0
@@ -100,7 +100,7 @@ def await_nonces(node: Node, accounts: Sequence[bytes], nonce: int, idle_seconds
                 mined_before, moved_at = mined, now
             elif now - moved_at > idle_seconds:
                 return Progress(False, mined, moved_at)
-            result(node, "evm_mine")
+            post(node, request("evm_mine"))  # A child chain refuses it.
             looked_at = time.perf_counter()
         else:
             time.sleep(0.005)
@@ -128,7 +128,7 @@ def fund(node: Node, accounts: Sequence[bytes], amount_wei: int) -> None:
         raws = [
             sign_fee_market(
                 DEV_KEY,
-                chain_id=CHAIN_ID,
+                chain_id=node.chain_id,
                 nonce=nonce + at + offset,
                 to=account,
                 value=amount_wei,

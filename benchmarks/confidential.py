@@ -14,12 +14,11 @@ import os
 import statistics
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
-from typing import Final, NamedTuple
+from typing import Final
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCMSIV
 
@@ -28,7 +27,8 @@ from benchmarks.kernels.build import UNITS
 from benchmarks.market import WORKERS, network
 from benchmarks.overhead import FUEL, KERNELS
 from benchmarks.registration_gas import register_gas
-from benchmarks.report import Table, publish
+from benchmarks.report import publish
+from benchmarks.targets import Row, take_turns, target_table, verdict
 from noria import EnclaveRule, Executor, _core
 from noria.work.receipts import Status
 from noria.work.sealing import JobKey
@@ -39,29 +39,6 @@ CALL_TARGET_MILLISECONDS: Final = 0.5
 SEALING_TARGET: Final = 1.2
 KERNEL_TARGET: Final = 1.5
 GAS_TARGET: Final = 700_000
-
-
-class Row(NamedTuple):
-    """A row of the table."""
-
-    name: str
-    measured: str
-    baseline: str
-    baseline_value: str
-    comparison: str
-    target: str
-    is_met: bool
-
-
-def take_turns(rounds: int, *actions: Callable[[], object]) -> list[float]:
-    """Return each action's median time in milliseconds, after a warm-up."""
-    times: list[list[float]] = [[] for _ in actions]
-    for _ in range(rounds + max(1, rounds // 10)):
-        for action, spent in zip(actions, times, strict=True):
-            begin = time.perf_counter()
-            action()
-            spent.append(time.perf_counter() - begin)
-    return [1000 * statistics.median(spent[-rounds:]) for spent in times]
 
 
 def ratio_row(name: str, baseline: str, milliseconds: list[float], target: float | None) -> Row:
@@ -152,15 +129,13 @@ def main() -> None:
     for name in [options.only] if options.only else parts:
         print(name, file=sys.stderr)
         rows += parts[name](1 if options.quick else 10)
-    columns = ("", "Noria", "baseline", "its value", "comparison", "target")
-    missed = "; ".join(row.name for row in rows if not row.is_met)
     notes = [
         "Times are medians. The enclaves are simulated, so the times omit memory encryption and enclave "
         "transitions. Automata's gas is its published figure for verification in Solidity, and was not "
         "measured here. With a zero-knowledge proof made off chain, it needs about a tenth of that.",
-        f"Targets missed: {missed}." if missed else "All targets met.",
+        verdict(rows),
     ]
-    table = Table("Simulated enclaves", columns, [row[:-1] for row in rows])
+    table = target_table("Simulated enclaves", rows)
     publish("confidential", [table], notes, record=options.record)
 
 

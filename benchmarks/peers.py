@@ -20,7 +20,7 @@ from typing import Final
 ROOT: Final = Path(__file__).resolve().parent.parent
 CHAIN_ID: Final = 5132114
 INSTALL_SECONDS: Final = 300.0
-START_SECONDS: Final = 60.0
+START_SECONDS: Final = 180.0
 STOP_SECONDS: Final = 30.0
 
 
@@ -37,6 +37,7 @@ class Node:
     port: int
     pid: int
     log: Path
+    chain_id: int = CHAIN_ID
 
     @property
     def url(self) -> str:
@@ -91,7 +92,7 @@ def run_anvil(options: Sequence[str] = ()) -> Iterator[Node]:
         "states",
         *options,
     ]
-    with _running("anvil", command) as node:
+    with running("anvil", command) as node:
         yield node
 
 
@@ -105,12 +106,13 @@ def run_noria(options: Sequence[str] = ()) -> Iterator[Node]:
         "--chain-id",
         str(CHAIN_ID),
     ]
-    with _running("noria", [*command, *options]) as node:
+    with running("noria", [*command, *options]) as node:
         yield node
 
 
 @contextmanager
-def _running(name: str, command: Sequence[str]) -> Iterator[Node]:
+def running(name: str, command: Sequence[str]) -> Iterator[Node]:
+    """Run a server in a temporary folder and on a free port while the context is open."""
     with tempfile.TemporaryDirectory(prefix=f"{name}-") as folder:
         log = Path(folder) / "output.log"
         port = _free_port()

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from threading import Barrier
 from typing import Any, Final
 
 from benchmarks.client import (
@@ -23,7 +24,7 @@ from benchmarks.client import (
     request,
 )
 from benchmarks.load import LoadStalled, http_post, run_load
-from benchmarks.peers import CHAIN_ID, Node
+from benchmarks.peers import Node
 from benchmarks.traffic import TRANSFER_GAS, address, key, sign_fee_market
 
 FUNDS_WEI: Final = 10**18
@@ -47,7 +48,9 @@ class Traffic:
         return self.senders * self.transactions_per_sender
 
 
-def measure(node: Node, traffic: Traffic, connections: int, label: str, *, in_step: bool) -> float | None:
+def measure(
+    node: Node, traffic: Traffic, connections: int, label: str, *, in_step: bool, start: Barrier | None = None
+) -> float | None:
     """Return transactions per second from the first byte sent until all are mined, or ``None`` on a stall.
 
     Parameters
@@ -62,18 +65,24 @@ def measure(node: Node, traffic: Traffic, connections: int, label: str, *, in_st
         Seed for the senders' keys. It must be unique for each measurement on a node.
     in_step
         Whether a connection waits until its previous batch is mined, rather than only accepted.
+    start
+        Lets measurements in several threads begin together.
     """
     try:
-        return _measure(node, traffic, connections, label, in_step=in_step)
+        return _measure(node, traffic, connections, label, in_step=in_step, start=start)
     except NodeStalled:
         return None
 
 
-def _measure(node: Node, traffic: Traffic, connections: int, label: str, *, in_step: bool) -> float | None:
+def _measure(
+    node: Node, traffic: Traffic, connections: int, label: str, *, in_step: bool, start: Barrier | None
+) -> float | None:
     keys = [key(label, index) for index in range(traffic.senders)]
     accounts = [address(private_key) for private_key in keys]
     fund(node, accounts, FUNDS_WEI)
-    streams = [_bodies(keys[number::connections], traffic) for number in range(connections)]
+    streams = [_bodies(node, keys[number::connections], traffic) for number in range(connections)]
+    if start is not None:
+        start.wait(MINED_SECONDS)
     began = time.perf_counter()
     if in_step:
         with ThreadPoolExecutor(connections) as pool:
@@ -91,11 +100,11 @@ def _accepted(answer: bytes) -> bool:
     return b'"error"' not in answer
 
 
-def _bodies(keys: Sequence[bytes], traffic: Traffic) -> list[bytes]:
+def _bodies(node: Node, keys: Sequence[bytes], traffic: Traffic) -> list[bytes]:
     raws = [
         sign_fee_market(
             private_key,
-            chain_id=CHAIN_ID,
+            chain_id=node.chain_id,
             nonce=nonce,
             to=RECEIVER,
             value=1,
