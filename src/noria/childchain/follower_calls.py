@@ -15,7 +15,7 @@ from noria.childchain.messages import Batch
 from noria.childchain.replica import Replica
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.market.access import InsufficientFunds
-from noria.market.sending import TransactionSender, with_margin
+from noria.market.sending import GAS_CAP, TransactionSender, with_margin
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Wei
 
@@ -62,6 +62,7 @@ class HubCaller:
 
     async def finalize(self, batches: Sequence[Batch]) -> None:
         """Finalise consecutive batches at once: a busy child commits several in each main-chain block."""
+        await self._check_proof_reserve(CALL_GAS * len(batches))
         data = [calls.finalize_call(batch) for batch in batches]
         await self._replica.access.call(CHAIN_HUB, data[0])
         sends = (self._send(each, gas=CALL_GAS) for each in data)
@@ -98,13 +99,27 @@ class HubCaller:
     async def _check_reserve(self, gas: int, value: int = 0) -> None:
         """Refuse to spend the money for one challenge. A thief could provoke such calls before it steals."""
         access, gas = self._replica.access, gas + self._proof_gas
-        price = BASE_FEE_MARGIN * self._replica.history.head.base_fee + await access.tip()
+        price = await self._price()
         reserve = self._deposit() + CALL_GAS * price
         if challenge_deposit(0) <= await access.balance(self.account) < reserve + value + gas * price:
             raise InsufficientFunds(
                 f"{checksum_address(self.account)} keeps its last money to challenge a "
                 "false block: send money to the account"
             )
+
+    async def _check_proof_reserve(self, gas: int) -> None:
+        """Refuse to spend the money for one proof while a challenge can cost this account its bond."""
+        last = self._replica.history.last_batch
+        if last is None or last.operator != self.account or not self._replica.can_be_removed(last):
+            return
+        if await self._replica.access.balance(self.account) < (GAS_CAP + gas) * await self._price():
+            raise InsufficientFunds(
+                f"{checksum_address(self.account)} keeps its last money to prove a challenged block: "
+                "send money to the account"
+            )
+
+    async def _price(self) -> int:
+        return BASE_FEE_MARGIN * self._replica.history.head.base_fee + await self._replica.access.tip()
 
     async def _send(self, data: bytes, *, value: int = 0, gas: int | None = None) -> None:
         await self._sender.send_call(CHAIN_HUB, data, value, gas=gas, timeout_seconds=SEND_SECONDS)

@@ -27,6 +27,7 @@ from noria.childchain.hub.periods import window_end
 from noria.childchain.messages import Batch, BlockLeaf, Message
 from noria.childchain.parent import ParentHistory
 from noria.childchain.parent_logs import ParentChanged, Progress
+from noria.childchain.replica_capacity import Capacity, prune_goal, prune_states
 from noria.childchain.replica_checks import FALSE_ROOT, MAX_PROOF_BYTES, UNPROVABLE, Fault, TrueBlock
 from noria.childchain.replica_outbox import Outbox
 from noria.childchain.replica_store import ReplicaError, store_errors
@@ -91,6 +92,8 @@ class Replica:
     unprovable
         The first true block that has no proof within the size limit and can still be removed for this. The
         replica follows it, because it becomes final if nobody challenges it.
+    capacity
+        Warns if this machine cannot keep up with the child.
     adopt
         Is awaited with `safe` in the first `sync`, and whenever `safe` moves. By default it sets the engine's
         head. An owner that adds uncommitted blocks replaces it.
@@ -111,6 +114,7 @@ class Replica:
         with store_errors(history.path):
             self._database.executescript(_SCHEMA)
             self._outbox = Outbox(self._database)
+            self.capacity = Capacity(engine, history)
         self._syncing = asyncio.Lock()
         self._threads = ThreadPoolExecutor(2, "noria-replica")
         self._owned = ExitStack()
@@ -124,6 +128,7 @@ class Replica:
         *,
         engine: Engine | None = None,
         trusts_store: bool = False,
+        growth_bytes: int = 1 << 40,
     ) -> Self:
         """Open or create a replica in a folder. Call `sync` next.
 
@@ -133,6 +138,8 @@ class Replica:
             The child's engine, which the caller closes. By default the replica has its own in the folder.
         trusts_store
             For the operator: do not execute stored blocks again, and assume that they are provable.
+        growth_bytes
+            How much its own engine can grow until it is opened again.
 
         Raises
         ------
@@ -140,13 +147,16 @@ class Replica:
             If the hub cannot be read, or the folder cannot be used.
         """
         specification = child_engine_json(child_chain_id(access.chain_id, child))
+        with store_errors(folder):
+            max_bytes = growth_bytes + sum(file.stat().st_size for file in folder.glob("chain/*.mdb"))
         with ExitStack() as owned:
             if engine is None:
-                engine = Engine(str(folder / "chain"), specification)
+                engine = Engine(str(folder / "chain"), specification, max_bytes=max_bytes)
                 owned.callback(engine.close)
             history = await ParentHistory.open(access, child, folder / "history.sqlite")
             owned.callback(history.close)
             replica = cls(access, history, engine, trusts_store)
+            replica.capacity.max_bytes = max_bytes
             replica._owned = owned.pop_all()
         return replica
 
@@ -275,6 +285,11 @@ class Replica:
         last = self._last_check()
         while last is not None and self.engine.header(last.batch.last_hash) is None:
             last = self._last_check(last.batch.n - 1)  # The engine's folder was deleted or restored.
+        if (0 if last is None else last.batch.last) < self.engine.first_state:
+            raise ParentChanged(
+                "batches that were final are missing: let the main chain's node catch up, or, if a chain or "
+                "file was reset, delete the child's folder to rebuild it"
+            )
         kept = 0 if last is None else last.batch.n
         # A reorganisation may have reopened the window of a false root.
         tolerated = self._first_removable("has_false_root")
@@ -291,8 +306,10 @@ class Replica:
         while self.fault is None and last and (batch := self.history.batch(self.safe_count + 1)):
             if progress is not None and batch.n % PROGRESS_BATCHES == 0 and batch.n < last.n:
                 progress(f"checking batch {batch.n:,} of {last.n:,}")
+            started = time.monotonic()
             self.fault = await self._check(batch)
             await self._publish()
+            self.capacity.count_batch(time.monotonic() - started)
             if time.monotonic() >= deadline:
                 return
 
@@ -362,6 +379,9 @@ class Replica:
         if safe.hash != self._adopted:
             await self.adopt(safe)
             self._adopted = safe.hash
+        if (goal := prune_goal(self.engine, self.final)) is not None:
+            await self.in_thread(prune_states, self.engine, goal)
+        self.capacity.update(None if self.fault else self.history.batch(self.safe_count + 1))
 
     async def _set_head(self, header: Header) -> None:
         await self.in_thread(self.engine.set_head, header.hash)

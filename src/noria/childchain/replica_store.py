@@ -24,7 +24,7 @@ def store_errors(path: Path | None) -> Iterator[None]:
         yield
     except (sqlite3.Error, OSError) as error:
         raise ReplicaError(
-            f"cannot use {path or 'a temporary file'}: {error}; check the disk, or delete the file to "
+            f"cannot use {path or 'a temporary file'}: {error}; check the disk, or delete its folder to "
             "rebuild it from the main chain"
         ) from error
 

@@ -319,6 +319,10 @@ class RpcAccess:
         """Return how many transactions of an account are in final blocks."""
         return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "finalized", kind=str))
 
+    async def mined_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in blocks."""
+        return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "latest", kind=str))
+
     async def balance(self, account: Address) -> Wei:
         """Return an account's balance."""
         return Wei(_number(await self.ask("eth_getBalance", "0x" + account.hex(), "latest", kind=str)))

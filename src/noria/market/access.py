@@ -195,3 +195,7 @@ class ParentAccess(HistoryAccess, Protocol):
     async def code(self, account: Address) -> bytes:
         """Return an account's code."""
         ...
+
+    async def mined_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in blocks."""
+        ...

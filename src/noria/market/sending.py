@@ -147,9 +147,19 @@ class TransactionSender:
     confirmations
         Blocks that must follow the including block before `send_call` returns. Independently of this, any
         running `send_call` resends transactions that a reorganisation dropped.
+    unblock
+        Is awaited if a transaction is stuck or refused, with the nonce below which others may be the cause.
     """
 
-    def __init__(self, access: ChainAccess, key: PrivateKey, *, confirmations: int = 0) -> None:
+    def __init__(
+        self,
+        access: ChainAccess,
+        key: PrivateKey,
+        *,
+        confirmations: int = 0,
+        unblock: Callable[[int], Awaitable[None]] | None = None,
+    ) -> None:
+        self._unblock = unblock
         self._access = access
         self._key = key
         self._confirmations = confirmations
@@ -235,6 +245,8 @@ class TransactionSender:
                 except TransactionRefused as error:
                     # Only a used nonce is worth a retry.
                     if await self._chain_nonce(deadline) <= nonce:
+                        if self._unblock is not None:
+                            await self._unblock(nonce)  # Pending transactions can tie up the balance.
                         raise await self._refusal(error, value, gas * fee) from None
                     if await self._result(pending, deadline) is None:
                         # Another process with this key used the nonce first. Try the next one.
@@ -328,6 +340,9 @@ class TransactionSender:
                 is_abandoned = not earlier.is_watched and earlier.included is None
                 if is_abandoned and earlier.nonce < pending.nonce and earlier.fee < head.base_fee:
                     await self._bump(earlier, head, tip, deadline)
+            if self._unblock is not None and waited >= STUCK_BLOCKS:
+                # A transaction whose fee can rise no further is itself in the way.
+                await self._unblock(pending.nonce + (pending.bumps >= BUMPS_MAX))
             underpriced = pending.fee < head.base_fee + tip or pending.tip < tip
             if waited >= STUCK_BLOCKS or (underpriced and waited > 0):
                 await self._bump(pending, head, tip, deadline)
@@ -335,8 +350,8 @@ class TransactionSender:
     async def _bump(self, pending: _Pending, head: Head, tip: int, deadline: float) -> None:
         if pending.bumps >= BUMPS_MAX:
             return
-        pending.tip = max(_bumped(pending.tip), tip)
-        pending.fee = max(_bumped(pending.fee), 2 * head.base_fee + pending.tip)
+        pending.tip = max(bumped(pending.tip), tip)
+        pending.fee = max(bumped(pending.fee), 2 * head.base_fee + pending.tip)
         pending.sent_block = head.number
         pending.bumps += 1
         former = pending.raw
@@ -463,5 +478,6 @@ async def send_transaction(
     return await sender.send_call(to, data, value, gas=gas, timeout_seconds=timeout_seconds)
 
 
-def _bumped(amount: int) -> int:
+def bumped(amount: int) -> int:
+    """Return a fee that is high enough to replace this one."""
     return amount + amount * BUMP_PERCENT // 100 + 1

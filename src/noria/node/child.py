@@ -21,11 +21,11 @@ from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.service import Operator
 from noria.childchain.operator.signed_blocks import FollowerHead
 from noria.childchain.parent_logs import ParentChanged
+from noria.childchain.parent_sender import parent_sender
 from noria.childchain.replica import Replica
 from noria.execution.rejections import RejectedTransaction
 from noria.execution.transaction_admission import Outcome
 from noria.market.access import ChainAccessError, ParentAccess
-from noria.market.sending import TransactionSender
 from noria.node.child_upstream import OperatorRpc, Upstream
 from noria.primitives.keys import PrivateKey
 
@@ -33,6 +33,8 @@ POLL_SECONDS: Final = 0.5
 REST_SECONDS: Final = 0.1
 """Least time between steps. On a development chain, each commit would otherwise cause the next step."""
 OPENING_RETRIES: Final = 3
+GROWTH_BYTES: Final = 4 << 40
+"""More than a hostile operator can store while users leave. It only reserves address space."""
 
 _log = structlog.get_logger(__name__)
 
@@ -74,7 +76,7 @@ class ChildNode:
 
     def __init__(self, config: ChildConfig, replica: Replica, chain: ChildExecution) -> None:
         self.config, self.replica, self.chain = config, replica, chain
-        self.sender = None if config.key is None else TransactionSender(replica.access, config.key)
+        self.sender = None if config.key is None else parent_sender(replica.access, config.key)
         self.operator: Operator | None = None
         if config.policy is not None and self.sender is not None:
             self.operator = Operator(chain, replica, self.sender, config.policy, config.clock)
@@ -94,7 +96,8 @@ class ChildNode:
 
     def finalized(self) -> bytes:
         """Return the hash of the last block that can no longer change."""
-        return self._final.hash
+        is_pruned = self._final.number < self.chain.engine.first_state  # Only in the middle of a step.
+        return (self.replica.final if is_pruned else self._final).hash
 
     async def submit(self, raws: Sequence[bytes]) -> list[Outcome]:
         """Sequence transactions, or pass them to the operator. Return each one's hash or rejection."""
@@ -181,6 +184,7 @@ async def open_child(
     async with AsyncExitStack() as stack:
         replica = await _open_replica(access, config.child, config.folder, operates=config.policy is not None)
         await stack.enter_async_context(replica)
+        replica.capacity.alarm = lambda reason: _log.error("child_at_risk", reason=reason)
         await _despite_reorganisations(lambda: replica.sync(progress))
         # From now on the head moves only together with the mempool.
         replica.adopt = lambda _: asyncio.sleep(0)
@@ -202,7 +206,7 @@ async def _despite_reorganisations(read: Callable[[], Awaitable[None]]) -> None:
 
 async def _open_replica(access: ParentAccess, child: int, folder: Path, *, operates: bool) -> Replica:
     """Open a replica. An operator's replica never moves the head away from uncommitted blocks."""
-    replica = await Replica.open(access, child, folder, trusts_store=operates)
+    replica = await Replica.open(access, child, folder, trusts_store=operates, growth_bytes=GROWTH_BYTES)
     engine, set_head, has_forked = replica.engine, replica.adopt, False
 
     async def advance(safe: Header) -> None:

@@ -39,6 +39,7 @@ def status(node: ChildNode) -> dict[str, Any]:
         "finalBatches": history.final_count(),
         "openChallenges": history.open_challenge_count(),
         "fault": replica.fault and str(replica.fault),
+        "warning": replica.capacity.warning,
         "inbox": history.inbox_count(),
         "inboxTaken": read_gateway(engine, head.hash).inbox,
         "anchor": anchor(node),
@@ -79,7 +80,9 @@ def _find_message(node: ChildNode, index: int) -> Message | None:
     def block_at(number: int) -> bytes:
         return engine.canonical_hash(number) or head.hash
 
-    number = bisect_right(range(head.number), index, key=lambda n: read_gateway(engine, block_at(n)).outbox)
+    number = bisect_right(
+        range(head.number), index, engine.first_state, key=lambda n: read_gateway(engine, block_at(n)).outbox
+    )
     return next((each for each in block_messages(engine, block_at(number)) if each.index == index), None)
 
 

@@ -238,9 +238,12 @@ class NodeAccess:
 
     async def nonce(self, account: Address) -> int:
         """Return the next nonce, counting pending transactions in the mempool."""
+        return self._chain.execution.mempool.pending_nonce(account, await self.mined_nonce(account))
+
+    async def mined_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in blocks."""
         execution = self._chain.execution
-        found = (await self._read(execution.engine.account, execution.head.hash, account)).nonce
-        return execution.mempool.pending_nonce(account, found)
+        return int((await self._read(execution.engine.account, execution.head.hash, account)).nonce)
 
     async def balance(self, account: Address) -> Wei:
         """Return an account's balance."""

@@ -161,5 +161,5 @@ async def test_a_foreign_or_damaged_file_is_refused(world, tmp_path):
     with pytest.raises(ReplicaError, match="another child"):
         await ParentHistory.open(world.access, CHILD, path)
     path.write_bytes(b"damaged" * 1_000)
-    with pytest.raises(ReplicaError, match="delete the file"):
+    with pytest.raises(ReplicaError, match="delete its folder"):
         await ParentHistory.open(world.access, CHILD, path)

@@ -117,7 +117,8 @@ class FollowerHead:
 
     def _extends_safe(self, parent: Header) -> bool:
         is_above = parent.number >= self._safe.number and self._chain.engine.is_canonical(parent.hash)
-        return is_above and self._stored < UNCOMMITTED_MAX
+        # The hub's limit on work does not cover these blocks, so they must not use up the disk.
+        return is_above and self._stored < UNCOMMITTED_MAX and self._replica.capacity.warning is None
 
     def _is_committable(self, time: int) -> bool:
         oldest = self._replica.history.head.timestamp - self._replica.terms.force_seconds // 2

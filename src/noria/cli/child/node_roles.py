@@ -13,6 +13,7 @@ from noria.childchain.hub.views import read_child, read_count, read_owed, read_p
 from noria.childchain.operator.creation import create_child, created_child, creation_result
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
+from noria.childchain.parent_sender import parent_sender
 from noria.childchain.replica import Replica
 from noria.cli.child.node_options import Serving, Terms
 from noria.cli.child.node_process import WaitPrinter, flush, folder_of, print_line, serve, state_of
@@ -30,7 +31,6 @@ from noria.client.node_url import InvalidUrl
 from noria.client.rpc_access import RpcAccess
 from noria.client.wallet import NoFaucet, faucet
 from noria.execution.chain import TRANSACTION_GAS_CAP
-from noria.market.sending import TransactionSender
 from noria.node.child import ChildConfig, open_child
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -99,7 +99,7 @@ async def take(
             returning = state.bond if state.bond_owner == key.address else 0
             returning += await read_owed(access, key.address)
             await _provide(access, key.address, max(bond - returning, 0), "the bond")
-            sender = TransactionSender(access, key)
+            sender = parent_sender(access, key)
             async with await Replica.open(access, child.number, config.folder) as replica:
                 follower = Follower(replica, sender, report=print_line, clock=time.time)
                 try:

@@ -9,7 +9,8 @@ from noria.childchain.genesis import child_chain_id
 from noria.cli.endpoint import Endpoint
 from noria.cli.node_access import connected
 from noria.client.child.names import find_child
-from noria.client.child.payments import reach_operator, sign_payment
+from noria.client.child.payments import reach_operator, repeat_caution, sign_payment
+from noria.market.access import ChainAccessError
 from noria.primitives.addresses import parse_address
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import PrivateKey
@@ -26,7 +27,10 @@ def send_on_child(
             child = find_child(access.genesis_root, reference)
         async with reach_operator(child, child_chain_id(access.chain_id, child.number)) as operator:
             signed = await sign_payment(operator, key, to, transaction["value"], data, max_fee=max_fee)
-            await operator.send(signed.raw)
+            try:
+                await operator.send(signed.raw)
+            except ChainAccessError as error:
+                raise ChainAccessError(f"{error}; {repeat_caution(signed)}") from None
         return Endpoint(operator.url), format_data(signed.hash)
 
     return asyncio.run(sent())

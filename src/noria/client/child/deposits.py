@@ -72,7 +72,7 @@ async def await_deposit(session: Session, transaction: Hash32) -> int:
             if session.now() > seen + SEND_SECONDS:
                 raise ChildError(
                     f"the main chain has reorganised and dropped the deposit 0x{transaction.hex()}: check "
-                    f"{session.command('status')}, then deposit again"
+                    f"{session.command('status')} later, because it can still arrive, also beside a new one"
                 )
             return Wait("waiting for the deposit", "the main chain has reorganised", seen + int(SEND_SECONDS))
         seen = session.now()

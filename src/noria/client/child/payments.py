@@ -1,7 +1,7 @@
 """Ordinary transactions, sent to an operator that may lie.
 
 The chain id comes from the main chain, the fee has a limit, and a transaction is signed once. An operator
-can therefore neither use it on another chain, nor take the balance as a tip, nor have a payment repeated.
+can therefore neither use it on another chain nor take the balance as a tip. It can report a false failure.
 """
 
 from __future__ import annotations
@@ -94,6 +94,7 @@ async def sign_payment(
 async def submit(operator: ChainAccess, transaction: Transaction) -> TransactionResult:
     """Send a transaction and return the operator's receipt, which only its word supports."""
     name, pause = f"0x{transaction.hash.hex()} (nonce {transaction.nonce})", 0.002
+    caution = repeat_caution(transaction)
     try:
         async with asyncio.timeout(WAIT_SECONDS):
             await operator.send(transaction.raw)
@@ -101,7 +102,17 @@ async def submit(operator: ChainAccess, transaction: Transaction) -> Transaction
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, POLL_SECONDS_MAX)
     except TimeoutError:
-        raise ChainAccessError(f"it has not run {name} within {WAIT_SECONDS:g} s, but still can") from None
+        raise ChainAccessError(f"it has not run {name} within {WAIT_SECONDS:g} s; {caution}") from None
+    except ChainAccessError as error:
+        raise ChainAccessError(f"{error}; {caution}") from None
     if not result.ok:
-        raise ChildError(f"the transaction {name} reverted in block {result.block_number}: check its data")
+        raise ChildError(f"the transaction {name} reverted in block {result.block_number}; {caution}")
     return result
+
+
+def repeat_caution(transaction: Transaction) -> str:
+    """Return the remedy for a failure that an operator reports after it has seen the signature."""
+    return (
+        "a dishonest operator can still run the transaction, so a new one could pay twice: "
+        f"`noria child force` with --nonce {transaction.nonce} repeats it safely"
+    )

@@ -15,6 +15,7 @@ from noria.childchain.follower import HESITATION_SECONDS_MAX, HESITATION_SHARE, 
 from noria.childchain.follower_waits import Wait
 from noria.childchain.hub.periods import Deadline
 from noria.childchain.hub.views import ChildState, read_child
+from noria.childchain.parent_sender import parent_sender
 from noria.childchain.replica import Replica
 from noria.client.child.errors import ChildError, UnknownChild
 from noria.client.child.holdings import Holdings
@@ -22,7 +23,6 @@ from noria.client.child.names import KnownChild, child_folder
 from noria.client.child.progress import Step
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.market.access import ChainAccessError, InsufficientFunds, ParentAccess, TransactionResult
-from noria.market.sending import TransactionSender
 from noria.primitives.keys import PrivateKey
 
 POLL_SECONDS: Final = 1.0
@@ -90,7 +90,7 @@ class Session:
         self.child, self.key, self.report = child, key, report
         self.holdings = Holdings(replica, key.address)
         self._clock, self._ahead_seconds = clock, 0
-        self._sender = TransactionSender(self.access, key)
+        self._sender = parent_sender(self.access, key)
         self._shown: Wait | None = None
         self._failing_since: float | None = None
 

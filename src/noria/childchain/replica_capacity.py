@@ -1,0 +1,107 @@
+"""Prunes a replica's old states, and predicts whether this machine can go on checking the child."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import time
+from collections.abc import Callable
+from typing import Final
+
+from noria._core import Engine, Header
+from noria.childchain.messages import Batch
+from noria.childchain.parent import ParentHistory
+
+FINAL_STATES_KEPT: Final = 1_024
+"""States below the last final block that stay for the RPC. Proofs and exits need none of them."""
+PRUNE_RECORDS: Final = 5_000
+PRUNE_STEPS: Final = 20
+SPARE_BYTES: Final = 256 * 10**6
+WINDOW_SHARE: Final = 8
+"""An eighth of the window is the tolerated delay, and the time over which growth is averaged."""
+PACE_BATCHES: Final = 16
+REPEAT_SECONDS: Final = 600
+
+
+def prune_goal(engine: Engine, final: Header) -> int | None:
+    """Return the oldest state to keep, or None if there is nothing to delete."""
+    goal = final.number - FINAL_STATES_KEPT
+    return goal if goal > engine.first_state and engine.is_canonical(final.hash) else None
+
+
+def prune_states(engine: Engine, goal: int) -> None:
+    """Delete a bounded part of the states and forks below a block. Blocks and receipts stay."""
+    if not engine.prunable:
+        engine.enable_pruning()
+    for _ in range(PRUNE_STEPS):
+        if engine.prune(goal, 1, PRUNE_RECORDS):
+            return
+
+
+class Capacity:
+    """Compares a child's demands with this machine's disk and speed.
+
+    Attributes
+    ----------
+    warning
+        Why this machine may miss a false batch, if it may.
+    max_bytes
+        The size limit of the engine's store.
+    alarm
+        Receives the warning, at most once in `REPEAT_SECONDS`.
+    """
+
+    def __init__(self, engine: Engine, history: ParentHistory) -> None:
+        self._engine, self._history = engine, history
+        self.warning: str | None = None
+        self.max_bytes = math.inf
+        self.alarm: Callable[[str], object] = lambda _: None
+        self._span_seconds = history.terms.window_seconds / WINDOW_SHARE
+        self._used_bytes, self._time = self._measure(), 0
+        self._recent_bytes = self._batch_seconds = 0.0
+        self._alarmed = -math.inf
+
+    def count_batch(self, seconds: float) -> None:
+        """Record how long a batch took to check."""
+        self._batch_seconds += (seconds - self._batch_seconds) / PACE_BATCHES
+
+    def update(self, unchecked: Batch | None) -> None:
+        """Renew the warning, given the first batch that waits for its check."""
+        # Old batches count at the time of their commit, so that catching up does not look like a flood.
+        now = max(self._time, unchecked.time if unchecked else self._history.head.timestamp)
+        used, decay = self._measure(), math.exp((self._time - now) / self._span_seconds)
+        self._recent_bytes = max(self._recent_bytes * decay + used - self._used_bytes, 0)
+        self._used_bytes, self._time = used, now
+        cause = self._disk_shortage() or self._delay(unchecked)
+        self.warning = cause and f"this node may miss a false batch: {cause}, or tell users to leave now"
+        if self.warning and time.monotonic() >= self._alarmed + REPEAT_SECONDS:
+            self._alarmed = time.monotonic()
+            self.alarm(self.warning)
+
+    def _measure(self) -> int:
+        path = self._history.path
+        return self._engine.used_bytes() + (path.stat().st_size if path else 0)
+
+    def _disk_shortage(self) -> str | None:
+        path, terms = self._history.path, self._history.terms
+        leaving_seconds = 2 * terms.force_seconds + terms.window_seconds + terms.answer_seconds
+        needed = SPARE_BYTES + self._recent_bytes * leaving_seconds / self._span_seconds
+        if path is None or (free := shutil.disk_usage(path.parent).free) >= needed:
+            is_tight = self._engine.used_bytes() + needed > self.max_bytes
+            return "its store nears its size limit; restart it to raise the limit" if is_tight else None
+        return (
+            f"its disk has {free / 1e6:,.0f} MB free, and at the child's recent growth it needs "
+            f"{needed / 1e6:,.0f} MB for the time that leaving takes; add space"
+        )
+
+    def _delay(self, unchecked: Batch | None) -> str | None:
+        if unchecked is None or (last := self._history.last_batch) is None:
+            return None
+        count = last.n - unchecked.n + 1
+        seconds = max(self._history.head.timestamp - unchecked.time, count * self._batch_seconds)
+        if seconds <= self._span_seconds:
+            return None
+        return (
+            f"it is {seconds:,.0f} s behind, at batch {unchecked.n:,} of {last.n:,}; unless it catches up "
+            "soon, use a faster machine"
+        )
