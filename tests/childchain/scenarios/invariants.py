@@ -49,7 +49,7 @@ async def _check_backing(child: Child) -> None:
     for number in range(1, state.last + 1):
         receipts += await ask(nodes[0], "eth_getBlockReceipts", hex(number))
     accounts = {actor.hex for actor in child.world.actors} | {"0x" + bytes(20).hex()}
-    accounts |= {each["contractAddress"] for each in receipts if each["contractAddress"]}
+    accounts |= {each[role] for each in receipts for role in ("from", "contractAddress") if each[role]}
     claims = await child.events(events.Claimed)
     assert len({each.index for each in claims}) == len(claims)
     leaving = await balance("0x" + GATEWAY.hex()) - sum(each.message.value for each in claims)
