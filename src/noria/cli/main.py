@@ -23,6 +23,7 @@ from noria.cli import (
     miner,
     network,
     node,
+    oracle,
     price,
     program,
     receipt,
@@ -50,6 +51,7 @@ app.command("mine", epilog=mine.EXAMPLES)(mine.mine)
 app.add_typer(miner.app, name="miner")
 app.add_typer(chain.app, name="chain")
 app.add_typer(child.app, name="child")
+app.add_typer(oracle.app, name="oracle")
 app.add_typer(config.app, name="config")
 app.add_typer(account.app, name="account")
 app.command("send", epilog=send.EXAMPLES)(send.send)
