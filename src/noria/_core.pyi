@@ -804,3 +804,30 @@ def peer_sign(seed: bytes, message: bytes) -> bytes:
 
 def peer_verify(peer: str, message: bytes, signature: bytes) -> bool:
     """Return whether a peer has signed a message. A malformed peer ID or signature yields ``False``."""
+
+# ---------------------------------------------------------------- fetching
+class HttpError(NoriaError):
+    """A fetch breaks a rule. ``args`` is (rule, message)."""
+
+@final
+class TlsTrust:
+    """The release's root certificates and `extra_roots` (PEM). Raises `HttpError` if those are not valid."""
+
+    def __new__(cls, extra_roots: bytes) -> TlsTrust: ...
+
+@final
+class HttpSession:
+    """One connection without its socket; plain HTTP if `trust` is None. An `HttpError` ends the session."""
+
+    def __new__(cls, host: str, trust: TlsTrust | None) -> HttpSession: ...
+    def request(self, request: bytes) -> None:
+        """Queue an encoded GET request. The previous response must be complete and reusable."""
+
+    def take_output(self) -> bytes:
+        """Return the bytes that are waiting to go to the server."""
+
+    def receive(self, data: bytes) -> tuple[int, int, int, int, bytes, bytes, bool] | None:
+        """Take the server's bytes, or none at the end of the stream.
+
+        A complete response is (status, Date, Age, Retry-After, certificate's hash, content, reusable).
+        """

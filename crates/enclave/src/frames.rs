@@ -3,8 +3,10 @@
 use std::io::{self, BufWriter, Read, Write};
 
 use noria_crypto::{Address, B256};
+use noria_fetch::{FetchError, Page};
 use noria_sandbox::Outcome;
 
+use crate::pages::{PageOrder, SLOTS};
 use crate::refusal::Refusal;
 use crate::wrapping::WrappedKey;
 
@@ -14,7 +16,10 @@ const REFUSED: u8 = 6;
 const FAILED: u8 = 9;
 const QUOTE: u8 = 11;
 const ADMIT: u8 = 12;
+const FETCH: u8 = 13;
+const RELAY: u8 = 14;
 const PART_MAX: u32 = 256 << 20;
+const FETCH_PART_MAX: u32 = 64 << 10;
 
 /// A request from the host.
 pub enum Request {
@@ -33,6 +38,14 @@ pub enum Request {
         order: Order,
         input_bytes: usize,
     },
+    Fetch {
+        slot: u8,
+        order: PageOrder,
+    },
+    Relay {
+        slot: u8,
+        bytes: Vec<u8>,
+    },
 }
 
 /// A unit without its input.
@@ -44,9 +57,9 @@ pub struct Order {
 }
 
 impl Request {
-    /// Reads a request without allocating. Returns `None` if the kind or the length of a part is wrong.
+    /// Reads a request. Returns `None` if the kind, the slot or the length of a part is wrong.
     pub fn read(from: &mut impl Read) -> io::Result<Option<Self>> {
-        let [kind, _status] = array(from)?;
+        let [kind, slot] = array(from)?;
         let number = u64::from_be_bytes(array(from)?);
         let _other_and_seconds: [u8; 16] = array(from)?;
         let lengths = [array(from)?, array(from)?, array(from)?].map(u32::from_be_bytes);
@@ -65,6 +78,11 @@ impl Request {
                 let (program, job) = (B256::new(array(from)?), u64::from_be_bytes(array(from)?));
                 Self::Run { order: Order { program, job, fuel_limit: number }, input_bytes: input_bytes as usize }
             }
+            (FETCH, [name, request, roots]) if slot < SLOTS && name.max(request).max(roots) <= FETCH_PART_MAX => {
+                let (name, request, extra_roots) = (part(from, name)?, part(from, request)?, part(from, roots)?);
+                Self::Fetch { slot, order: PageOrder { name, request, extra_roots, clock: number } }
+            }
+            (RELAY, [length @ 0..=FETCH_PART_MAX, 0, 0]) => Self::Relay { slot, bytes: part(from, length)? },
             _ => return Ok(None),
         }))
     }
@@ -72,6 +90,12 @@ impl Request {
 
 fn array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
+    from.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn part(from: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
     from.read_exact(&mut bytes)?;
     Ok(bytes)
 }
@@ -88,6 +112,13 @@ pub enum Reply {
         sealed: Outcome,
         signature: [u8; 65],
     },
+    /// Bytes for the server of an unfinished fetch.
+    Relay(Vec<u8>),
+    Page {
+        page: Page,
+        signature: [u8; 65],
+    },
+    NoPage(FetchError),
     Refused(Refusal),
     /// The text is fixed, because an engine's message could quote a value from the unit.
     Failed(&'static str),
@@ -101,6 +132,15 @@ impl Reply {
             Self::Admitted => write(to, ADMIT, 0, 0, [&[], &[], &[]]),
             Self::Done { sealed, signature } => {
                 write(to, DONE, sealed.status as u8, sealed.fuel, [&sealed.output, &sealed.log, signature])
+            }
+            Self::Relay(bytes) => write(to, FETCH, 0, 0, [bytes, &[], &[]]),
+            Self::Page { page: Page { head, certificate, content }, signature } => {
+                let times = [head.date, head.age_seconds, head.retry_seconds].map(u64::to_be_bytes).concat();
+                let facts = [&head.status.to_be_bytes()[..], &times, &certificate.0].concat();
+                write(to, FETCH, 1, 0, [&facts, content, signature])
+            }
+            Self::NoPage(why) => {
+                write(to, REFUSED, 0, 0, [format!("page-{}", why.rule()).as_bytes(), why.to_string().as_bytes(), &[]])
             }
             Self::Refused(why) => write(to, REFUSED, 0, 0, [why.name().as_bytes(), why.to_string().as_bytes(), &[]]),
             Self::Failed(message) => write(to, FAILED, 0, 0, [&[], message.as_bytes(), &[]]),

@@ -2,7 +2,8 @@
 //!
 //! Requesters and enclaves share [`sealing`], [`wrapping`] and [`run`]. The other modules are the worker, which starts
 //! in [`command`]. It treats its host as hostile: no reply and no message contains anything derived from plaintext,
-//! except the status, the rounded fuel and the padded sizes of a result.
+//! except the status, the rounded fuel and the padded sizes of a result. The pages that it fetches for the oracle are
+//! public.
 
 #![warn(missing_docs)]
 
@@ -10,6 +11,7 @@ pub mod command;
 mod compiled;
 mod frames;
 pub mod keyring;
+mod pages;
 pub mod refusal;
 pub mod run;
 pub mod sealing;

@@ -29,6 +29,10 @@ pub enum Refusal {
         "the input is not a sealed unit of at most 16 parts and 96 MiB; seal it with the job key, or split the work"
     )]
     Input,
+    #[error("the enclave has no fetch in this slot; start the fetch again")]
+    NoFetch,
+    #[error("the enclave does not know its chain yet; request a quote first")]
+    NoChain,
 }
 
 impl Refusal {
@@ -46,6 +50,8 @@ impl Refusal {
             Self::KeyMissing => "key-missing",
             Self::Starts => "starts",
             Self::Input => "input",
+            Self::NoFetch => "no-fetch",
+            Self::NoChain => "no-chain",
         }
     }
 }

@@ -14,6 +14,7 @@ use noria_sandbox::MachineError;
 use noria_sandbox::engine::{Interrupt, THREAD_STACK};
 
 use crate::frames::{Order, Reply, Request};
+use crate::pages::Fetches;
 use crate::refusal::Refusal;
 use crate::secrets::with_wiped_stack;
 use crate::worker::{Worker, lock};
@@ -110,6 +111,7 @@ impl Server {
         stream.set_write_timeout(Some(STALL))?;
         let mut reader = BufReader::with_capacity(32 << 10, &**stream);
         let mut running = None;
+        let mut fetches = Fetches::default();
         while has_request(&mut reader) {
             // A connection has one request at a time.
             drop(running.take());
@@ -121,6 +123,8 @@ impl Server {
                 Some(Request::Admit { job, program, wrapped }) => {
                     with_wiped_stack(|| self.worker.admit(job, program, &wrapped))
                 }
+                Some(Request::Fetch { slot, order }) => Ok(with_wiped_stack(|| fetches.start(slot, &order))),
+                Some(Request::Relay { slot, bytes }) => with_wiped_stack(|| fetches.relay(slot, &bytes, &self.worker)),
                 Some(Request::Run { input_bytes, .. }) if input_bytes > INPUT_MAX => {
                     io::copy(&mut reader.by_ref().take(input_bytes as u64), &mut io::sink())?;
                     Err(Refusal::Input)

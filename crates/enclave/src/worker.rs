@@ -87,6 +87,12 @@ impl Worker {
         Ok(Reply::Done { sealed, signature: self.signing_key.sign(&digest) })
     }
 
+    /// Signs the digest that a page has on the enclave's chain.
+    pub fn sign_page(&self, digest: impl FnOnce(&B256) -> B256) -> Result<[u8; 65], Refusal> {
+        let (_, genesis_root) = self.employer.get().ok_or(Refusal::NoChain)?;
+        Ok(self.signing_key.sign(&digest(genesis_root)))
+    }
+
     fn check_program(&self, program: B256) -> Result<(), Refusal> {
         if program == self.program.id() { Ok(()) } else { Err(Refusal::Program) }
     }

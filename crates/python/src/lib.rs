@@ -8,6 +8,7 @@ mod crypto;
 mod enclave;
 mod engine;
 mod errors;
+mod fetch;
 mod network;
 mod sandbox;
 mod statetest;
@@ -29,5 +30,6 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     engine::register(module)?;
     sandbox::register(module)?;
     enclave::register(module)?;
+    fetch::register(module)?;
     network::register(module)
 }

@@ -38,6 +38,11 @@ QUOTE: Final = 11
 """Pool: attest a new seal key. Parts: miner, genesis root, block hash. Enclave: signer, seal key, quote."""
 ADMIT: Final = 12
 """Pool: accept a job key. Parts: job, program id, wrapped key. Enclave: no parts."""
+FETCH: Final = 13
+"""Node: fetch a page in slot ``status`` at time ``number``. Parts: server name, request, extra roots.
+Enclave: bytes for the server; or, with ``status`` 1, the page's facts, content and signature."""
+RELAY: Final = 14
+"""Node: bytes from the server for slot ``status``; none at the end of the stream. The reply is `FETCH`."""
 
 PART_BYTES_MAX: Final = 256 << 20
 """Maximum size of one part of a message, such as a unit's input."""

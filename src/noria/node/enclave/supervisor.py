@@ -17,6 +17,7 @@ import structlog
 from noria.attestation.identities import report_data
 from noria.attestation.quotes import KINDS, TEST_ROOT, Claims, InvalidQuote, trim_quote
 from noria.market.access import Head
+from noria.market.enclaves.evidence import VerifiedEnclave
 from noria.market.messages import Attestation, endorsement_digest
 from noria.market.miner.admission import Declined
 from noria.node.enclave.backoff import Backoff
@@ -51,7 +52,7 @@ class _Quoted:
 
 
 class EnclaveSupervisor:
-    """Implements `noria.market.miner.confidential.Enclave`, as an asynchronous context manager.
+    """Implements `noria.market.miner.confidential.Enclave` and `PageEnclave`. Use it with ``async with``.
 
     Parameters
     ----------
@@ -89,7 +90,7 @@ class EnclaveSupervisor:
         report: Callable[[str], None],
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._host, self._miner, self._genesis_root = host, key.address, genesis_root
+        self._host, self._miner, self.genesis_root = host, key.address, genesis_root
         self._key = key
         self._recent_block, self._is_canonical = recent_block, is_canonical
         self._report, self._clock = report, clock
@@ -97,6 +98,7 @@ class EnclaveSupervisor:
         self._tasks = BackgroundTasks("enclave")
         self._worker: Worker | None = None
         self._attestation: Attestation | None = None
+        self._verified: VerifiedEnclave | None = None
         self._admitting = asyncio.Lock()
         self._probe_key, self._probe = JobKey.generate(), (b"", b"")
         self._oldest_block = 0
@@ -131,6 +133,11 @@ class EnclaveSupervisor:
     def signer(self) -> bytes | None:
         """The signer of the running enclave; None until it has an attestation."""
         return None if self._attestation is None or self.port is None else self._attestation.signer
+
+    @property
+    def verified(self) -> VerifiedEnclave | None:
+        """The running enclave's attestation, with the values that its quote names."""
+        return None if self.signer is None else self._verified
 
     @property
     def waiting(self) -> str:
@@ -178,7 +185,7 @@ class EnclaveSupervisor:
         if self._probe[0] != offered.seal_key + program:
             wrapped = self._probe_key.wrap(
                 offered.seal_key,
-                genesis_root=self._genesis_root,
+                genesis_root=self.genesis_root,
                 job=PROBE_JOB,
                 signer=Address(offered.signer),
                 program=program,
@@ -252,7 +259,7 @@ class EnclaveSupervisor:
 
     async def _quote(self, block: Head) -> _Quoted:
         try:
-            found = await asyncio.to_thread(self.pool.quote, self._miner, self._genesis_root, block.hash)
+            found = await asyncio.to_thread(self.pool.quote, self._miner, self.genesis_root, block.hash)
         except EnclaveRefused as error:
             if error.reason == "other-miner":
                 raise EnclaveFailed(TAKEN) from None
@@ -269,7 +276,7 @@ class EnclaveSupervisor:
             self._attestation = None
             self._collateral.expire()
             return f"the quote is not valid: {error}"
-        expected = report_data(self._genesis_root, self._miner, quoted.signer, quoted.seal_key, block.hash)
+        expected = report_data(self.genesis_root, self._miner, quoted.signer, quoted.seal_key, block.hash)
         if claims.report_data != expected:
             raise EnclaveFailed("the worker's quote names another miner, chain, key or block")
         attestation = Attestation(
@@ -283,6 +290,7 @@ class EnclaveSupervisor:
         )
         if attestation != self._attestation:
             self.claims, self._attestation = claims, attestation
+            self._verified = VerifiedEnclave(self._miner, attestation, block.hash, int(self._clock()), claims)
             _log.info(
                 "enclave_attested",
                 signer=quoted.signer.hex(),

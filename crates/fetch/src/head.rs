@@ -1,0 +1,95 @@
+//! The status line and the headers of a response.
+
+use httparse::Header;
+
+use crate::FetchError;
+
+const HEADERS_MAX: usize = 256;
+const LOCATION_MAX: usize = 200;
+
+/// The facts in a response's head. A number is 0 if its header is missing or unreadable.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Head {
+    /// The HTTP status.
+    pub status: u16,
+    /// `Date`, in Unix seconds.
+    pub date: u64,
+    /// `Age`: the time that the page has spent in caches.
+    pub age_seconds: u64,
+    /// `Retry-After`. A date counts from `Date`.
+    pub retry_seconds: u64,
+    /// Whether the connection can carry another request.
+    pub is_reusable: bool,
+}
+
+/// What follows a head (RFC 9112, section 6.3).
+pub enum Framing {
+    AnotherHead,
+    Length(u64),
+    Chunks,
+    UntilClose,
+}
+
+/// Parses a head that includes its empty last line.
+pub fn parse(bytes: &[u8]) -> Result<(Head, Framing), FetchError> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let status = match (response.parse(bytes), response.code) {
+        (Ok(httparse::Status::Complete(_)), Some(status @ (100 | 102..=599))) => status,
+        (Err(httparse::Error::TooManyHeaders), _) => return Err(FetchError::Headers),
+        _ => return Err(FetchError::Malformed("an invalid status line or header")),
+    };
+    let headers = &*response.headers;
+    let first = |name| values(headers, name).next();
+    let framing = match status {
+        100..=199 => Framing::AnotherHead,
+        300..=399 => return Err(FetchError::Redirect(printable(first("location").unwrap_or(b"another address")))),
+        // A 429 must be obeyed even if its content breaks a rule, so that content is never read.
+        204 | 429 => Framing::Length(0),
+        _ => framing(headers)?,
+    };
+    let date = first("date").and_then(unix_time);
+    let retry = first("retry-after").and_then(|text| number(text).or_else(|| unix_time(text)?.checked_sub(date?)));
+    let closes = values(headers, "connection")
+        .flat_map(|value| value.split(|&byte| byte == b','))
+        .any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+    let head = Head {
+        status,
+        date: date.unwrap_or(0),
+        age_seconds: first("age").and_then(number).unwrap_or(0),
+        retry_seconds: retry.unwrap_or(0),
+        is_reusable: response.version == Some(1) && !closes && !matches!(status, 204 | 429),
+    };
+    Ok((head, framing))
+}
+
+fn framing(headers: &[Header]) -> Result<Framing, FetchError> {
+    let has_other = |name, plain: &[u8]| values(headers, name).any(|value| !value.eq_ignore_ascii_case(plain));
+    if has_other("content-encoding", b"identity") || has_other("transfer-encoding", b"chunked") {
+        return Err(FetchError::Compression);
+    }
+    let lengths: Vec<_> = values(headers, "content-length").collect();
+    match (&lengths[..], values(headers, "transfer-encoding").count()) {
+        ([], 0) => Ok(Framing::UntilClose),
+        ([], 1) => Ok(Framing::Chunks),
+        ([length], 0) => number(length).map(Framing::Length).ok_or(FetchError::Malformed("an invalid length")),
+        _ => Err(FetchError::Malformed("more than one length")),
+    }
+}
+
+fn values<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value.trim_ascii())
+}
+
+fn number(text: &[u8]) -> Option<u64> {
+    // `parse` accepts a plus sign.
+    str::from_utf8(text).ok().filter(|text| !text.starts_with('+'))?.parse().ok()
+}
+
+fn unix_time(text: &[u8]) -> Option<u64> {
+    chrono::DateTime::parse_from_rfc2822(str::from_utf8(text).ok()?).ok()?.timestamp().try_into().ok()
+}
+
+fn printable(text: &[u8]) -> String {
+    text.iter().take(LOCATION_MAX).map(|&byte| if matches!(byte, b' '..=b'~') { byte.into() } else { '?' }).collect()
+}

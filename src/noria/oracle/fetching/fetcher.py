@@ -1,0 +1,234 @@
+"""`Fetcher` applies all rules to a fetch, from the URL to the page."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Final, Self
+
+from noria import _core
+from noria.oracle.fetching.addresses import check_addresses, interface_addresses
+from noria.oracle.fetching.connections import Connection, KeptConnections, Response
+from noria.oracle.fetching.link import Connector, Link, connect_tcp, open_link
+from noria.oracle.fetching.page import FetchError, Page, Priority
+from noria.oracle.fetching.rates import Pauses, RateLimit
+from noria.oracle.fetching.resolver import Resolver, system_lookup
+from noria.oracle.fetching.settings import FetchSettings
+from noria.oracle.fetching.target import Target, check_headers, encode_request, parse_url
+from noria.primitives.staggered import AllFailed, first_success
+
+if TYPE_CHECKING:
+    from noria.oracle.fetching.relay import EnclaveRelay, PageEnclave
+
+FETCHES_MAX: Final = {Priority.FEED: 384, Priority.REQUEST: 128}
+"""The number of unfinished fetches of each priority, including those that wait."""
+ENDPOINTS_MAX: Final = 3
+"""The number of a name's addresses that are tried."""
+
+_Endpoint = tuple[str, int]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Order:
+    target: Target
+    request: bytes
+    priority: Priority
+    deadline: asyncio.Timeout
+
+
+class Fetcher:
+    """Implements `PageFetcher` on one event loop. Use it with ``async with``, or call `close`.
+
+    Parameters
+    ----------
+    settings
+        The operator's settings. The default applies every rule.
+    own_addresses
+        Returns the IP addresses or multiaddrs under which others reach this node. Like the addresses of the
+        machine's interfaces, they are refused.
+    enclave
+        The enclave that signs pages. While it cannot, pages have no evidence.
+    timeout_seconds
+        The time limit of a fetch. The wait for a turn has the same limit, and does not count.
+    rate
+        Requests per second for each name and for each address.
+    lookup, connect
+        The resolver, which may block, and the function that opens a TCP connection.
+    """
+
+    def __init__(
+        self,
+        settings: FetchSettings | None = None,
+        *,
+        own_addresses: Callable[[], Iterable[str]] = tuple,
+        enclave: PageEnclave | None = None,
+        timeout_seconds: float = 5.0,
+        rate: int = 4,
+        lookup: Callable[[str], Sequence[str]] = system_lookup,
+        connect: Connector = connect_tcp,
+    ) -> None:
+        self.enclave = enclave
+        self._settings = settings or FetchSettings()
+        self._own_addresses, self._connect = own_addresses, connect
+        self._timeout_seconds = timeout_seconds
+        self._trust = {roots: _core.TlsTrust(roots) for roots in {b"", self._settings.roots}}
+        self._resolver, self._kept = Resolver(lookup), KeptConnections()
+        self._rate, self._pauses = RateLimit(rate), Pauses()
+        self._unfinished = dict.fromkeys(Priority, 0)
+        self._relay: EnclaveRelay | None = None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()
+        # A transport releases its socket in the loop's next iteration.
+        await asyncio.sleep(0)
+
+    def close(self) -> None:
+        """Close the kept connections. Unfinished fetches close theirs when they end."""
+        self._kept.close()
+        self.enclave = None
+        if self._relay is not None:
+            self._relay.close()
+
+    async def fetch(
+        self, url: str, headers: Mapping[str, str] = {}, *, priority: Priority = Priority.FEED
+    ) -> Page:
+        """Return the page at `url`, or raise `FetchError`. Every status but 3xx and 429 gives a page."""
+        target = parse_url(url, trusted=self._settings.trusted)
+        check_headers(headers, trusted=self._settings.trusted)
+        self._unfinished[priority] += 1
+        try:
+            async with asyncio.timeout(self._timeout_seconds) as deadline:
+                got = await self._response(
+                    _Order(target, encode_request(target, headers), priority, deadline)
+                )
+        except TimeoutError:
+            problem = f"the page did not arrive within {self._timeout_seconds:g} s: try again, or use another"
+            raise FetchError("timeout", f"{target.host}: {problem}") from None
+        except (FetchError, _core.HttpError) as error:
+            raise FetchError(error.args[0], f"{target.host}: {error.args[1]}") from None
+        finally:
+            self._unfinished[priority] -= 1
+        return Page(url, got.status, got.date, got.certificate, got.content, got.evidence, got.age_seconds)
+
+    async def _response(self, order: _Order) -> Response:
+        host, request, priority = order.target.host, order.request, order.priority
+        clock = asyncio.get_running_loop().time
+        if self._settings.denies(host):
+            raise FetchError("denied", "oracle_deny lists this name: use another site")
+        if self._unfinished[priority] > FETCHES_MAX[priority]:
+            raise FetchError("rate", "too many pages are being fetched: try again later")
+        self._pauses.check(host, request, priority, clock())
+        response = await self._in_enclave(order) or await self._on_kept(order) or await self._on_new(order)
+        if response.status == 429:
+            now = clock()
+            self._pauses.pause(host, request, priority, now, response.retry_seconds)
+            self._pauses.check(host, request, priority, now)
+        self._pauses.note_page(request, priority)
+        return response
+
+    # ------------------------------------------------------------ three ways to a response
+
+    async def _in_enclave(self, order: _Order) -> Response | None:
+        enclave, target = self.enclave, order.target
+        if enclave is None or not target.is_tls:
+            return None
+        if self._relay is None:
+            from noria.oracle.fetching.relay import EnclaveRelay
+
+            # An enclave that hangs must leave enough time to fetch without it.
+            self._relay = EnclaveRelay(self._timeout_seconds / 5)
+        if not self._relay.is_ready(enclave, order.priority):
+            return None
+        _, link = await self._dial(order)
+        with closing(link):
+            return await self._relay.exchange(
+                enclave, link, target.host, order.request, self._roots(target), order.priority
+            )
+
+    async def _on_kept(self, order: _Order) -> Response | None:
+        connection = self._kept.take(order.target)
+        if connection is None:
+            return None
+        try:
+            await self._wait_for_turn(order, [connection.endpoint])
+        except BaseException:
+            self._kept.keep(connection)
+            raise
+        if not connection.link.is_quiet:
+            connection.link.close()
+            return None
+        try:
+            return await self._exchange(connection, order)
+        except (FetchError, _core.HttpError) as error:
+            # A server may close an idle connection just as the request leaves.
+            if error.args[0] == "truncated":
+                return None
+            raise
+
+    async def _on_new(self, order: _Order) -> Response:
+        target = order.target
+        session = _core.HttpSession(target.host, self._trust[self._roots(target)] if target.is_tls else None)
+        endpoint, link = await self._dial(order)
+        now = asyncio.get_running_loop().time()
+        return await self._exchange(Connection(target, endpoint, link, session, now), order)
+
+    async def _exchange(self, connection: Connection, order: _Order) -> Response:
+        response = None
+        try:
+            response = await connection.exchange(order.request)
+            return response
+        finally:
+            if response is not None and response.is_reusable:
+                self._kept.keep(connection)
+            else:
+                connection.link.close()
+
+    # ------------------------------------------------------------ the way to the server
+
+    def _roots(self, target: Target) -> bytes:
+        settings = self._settings
+        return settings.roots if settings.trusted or target.host in settings.hosts else b""
+
+    async def _dial(self, order: _Order) -> tuple[_Endpoint, Link]:
+        async def attempt(endpoint: _Endpoint) -> tuple[_Endpoint, Link]:
+            return endpoint, await open_link(endpoint, self._settings.proxy, self._connect)
+
+        endpoints = await self._endpoints(order)
+        await self._wait_for_turn(order, endpoints)
+        try:
+            return await first_success(endpoints, attempt, FetchError, discard=lambda late: late[1].close())
+        except AllFailed as failure:
+            raise failure.errors[0] from None
+
+    async def _endpoints(self, order: _Order) -> list[_Endpoint]:
+        settings, host = self._settings, order.target.host
+        if host in settings.hosts:
+            return [settings.hosts[host]]
+        # The final dot keeps the resolver from trying the machine's search domains.
+        addresses = await self._resolver.resolve(host if settings.trusted else f"{host}.", order.priority)
+        if not settings.trusted:
+            proxy = [] if settings.proxy is None else [settings.proxy.host]
+            check_addresses(addresses, [*self._own_addresses(), *interface_addresses(), *proxy])
+        # The families take turns, because one of them may not work here.
+        families: dict[bool, list[str]] = {}
+        for address in dict.fromkeys(addresses):
+            families.setdefault(":" in address, []).append(address)
+        mixed = [address for pair in zip_longest(*families.values()) for address in pair if address]
+        return [(address, order.target.port) for address in mixed[:ENDPOINTS_MAX]]
+
+    async def _wait_for_turn(self, order: _Order, endpoints: Sequence[_Endpoint]) -> None:
+        keys = (order.target.host, *endpoints)
+        if self._settings.trusted or self._rate.take(keys):
+            return
+        clock, deadline = asyncio.get_running_loop().time, order.deadline
+        seconds_left = (deadline.when() or 0) - clock()
+        deadline.reschedule(None)
+        await self._rate.wait(keys, order.priority, self._timeout_seconds)
+        deadline.reschedule(clock() + seconds_left)
+        self._pauses.check(order.target.host, order.request, order.priority, clock())

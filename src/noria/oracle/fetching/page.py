@@ -1,0 +1,63 @@
+"""A fetched page, and the interface of everything that fetches one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Final, Protocol
+
+CONTENT_BYTES_MAX: Final = 64 << 10
+EVIDENCE_BYTES_MAX: Final = 64 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """A server's complete response.
+
+    Attributes
+    ----------
+    date
+        The ``Date`` header in Unix seconds, or 0.
+    certificate
+        Keccak-256 of the server's certificate; zeros for plain HTTP.
+    evidence
+        An enclave's signature and attestation for `noria.oracle.evidence`, or nothing.
+    age
+        The ``Age`` header: the seconds that the page has spent in caches. It is neither signed nor recorded.
+    """
+
+    url: str = field(repr=False)
+    status: int
+    date: int
+    certificate: bytes
+    content: bytes
+    evidence: bytes = field(default=b"", repr=False)
+    age: int = field(default=0, compare=False)
+
+
+class FetchError(Exception):
+    """A fetch gave no page. `rule` names the reason. The message can describe the local network."""
+
+    def __init__(self, rule: str, message: str) -> None:
+        super().__init__(rule, message)
+        self.rule = rule
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
+class Priority(IntEnum):
+    """The order in which waiting fetches start."""
+
+    FEED = 0
+    REQUEST = 1
+
+
+class PageFetcher(Protocol):
+    """Fetches pages."""
+
+    async def fetch(
+        self, url: str, headers: Mapping[str, str] = ..., *, priority: Priority = Priority.FEED
+    ) -> Page:
+        """Return the page at `url`, or raise `FetchError`."""

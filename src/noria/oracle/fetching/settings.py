@@ -1,0 +1,137 @@
+"""An operator's settings for fetching."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import os
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from noria import _core
+from noria.oracle.fetching.target import is_public_name, split_authority
+
+ROOTS_BYTES_MAX: Final = 64 << 10
+_CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
+
+
+class InvalidFetchSetting(ValueError):
+    """A setting is malformed. The message begins with its name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Proxy:
+    """An HTTP proxy. `credentials` are in Base64, or empty."""
+
+    host: str
+    port: int
+    credentials: str = field(repr=False)
+
+
+class FetchSettings:
+    """Checked settings for a `Fetcher`.
+
+    Parameters
+    ----------
+    deny
+        Domains that are never fetched, with all their subdomains.
+    proxy
+        An HTTP proxy for all connections, as ``http://[user:password@]host:port``.
+    hosts
+        Maps names to ``address:port``. These names are not resolved, and their addresses may be private.
+    roots
+        A PEM file with extra root certificates. They count only for `hosts`, unless `trusted` is set.
+    trusted
+        Whether all URLs come from this machine's user. It lifts the rules for URLs, addresses and rates.
+
+    Raises
+    ------
+    InvalidFetchSetting
+        If a value is malformed or the file is unreadable.
+    """
+
+    def __init__(
+        self,
+        deny: Sequence[str] = (),
+        proxy: str | None = None,
+        hosts: Mapping[str, str] = {},
+        roots: str | Path | None = None,
+        trusted: bool = False,
+    ) -> None:
+        self.deny: Final = tuple(map(_denied_suffix, [deny] if isinstance(deny, str) else deny))
+        self.proxy: Final = _proxy(proxy) if proxy else None
+        self.hosts: Final = dict(_mapping(name, place) for name, place in hosts.items())
+        self.roots: Final = _roots(roots) if roots else b""
+        self.trusted: Final = trusted
+
+    @classmethod
+    def from_environment(cls, *, trusted: bool = False) -> FetchSettings:
+        """Read ``NORIA_ORACLE_DENY``, ``…_PROXY``, ``…_HOSTS`` and ``…_ROOTS``. Commas separate items."""
+        deny, proxy, hosts, roots = (
+            os.environ.get(f"NORIA_ORACLE_{name}", "") for name in ("DENY", "PROXY", "HOSTS", "ROOTS")
+        )
+        mapped = parse_hosts(hosts.split(","))
+        return cls([item for item in deny.split(",") if item.strip()], proxy, mapped, roots, trusted)
+
+    def denies(self, host: str) -> bool:
+        """Return whether the deny list covers a lower-case name."""
+        return f".{host}".endswith(self.deny)
+
+
+def parse_hosts(items: Sequence[str]) -> dict[str, str]:
+    """Split items such as ``api.test=127.0.0.1:8443`` for `FetchSettings`, which checks them."""
+    return dict(item.partition("=")[::2] for item in items if item.strip())
+
+
+def _denied_suffix(text: str) -> str:
+    suffix = "." + text.strip().lower().removeprefix("*.").strip(".")
+    if not is_public_name("a" + suffix):
+        raise InvalidFetchSetting(f"oracle_deny: {text!r:.80} is not a domain: write it like example.com")
+    return suffix
+
+
+def _proxy(text: str) -> Proxy:
+    scheme, _, rest = text.strip().partition("://")
+    user, _, place = rest.removesuffix("/").rpartition("@")
+    authority = split_authority(place)
+    if scheme.lower() != "http" or authority is None:
+        raise InvalidFetchSetting(
+            "oracle_proxy: this is not an HTTP proxy: write http://[user:password@]host:port"
+        )
+    return Proxy(*authority, base64.b64encode(unquote_to_bytes(user)).decode())
+
+
+def _mapping(name: str, place: str) -> tuple[str, tuple[str, int]]:
+    host, authority = name.strip().lower().removesuffix("."), split_authority(place.strip(), 443)
+    if is_public_name(host) and authority is not None:
+        with suppress(ValueError):
+            return host, (str(ip_address(authority[0])), authority[1])
+    raise InvalidFetchSetting(
+        f"oracle_hosts: cannot map {name!r:.80} to {place!r:.80}: give a name with a dot and an IP address, "
+        "such as api.test and 127.0.0.1:8443"
+    )
+
+
+def _roots(path: str | Path) -> bytes:
+    try:
+        with Path(path).expanduser().open("rb") as file:
+            data = file.read(ROOTS_BYTES_MAX + 1)
+    except (OSError, RuntimeError, ValueError) as error:
+        reason = getattr(error, "strerror", error)
+        raise InvalidFetchSetting(f"oracle_roots: cannot read {path} ({reason}): check the path") from None
+    if len(data) > ROOTS_BYTES_MAX:
+        raise InvalidFetchSetting(f"oracle_roots: {path} exceeds 64 KiB: keep only your own roots in it")
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    # The file may also hold a private key.
+    roots = "\n".join(_CERTIFICATE.findall(data.decode("utf-16" if is_utf16 else "ascii", "ignore"))).encode()
+    if roots:
+        with suppress(_core.HttpError):
+            _core.TlsTrust(roots)
+            return roots
+    raise InvalidFetchSetting(f"oracle_roots: {path} is not a list of valid certificates: use the PEM format")

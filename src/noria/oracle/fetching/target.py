@@ -1,0 +1,132 @@
+"""The rules for URLs and headers, and the request that they give.
+
+Errors quote no path and no header value, because those of a firm's own API can hold a key.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from noria.oracle.fetching.page import FetchError
+
+URL_BYTES_MAX: Final = 4096
+HEADERS_MAX: Final = 16
+HEADER_BYTES_MAX: Final = 2048
+TRUSTED_HEADER_BYTES_MAX: Final = 8192
+USER_AGENT: Final = "noria-oracle/1"
+
+_URL: Final = re.compile(r"(?i:(https?))://([^/?#]*)([^#]*)(?:#.*)?")
+_URL_CHARACTERS: Final = re.compile(r"[!-\[\]-~]*")
+_AUTHORITY: Final = re.compile(
+    r"(?:\[([0-9a-f:.]{2,45})\]|((?:[a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}))(?::([0-9]{1,5}))?"
+)
+# Resolvers read 127.1 and 0x7f.0x1 as addresses. Every top-level domain begins with a letter.
+_PUBLIC_NAME: Final = re.compile(r"(?:(?!-)[a-z0-9_-]{1,63}(?<!-)\.)+[a-z][a-z0-9-]{0,62}(?<!-)")
+_HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
+# No list of forbidden headers is complete: servers have their own ways to override method, host and path.
+_PUBLIC_HEADER: Final = re.compile(
+    r"accept|accept-language|authorization|cache-control|content-type|.*(?:key|token|version|[-_]id)"
+)
+_RESERVED_HEADER: Final = re.compile(
+    r"host|connection|keep-alive|upgrade|expect|te|trailer|range|content-length|.*-encoding"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The parts of a URL. `host` is in lower case, and `path` includes the query."""
+
+    host: str
+    port: int
+    path: str = field(repr=False)
+    is_tls: bool
+
+
+def is_public_name(host: str) -> bool:
+    """Return whether a lower-case host is a domain name with a dot, which no resolver takes for a number."""
+    return len(host) <= 253 and _PUBLIC_NAME.fullmatch(host) is not None
+
+
+def split_authority(text: str, default_port: int = 0) -> tuple[str, int] | None:
+    """Return the host and the port of ``host:port`` or ``[address]:port``; None if either is not valid."""
+    found = _AUTHORITY.fullmatch(text.lower())
+    if found is None:
+        return None
+    port = int(found[3] or default_port)
+    return (found[1] or found[2], port) if 0 < port < 65536 else None
+
+
+def join_authority(host: str, port: int) -> str:
+    """Reverse `split_authority`."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def parse_url(url: str, *, trusted: bool = False) -> Target:
+    """Split a URL, or raise `FetchError`. A `trusted` URL may have plain HTTP, a port and any host."""
+
+    def refusal(remedy: str) -> FetchError:
+        rule = "the address is not valid" if trusted else "reporters fetch only https://name/…"
+        return FetchError("url", f"{rule}: {remedy}")
+
+    if len(url) > URL_BYTES_MAX:
+        raise refusal(f"shorten the address to {URL_BYTES_MAX:,} characters")
+    if not _URL_CHARACTERS.fullmatch(url):
+        raise refusal("percent-encode spaces, backslashes and characters outside ASCII; use xn-- for a name")
+    found = _URL.fullmatch(url)
+    is_tls = found is not None and found[1].lower() == "https"
+    if found is None or not (is_tls or trusted):
+        raise refusal("begin the address with https://")
+    if "@" in found[2]:
+        raise refusal("remove the user name")
+    authority = split_authority(found[2], 443 if is_tls else 80)
+    if authority is None:
+        raise refusal("correct the host's name or the port")
+    host, port = authority
+    if not trusted and not is_public_name(host):
+        raise refusal(f"use a public domain name instead of {host:.80}")
+    if not trusted and port != 443:
+        raise refusal("remove the port")
+    return Target(host, port, "/" + found[3].removeprefix("/"), is_tls)
+
+
+def check_headers(headers: Mapping[str, str], *, trusted: bool = False) -> None:
+    """Raise `FetchError` unless a source may send these headers."""
+    bytes_max = TRUSTED_HEADER_BYTES_MAX if trusted else HEADER_BYTES_MAX
+    if len(headers) > HEADERS_MAX or sum(len(name + value) for name, value in headers.items()) > bytes_max:
+        raise FetchError(
+            "header", f"a page may have {HEADERS_MAX} headers of {bytes_max:,} bytes in all: use fewer"
+        )
+    seen = set()
+    for name, value in headers.items():
+        if not _HEADER_NAME.fullmatch(name):
+            raise FetchError("header", "a header's name is not valid: use only letters, digits, - and _")
+        name = name.lower()
+        if name in seen:
+            raise FetchError("header", f"the header {name} appears twice: remove one")
+        seen.add(name)
+        if not (value.isascii() and value.isprintable()):
+            raise FetchError("header", f"the header {name} is not one line of printable ASCII: correct it")
+        if _RESERVED_HEADER.fullmatch(name):
+            raise FetchError("header", f"a source cannot set the header {name}: remove it")
+        if not trusted and not _PUBLIC_HEADER.fullmatch(name):
+            raise FetchError(
+                "header",
+                f"reporters do not send the header {name}: use accept, accept-language, authorization, "
+                "cache-control, content-type, or a name that ends in key, token, version or -id",
+            )
+
+
+def encode_request(target: Target, headers: Mapping[str, str]) -> bytes:
+    """Return the GET request for checked headers. Enclaves sign it, so any change voids stored evidence."""
+    lines = {
+        "host": join_authority(target.host, target.port).removesuffix(":443" if target.is_tls else ":80"),
+        "user-agent": USER_AGENT,
+        "accept": "*/*",
+        "accept-encoding": "identity",
+    }
+    lines.update(sorted((name.lower(), value.strip()) for name, value in headers.items()))
+    head = "".join([f"{name}: {value}\r\n" for name, value in lines.items()])
+    return f"GET {target.path} HTTP/1.1\r\n{head}\r\n".encode()
