@@ -19,6 +19,9 @@ event Released:
 
 CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
+# fork oracle
+ORACLE_HUB: constant(address) = 0x4E6F72696100000000000000000000000000000a
+# end fork
 BURNED: constant(address) = 0x4E6F726961000000000000000000000000000000
 
 VAULT_SHARE: constant(uint256) = 2**14
@@ -43,6 +46,13 @@ def feed():
     """
     @notice Receive a protocol fee: burn half, rounded up, and add the rest to the pool.
     """
+    # fork oracle
+    if msg.sender == ORACLE_HUB:
+        self.fees += msg.value
+        raw_call(BURNED, b"", value=msg.value - msg.value // 2)
+        log Fed(fee=msg.value, burned=msg.value - msg.value // 2)
+        return
+    # end fork
     assert msg.sender == SETTLEMENT, "RewardPool: only Settlement pays fees"
     burned: uint256 = msg.value - msg.value // 2
     self.fees += msg.value

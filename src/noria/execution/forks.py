@@ -12,8 +12,18 @@ from typing import Any, Final, TypeAlias
 
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT, is_test_root
 from noria.execution.hub_parameters import MAIN_HUB, HubParameters
+from noria.execution.oracle_parameters import MAIN_ORACLE, OracleParameters
 from noria.execution.spec_checks import SpecError, check_length, check_range, quote
-from noria.execution.system_contracts import ATTESTATION_REGISTRY, CHAIN_HUB, JOB_MARKET, artifact
+from noria.execution.system_contracts import (
+    ATTESTATION_REGISTRY,
+    CHAIN_HUB,
+    JOB_MARKET,
+    ORACLE_FEED,
+    ORACLE_HUB,
+    REPORTER_REGISTRY,
+    REWARD_POOL,
+    artifact,
+)
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
@@ -33,6 +43,9 @@ ENCLAVES: Final = "enclaves"
 
 CHILDREN: Final = "children"
 """The fork that lets the chain secure child chains."""
+
+ORACLE: Final = "oracle"
+"""The fork that gives contracts feeds and requests for external data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +70,14 @@ FORKS: Final = {
         precompiles=("quote",),
     ),
     CHILDREN: Fork(contracts={CHAIN_HUB: "ChainHub"}, precompiles=("execute", "blocks")),
+    ORACLE: Fork(
+        contracts={
+            ORACLE_HUB: "OracleHub",
+            ORACLE_FEED: "OracleFeed",
+            REPORTER_REGISTRY: "ReporterRegistry",
+            REWARD_POOL: "RewardPool.oracle",
+        }
+    ),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -74,7 +95,8 @@ def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) ->
     root
         The root certificate for quotes, in DER.
     """
-    values = {**immutables, "ROOT_HASH": int.from_bytes(keccak256(root))}
+    # Each copy of OracleFeed gets its own MAX_AGE.
+    values = {**immutables, "MAX_AGE": 0, "ROOT_HASH": int.from_bytes(keccak256(root))}
     settings = {
         "quote": {"root": format_data(root)},
         "execute": {"gateway": artifact("Gateway").runtime_bytecode},
@@ -154,6 +176,12 @@ def check_hub(hub: HubParameters, forks: Schedule, gas_limit: int) -> None:
             f"gas_limit: {gas_limit} is too low for the proof of a child's block: raise it to"
             f" {PARENT_GAS_LIMIT_MIN} or remove the fork {CHILDREN}"
         )
+
+
+def check_oracle(oracle: OracleParameters, forks: Schedule) -> None:
+    """Raise `SpecError` if ``oracle`` has no effect."""
+    if oracle != MAIN_ORACLE and ORACLE not in dict(forks):
+        raise SpecError(f'oracle: needs the fork {ORACLE}: add "{ORACLE}": TIME to "forks"')
 
 
 def _check_schedule(where: str, schedule: Schedule, known: Sequence[str]) -> None:

@@ -1,13 +1,11 @@
-"""The parameters of `ChainHub`: their bounds, their presets and their form in a specification."""
+"""The parameters of `ChainHub`: their bounds and their presets."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
-from typing import Any, Final
+from dataclasses import dataclass, replace
+from typing import Final
 
-from noria.execution.spec_checks import SpecError, check_range, quote, read_amount
-from noria.primitives.amounts import format_amount
+from noria.execution.fork_parameters import check_section
 from noria.primitives.types import NOR
 
 _HOUR: Final = 3_600
@@ -45,14 +43,7 @@ class HubParameters:
     """Most money that all children together may hold."""
 
     def __post_init__(self) -> None:
-        for name, value in asdict(self).items():
-            if type(value) is not int:
-                raise SpecError(f"hub.{name}: {quote(str(value))} is not an integer")
-            check_range(f"hub.{name}", value, *_BOUNDS[name])
-
-    def immutables(self) -> dict[str, int]:
-        """Return the values by the names of the contract's immutables."""
-        return {name.upper(): value for name, value in asdict(self).items()}
+        check_section("hub", self, _BOUNDS)
 
 
 MAIN_HUB: Final = HubParameters(
@@ -80,23 +71,3 @@ LOCAL_HUB: Final = replace(
     MAIN_HUB, force_seconds=40, window_seconds=30, answer_seconds=20, proof_seconds=1, block_seconds=0
 )
 """For development on one machine."""
-
-
-def read_hub(raw: Mapping[str, Any]) -> HubParameters:
-    """Read the field ``hub`` of a specification file; raise `SpecError`."""
-    values = dict(raw)
-    for name, value in raw.items():
-        if name not in _BOUNDS:
-            raise SpecError(f"hub: {quote(name)} is not among {', '.join(_BOUNDS)}")
-        if name.endswith("_wei") and isinstance(value, str):
-            values[name] = read_amount(f"hub.{name}", value)
-    return replace(MAIN_HUB, **values)
-
-
-def file_hub(hub: HubParameters) -> dict[str, Any]:
-    """Serialise the values that differ from the defaults."""
-    return {
-        name: format_amount(value) if name.endswith("_wei") else value
-        for name, value in asdict(hub).items()
-        if value != getattr(MAIN_HUB, name)
-    }

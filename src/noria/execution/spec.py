@@ -4,8 +4,6 @@
 raises a `SpecError` for the first invalid field.
 """
 
-import json
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -14,15 +12,18 @@ from typing import Any, Final, Self
 
 import msgspec
 
+from noria.execution.fork_parameters import as_immutables, file_section, read_section
 from noria.execution.forks import (
     CHILDREN,
     ENCLAVES,
     MAX_TIMESTAMP_SECONDS,
+    ORACLE,
     Schedule,
     check_enclave_root,
     check_forks,
     check_hardforks,
     check_hub,
+    check_oracle,
     engine_forks,
     trusted_root,
 )
@@ -40,7 +41,8 @@ from noria.execution.genesis import (
     read_work,
 )
 from noria.execution.genesis_storage import ledger_storage, pool_storage, program_storage, registry_storage
-from noria.execution.hub_parameters import MAIN_HUB, HubParameters, file_hub, read_hub
+from noria.execution.hub_parameters import MAIN_HUB, HubParameters
+from noria.execution.oracle_parameters import MAIN_ORACLE, OracleParameters
 from noria.execution.parameters import DEVNET, ChainParameters
 from noria.execution.spec_checks import (
     SpecError,
@@ -52,6 +54,7 @@ from noria.execution.spec_checks import (
     read_bytes,
     read_nonce,
 )
+from noria.execution.spec_json import MAX_SPEC_BYTES, parse_json
 from noria.execution.system_contracts import (
     MINER_REGISTRY,
     PROGRAM_REGISTRY,
@@ -67,9 +70,6 @@ from noria.primitives.types import NOR, UINT64_MAX, UINT256_MAX, ZERO_ADDRESS, Z
 
 __all__ = ["ChainSpec", "GenesisAccount", "SpecError", "dev_spec"]
 
-MAX_SPEC_BYTES: Final = 16 * 1024 * 1024
-MAX_DEPTH: Final = 8
-"""Maximum nesting of objects and arrays. A specification needs four levels."""
 MAX_GENESIS_ACCOUNTS: Final = 100_000
 MAX_CODE_BYTES: Final = 24_576
 """Maximum size of contract code (EIP-170)."""
@@ -86,7 +86,6 @@ DEV_BALANCE: Final = Wei(10_000 * NOR)
 
 
 _NOTHING: Final = Wei(0)
-_STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{}]')
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +148,8 @@ class ChainSpec:
     """Whether the chain accepts simulated enclaves, whose quotes anybody can forge."""
     hub: HubParameters = MAIN_HUB
     """The periods and limits of child chains."""
+    oracle: OracleParameters = MAIN_ORACLE
+    """The periods and prices of the oracle's panel."""
 
     def __post_init__(self) -> None:
         """Check every bound, and freeze ``alloc``."""
@@ -164,6 +165,7 @@ class ChainSpec:
         check_forks(self.forks)
         check_enclave_root(self.enclave_root, self.simulated_enclaves, self.forks)
         check_hub(self.hub, self.forks, self.gas_limit)
+        check_oracle(self.oracle, self.forks)
         _check_alloc(self.alloc)
         _check_programs(self.programs)
         check_miners(self.miners, self.parameters, self.origin)
@@ -204,9 +206,10 @@ class ChainSpec:
     def _at_genesis(self) -> Self:
         forks = tuple((name, 0) for name, time in self.forks if time <= self.timestamp)
         hub = self.hub if self.is_active(CHILDREN, self.timestamp) else MAIN_HUB
+        oracle = self.oracle if self.is_active(ORACLE, self.timestamp) else MAIN_ORACLE
         if self.is_active(ENCLAVES, self.timestamp):
-            return replace(self, forks=forks, hub=hub)
-        return replace(self, forks=forks, hub=hub, enclave_root=None, simulated_enclaves=False)
+            return replace(self, forks=forks, hub=hub, oracle=oracle)
+        return replace(self, forks=forks, hub=hub, oracle=oracle, enclave_root=None, simulated_enclaves=False)
 
     @classmethod
     def load(cls, path: Path, *, is_stored: bool = False) -> Self:
@@ -236,7 +239,7 @@ class ChainSpec:
     @classmethod
     def from_json(cls, data: bytes, *, is_stored: bool = False) -> Self:
         """Validate the content of a specification file, as `load` does; raise `SpecError`."""
-        document = _parse(data)
+        document = parse_json(data)
         try:
             raw = msgspec.convert(document, type=_Document)
         except msgspec.ValidationError as error:
@@ -262,7 +265,8 @@ class ChainSpec:
             reward_vault=read_amount("reward_vault", raw.reward_vault),
             enclave_root=None if raw.enclave_root is None else read_bytes("enclave_root", raw.enclave_root),
             simulated_enclaves=raw.simulated_enclaves,
-            hub=read_hub(raw.hub),
+            hub=read_section("hub", raw.hub, MAIN_HUB),
+            oracle=read_section("oracle", raw.oracle, MAIN_ORACLE),
         )
 
     def to_json(self) -> bytes:
@@ -273,7 +277,8 @@ class ChainSpec:
             "forks": dict(self.forks),
             "enclave_root": self.enclave_root and format_data(self.enclave_root),
             "simulated_enclaves": self.simulated_enclaves,
-            "hub": file_hub(self.hub),
+            "hub": file_section(self.hub, MAIN_HUB),
+            "oracle": file_section(self.oracle, MAIN_ORACLE),
         }
         return _pretty(
             {
@@ -314,7 +319,8 @@ class ChainSpec:
         rules: dict[str, Any] = {"hardforks": self.hardforks, "noria_precompiles": True}
         if self.forks:
             root = trusted_root(self.enclave_root, self.simulated_enclaves)
-            immutables = immutable_values(self.parameters, self.timestamp) | self.hub.immutables()
+            immutables = immutable_values(self.parameters, self.timestamp)
+            immutables |= as_immutables(self.hub, self.oracle)
             rules["forks"] = engine_forks(self.forks, immutables, root)
         return _pretty({**rules, **self._genesis(), "alloc": alloc})
 
@@ -377,6 +383,7 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
     enclave_root: str | None = None
     simulated_enclaves: bool = False
     hub: dict[str, Any] = {}
+    oracle: dict[str, Any] = {}
 
 
 class _AccountDocument(msgspec.Struct, forbid_unknown_fields=True):
@@ -384,45 +391,6 @@ class _AccountDocument(msgspec.Struct, forbid_unknown_fields=True):
     nonce: str = "0x0"
     code: str = "0x"
     storage: dict[str, str] = {}
-
-
-def _check_depth(text: str) -> None:
-    """Reject deep nesting before parsing, because the parser recurses up to the process's limit."""
-    depth = 0
-    for match in _STRING_OR_BRACKET.finditer(text):
-        token = match[0]
-        if token in ("[", "{"):
-            depth += 1
-            if depth > MAX_DEPTH:
-                raise SpecError(f"nested more than {MAX_DEPTH} deep")
-        elif token in ("]", "}"):
-            depth -= 1
-
-
-def _parse(data: bytes) -> object:
-    if len(data) > MAX_SPEC_BYTES:
-        raise SpecError(f"larger than {MAX_SPEC_BYTES} bytes")
-
-    # Only the standard library's parser can detect duplicate keys.
-    def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        result = dict(pairs)
-        if len(result) != len(pairs):
-            names = [name for name, _ in pairs]
-            twice = next(name for name in names if names.count(name) > 1)
-            raise SpecError(f"{quote(twice)} appears twice in the same object: keep one")
-        return result
-
-    def constant(text: str) -> None:
-        raise SpecError(f"{text} is not a valid JSON number")
-
-    try:
-        text = data.decode("utf-8")
-        _check_depth(text)
-        return json.loads(text, object_pairs_hook=unique, parse_constant=constant)
-    except UnicodeDecodeError as error:
-        raise SpecError(f"not UTF-8 text (byte {error.start})") from error
-    except ValueError as error:
-        raise SpecError(f"not JSON: {error}") from error
 
 
 def _accounts(raw: Mapping[str, Any]) -> dict[Address, GenesisAccount]:

@@ -48,11 +48,20 @@ REWARD_POOL: Final = Address(_NAMESPACE + b"\x00\x08")
 ATTESTATION_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x09")
 """Attested enclaves and their miners, from the fork ``enclaves`` on."""
 
+ORACLE_HUB: Final = Address(_NAMESPACE + b"\x00\x0a")
+"""Sources, feeds, panels and requests, from the fork ``oracle`` on."""
+
 CHAIN_HUB: Final = Address(_NAMESPACE + b"\x00\x0b")
 """The money and the batches of all child chains, from the fork ``children`` on."""
 
 GATEWAY: Final = Address(_NAMESPACE + b"\x00\x0c")
 """The outbox of a child chain. It has no code on the main chain."""
+
+ORACLE_FEED: Final = Address(_NAMESPACE + b"\x00\x0d")
+"""The code that every feed copies, from the fork ``oracle`` on."""
+
+REPORTER_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x0e")
+"""The seats and bonds of the oracle's reporters, from the fork ``oracle`` on."""
 
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,

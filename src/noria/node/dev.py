@@ -16,9 +16,10 @@ import structlog
 from noria._core import Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
 from noria.execution.dev_chain import DevChain
-from noria.execution.forks import CHILDREN, FORKS_AT_GENESIS, PARENT_GAS_LIMIT_MIN
+from noria.execution.forks import ENCLAVES, FORKS_AT_GENESIS, PARENT_GAS_LIMIT_MIN
 from noria.execution.hub_parameters import LOCAL_HUB, MAIN_HUB, HubParameters
 from noria.execution.mempool import MempoolLimits
+from noria.execution.oracle_parameters import LOCAL_ORACLE, MAIN_ORACLE
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.node.data_dir import save_spec, saved_spec, store_path
 from noria.node.errors import ChainMismatch, InvalidConfiguration
@@ -216,8 +217,9 @@ class DevNode:
             spec,
             chain_id=spec.chain_id if chain_id is None else chain_id,
             gas_limit=spec.gas_limit if gas_limit is None else gas_limit,
-            forks=tuple(fork for fork in FORKS_AT_GENESIS if fits_proofs or fork[0] != CHILDREN),
+            forks=FORKS_AT_GENESIS if fits_proofs else ((ENCLAVES, 0),),
             hub=self.config.hub if fits_proofs else MAIN_HUB,
+            oracle=LOCAL_ORACLE if fits_proofs else MAIN_ORACLE,
             simulated_enclaves=self.config.simulated_enclaves,
         )
 

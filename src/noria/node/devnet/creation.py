@@ -18,6 +18,7 @@ from noria.chain.work_archive import WorkArchive
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.genesis import origin_root
 from noria.execution.hub_parameters import LOCAL_HUB, HubParameters
+from noria.execution.oracle_parameters import LOCAL_ORACLE, OracleParameters
 from noria.execution.parameters import DEVNET, ChainParameters
 from noria.execution.spec import DEV_CHAIN_ID, ChainSpec
 from noria.network.transport import peer_id
@@ -76,6 +77,7 @@ class NetworkPlan:
     workers: int = max(1, (os.cpu_count() or 1))
     enclaves: bool = False
     hub: HubParameters = LOCAL_HUB
+    oracle: OracleParameters = LOCAL_ORACLE
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -205,6 +207,7 @@ def _specification(
         funds={Address(account.address): DEV_FUNDS for account in dev_accounts()},
         simulated_enclaves=plan.enclaves,
         hub=plan.hub,
+        oracle=plan.oracle,
     )
     return spec, [batch for _, batch in signed]
 

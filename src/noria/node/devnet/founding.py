@@ -10,6 +10,7 @@ from noria.chain.genesis_work import GenesisBatch, run_genesis_work
 from noria.execution.forks import FORKS_AT_GENESIS
 from noria.execution.genesis import GenesisMiner, GenesisWork, possession_message
 from noria.execution.hub_parameters import LOCAL_HUB, HubParameters
+from noria.execution.oracle_parameters import LOCAL_ORACLE, OracleParameters
 from noria.execution.parameters import ChainParameters
 from noria.execution.spec import DEV_BASE_FEE, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
 from noria.node.devnet.tiles import miner_inputs, module
@@ -69,6 +70,7 @@ def founding_spec(
     funds: Mapping[Address, Wei],
     simulated_enclaves: bool = False,
     hub: HubParameters = LOCAL_HUB,
+    oracle: OracleParameters = LOCAL_ORACLE,
 ) -> ChainSpec:
     """Return a specification that gives all founders the same bond and grant, or raise `SpecError`."""
     # The bond covers the smallest miner's work, and the grant is larger. No quarter of the founders can then
@@ -94,6 +96,7 @@ def founding_spec(
         forks=FORKS_AT_GENESIS,
         simulated_enclaves=simulated_enclaves,
         hub=hub,
+        oracle=oracle,
     )
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from noria.execution.hub_parameters import GROUP_HUB
+from noria.execution.oracle_parameters import GROUP_ORACLE
 from noria.execution.parameters import DEVNET
 from noria.execution.spec import ChainSpec, SpecError
 from noria.node.devnet.founding import Founder, founding_spec
@@ -47,6 +48,7 @@ def group_spec(name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Fo
         parameters=PARAMETERS,
         funds={keys.fund.address: FUND},
         hub=GROUP_HUB,
+        oracle=GROUP_ORACLE,
     )
 
 

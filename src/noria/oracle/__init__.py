@@ -1,0 +1,1 @@
+"""The oracle: sources, signed observations, feeds and the panel of reporters."""

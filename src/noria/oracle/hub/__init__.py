@@ -1,0 +1,1 @@
+"""Typed bindings of `OracleHub`, `OracleFeed` and `ReporterRegistry`."""

@@ -1,0 +1,293 @@
+"""Readers of the oracle's contracts at the main chain's head.
+
+All raise `NoOracle` before the fork ``oracle``, and another `ChainAccessError` if the chain is unavailable or
+its answer is invalid.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from noria.childchain.hub.decoding import decode_values
+from noria.execution.oracle_parameters import OracleParameters
+from noria.execution.spec_checks import SpecError
+from noria.execution.system_contracts import CONSENSUS, ORACLE_HUB, REPORTER_REGISTRY
+from noria.market.access import ChainAccess, ChainAccessError
+from noria.market.contracts import UndecodableReturnData, call_data
+from noria.oracle.hub.events import Asked, decode_event, topic_of
+from noria.oracle.hub.state import Calendar, FeedState, Panel, PublishedSource, Request, Round, Seat
+from noria.oracle.terms import (
+    PANEL_MIN,
+    SERVED_MAX,
+    SIGNERS_MAX,
+    FeedDefinition,
+    FeedTerms,
+    InvalidTerms,
+    SourceTerms,
+    request_question,
+)
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Address, Hash32, Wei
+
+REQUESTS_SEARCHED: Final = 16_384
+SEATS_READ_MAX: Final = 65_536
+_VALID_PANELS_MAX: Final = 10
+"""A replaced panel lasts a minute, and the shortest epoch eight seconds."""
+_PAGE: Final = 256
+_SEAT: Final = "(address,address,uint256,uint256,uint256,bool)"
+
+
+class NoOracle(ChainAccessError):
+    """The chain has no oracle."""
+
+    is_final = True
+
+
+async def has_oracle(access: ChainAccess) -> bool:
+    """Return whether the fork ``oracle`` is active."""
+    return bool(await access.call(ORACLE_HUB, call_data("feed_count()")))
+
+
+async def read_genesis_root(access: ChainAccess) -> Hash32:
+    """Return the root for the oracle's signatures, which is known from the first block on.
+
+    It equals ``access.genesis_root`` except on a development chain, whose node reports its genesis hash.
+    """
+    return Hash32((await _read(access, "bytes32", "genesis_root()", to=CONSENSUS))[0])
+
+
+async def read_parameters(access: ChainAccess) -> OracleParameters:
+    """Return the panel's periods and prices."""
+    [values] = await _read(access, "uint256[9]", "parameters()")
+    try:
+        return OracleParameters(*values[2:])
+    except SpecError:
+        raise _invalid("parameter") from None
+
+
+async def read_calendar(access: ChainAccess) -> Calendar:
+    """Return the chain's epochs and terms."""
+    [values] = await _read(access, "uint256[9]", "parameters()")
+    if not all(values[1:3]):
+        raise _invalid("parameter")
+    return Calendar(*values[:3])
+
+
+async def read_source(access: ChainAccess, source: Hash32) -> PublishedSource | None:
+    """Return a source, checked against its name, or None if it is not published."""
+    shape, royalty, stored = await _read(access, "bytes32 bytes32 address", "sources(bytes32)", source)
+    if not any(shape):
+        return None
+    document = await access.call(stored, b"")
+    if keccak256(shape + royalty + document) != source:
+        raise _invalid("source")
+    try:
+        return PublishedSource(SourceTerms.decode(shape + royalty), document)
+    except InvalidTerms:
+        raise _invalid("source") from None
+
+
+async def read_credit(access: ChainAccess, who: Address) -> Wei:
+    """Return what an account can claim or spend on requests."""
+    return Wei(await _number(access, "credit(address)", who))
+
+
+async def read_price(access: ChainAccess, source: Hash32, callback_gas: int, base_fee: int) -> Wei:
+    """Return the credit that a request takes now, in a block with this base fee."""
+    return Wei(await _number(access, "price(bytes32,uint256,uint256)", source, callback_gas, base_fee))
+
+
+async def read_round_price(access: ChainAccess, source: Hash32) -> Wei:
+    """Return what a panel's feed of a published source pays for each round."""
+    return Wei(await _number(access, "round_price(bytes32)", source))
+
+
+async def read_feed_count(access: ChainAccess) -> int:
+    """Return the number of feeds."""
+    return await _number(access, "feed_count()")
+
+
+async def read_feed(access: ChainAccess, address: Address) -> FeedState | None:
+    """Return a feed, with its definition checked against the address, or None if there is none."""
+    types = "(uint256,bytes32,uint256,uint256,bytes32) bytes address[] uint256[5]"
+    (word, _, account, paid_word, source), args, signers, status = await _read(
+        access, types, "feed(address)", address
+    )
+    if not word:
+        return None
+    _, decimals, _, every, heartbeat, deviation, spread, max_age = _unpack(word, 64, 8, 16, *[32] * 5)
+    try:
+        terms = FeedTerms(every, heartbeat, deviation, max_age, spread, decimals)
+        definition = FeedDefinition(source, args, terms, tuple(signers))
+    except InvalidTerms:
+        raise _invalid("feed") from None
+    if definition.address != address:
+        raise _invalid("feed")
+    latest, money, round_price, served, overdue_at = status
+    paid = Round.from_word(paid_word)
+    return FeedState(
+        address=address,
+        definition=definition,
+        latest=Round.from_word(latest) if latest else None,
+        money=money,
+        round_price=round_price,
+        served=bool(served),
+        paid_time=paid.time,
+        paid_value=paid.value,
+        overdue_at=overdue_at,
+        charged_until=account >> 128,
+    )
+
+
+async def read_feeds(access: ChainAccess, first: int = 0, limit: int = 1_024) -> list[FeedState]:
+    """Return up to `limit` feeds in the order of their opening, counted from 0."""
+    indices = range(first, min(first + limit, await read_feed_count(access)))
+    addresses = [(await _read(access, "address", "feed_at(uint256)", index))[0] for index in indices]
+    return [feed for address in addresses if (feed := await read_feed(access, address))]
+
+
+async def read_served_feeds(access: ChainAccess) -> list[FeedState]:
+    """Return the feeds that the panel serves."""
+    [addresses] = await _read(access, "address[]", "admitted()")
+    feeds = [await read_feed(access, address) for address in addresses[:SERVED_MAX]]
+    return [feed for feed in feeds if feed and feed.served]
+
+
+async def read_round(access: ChainAccess, feed: Address, number: int) -> Round | None:
+    """Return a round of an existing feed, counted from 1, or None if it has no such round."""
+    [time] = await _read(access, "uint32", "getTimestamp(uint256)", number, to=feed)
+    [value] = await _read(access, "int192", "getAnswer(uint256)", number, to=feed)
+    return Round(number, value, time) if time else None
+
+
+async def read_panel(access: ChainAccess, number: int | None = None) -> Panel | None:
+    """Return a panel, by default the newest, even if it has ended; None if there is no such panel."""
+    count = await _number(access, "panel_count()")
+    number = count if number is None else number
+    if not 1 <= number <= count:
+        return None
+    types = "uint256 uint256 uint256 uint256[4] address[31] bytes32"
+    word, term, until, words, signers, _ = await _read(access, types, "panel(uint256)", number)
+    drawn_at, size, collected = _unpack(word, 32, 8, 1)
+    if not PANEL_MIN <= size <= SIGNERS_MAX:
+        raise _invalid("panel")
+    paid, *counts = (count for each in words for count in _unpack(each, *[32] * 8))
+    return Panel(number, term, drawn_at, until, bool(collected), paid, (*signers[:size],), (*counts[:size],))
+
+
+async def read_valid_panels(access: ChainAccess) -> list[Panel]:
+    """Return the panels whose reports count at the head's time, newest first."""
+    now, panel = (await access.head()).timestamp, await read_panel(access)
+    panels: list[Panel] = []
+    while panel and now < panel.valid_until and len(panels) < _VALID_PANELS_MAX:
+        panels.append(panel)
+        panel = await read_panel(access, panel.number - 1)
+    return panels
+
+
+async def read_seat(access: ChainAccess, miner: Address) -> Seat | None:
+    """Return a miner's seat, or None if the registry holds no bond of it."""
+    [row] = await _read(access, _SEAT, "seat(address)", miner, to=REPORTER_REGISTRY)
+    return seat if (seat := Seat(*row)).bond else None
+
+
+async def read_miner_of(access: ChainAccess, signer: Address) -> Address | None:
+    """Return the miner that has or once had a signer, or None if the key is unused."""
+    [miner] = await _read(access, "address", "miner_of(address)", signer, to=REPORTER_REGISTRY)
+    return Address(miner) if any(miner) else None
+
+
+async def read_seat_counts(access: ChainAccess) -> tuple[int, int]:
+    """Return the number of seats in this term's list and in the next term's."""
+    current, upcoming = await _read(access, "uint256 uint256", "counts()", to=REPORTER_REGISTRY)
+    return current, upcoming
+
+
+async def read_seats(access: ChainAccess, upcoming: bool = False) -> list[Seat]:
+    """Return this term's list or the next term's, up to `SEATS_READ_MAX`."""
+    seats: list[Seat] = []
+    for first in range(0, SEATS_READ_MAX, _PAGE):
+        [rows] = await _read(
+            access, f"{_SEAT}[]", "seats(uint256,bool)", first, upcoming, to=REPORTER_REGISTRY
+        )
+        seats += (Seat(*row) for row in rows)
+        if len(rows) != _PAGE:
+            break
+    return seats
+
+
+async def read_request_count(access: ChainAccess) -> int:
+    """Return the number of all requests, which is also the newest id."""
+    return await _number(access, "request_counts()")
+
+
+async def read_request(access: ChainAccess, number: int) -> Request | None:
+    """Return the request with the id `number`, or None if it is not open."""
+    return await _request(access, number, await read_parameters(access))
+
+
+async def read_open_requests(access: ChainAccess) -> list[Request]:
+    """Return the open requests among the newest `REQUESTS_SEARCHED`, oldest first."""
+    newest, count = await _read(access, "uint128 uint128", "request_counts()")
+    if not count:
+        return []
+    numbers: list[int] = []
+    for last in range(newest, max(newest - REQUESTS_SEARCHED, 0), -_PAGE):
+        first = max(last - _PAGE, 0) + 1
+        bits = await _number(access, "open_requests(uint256)", first)
+        numbers[:0] = (number for number in range(first, last + 1) if bits >> (number - first) & 1)
+        if len(numbers) >= count:
+            break
+    parameters = await read_parameters(access)
+    return [request for number in numbers if (request := await _request(access, number, parameters))]
+
+
+async def read_asked(access: ChainAccess, request: Request) -> Asked | None:
+    """Return a request's source and arguments, or None if its block has left the chain."""
+    topics = [[topic_of(Asked)], [Hash32(request.id.to_bytes(32))]]
+    for log in await access.logs([ORACLE_HUB], topics, request.block, request.block):
+        event = decode_event(log)
+        if isinstance(event, Asked) and request.question == request_question(
+            access.chain_id, event.id, event.requester, event.source, event.args
+        ):
+            return event
+    return None
+
+
+async def _request(access: ChainAccess, number: int, parameters: OracleParameters) -> Request | None:
+    head, question = await _read(access, "uint256 bytes32", "requests(uint256)", number)
+    if not head:
+        return None
+    gas, time, block = _unpack(head, 24, 32, 40)
+    return Request(number, head.to_bytes(32)[:20], question, block, time, gas, block + parameters.ask_blocks)
+
+
+def _unpack(word: int, *widths: int) -> list[int]:
+    """Split a word into fields of so many bits, lowest first."""
+    fields = []
+    for width in widths:
+        word, field = divmod(word, 1 << width)
+        fields.append(field)
+    return fields
+
+
+async def _number(access: ChainAccess, signature: str, *arguments: object) -> int:
+    return int((await _read(access, "uint256", signature, *arguments))[0])
+
+
+async def _read(
+    access: ChainAccess, types: str, signature: str, *arguments: object, to: Address = ORACLE_HUB
+) -> list[Any]:
+    answer = await access.call(to, call_data(signature, *arguments))
+    if not answer:
+        raise NoOracle(
+            f"chain {access.chain_id} has no oracle: use a main chain on which the fork oracle is active"
+        )
+    values = decode_values(types, answer)
+    if values is None:
+        raise _invalid("answer")
+    return values
+
+
+def _invalid(what: str) -> UndecodableReturnData:
+    return UndecodableReturnData(f"the node sent an invalid {what} of the oracle: use another node")
