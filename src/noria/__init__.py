@@ -2,7 +2,8 @@
 
 `Executor` runs Python functions on miners, and `ProgramExecutor` runs WebAssembly programs there.
 `LocalExecutor` runs functions in the sandbox on this machine. `EnclaveRule` makes an `Executor` confidential.
-`ChildChain` starts and uses an application's own chain. All are imported on first use.
+`ChildChain` starts and uses an application's own chain. `Source` defines data for the oracle.
+All are imported on first use.
 
 Packages import only from lower layers (see ``docs/architecture.md``):
 
@@ -15,6 +16,7 @@ Packages import only from lower layers (see ``docs/architecture.md``):
 - `noria.network`: peer-to-peer transport, gossip and requests.
 - `noria.market`: the work protocol, with the miner's and the requester's side of a job.
 - `noria.childchain`: child chains: the hub's bindings, the operator and the follower.
+- `noria.oracle`: external data for contracts: sources, fetching, observations and the panel.
 - `noria.node`: assembles and runs a node.
 - `noria.rpc`: Ethereum's JSON-RPC over HTTP and WebSocket.
 - `noria.client`: executors, wallet and node access for user programs.
@@ -30,8 +32,9 @@ if TYPE_CHECKING:
     from noria.client.local_executor import LocalExecutor
     from noria.client.network_executor import EnclaveRule, Executor, NoEnclave
     from noria.client.program_executor import ProgramExecutor
+    from noria.client.source import Source
 
-__all__ = ["ChildChain", "EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor"]
+__all__ = ["ChildChain", "EnclaveRule", "Executor", "LocalExecutor", "NoEnclave", "ProgramExecutor", "Source"]
 
 
 def __getattr__(name: str) -> Any:
@@ -59,4 +62,8 @@ def __getattr__(name: str) -> Any:
         from noria.client.child.chain import ChildChain
 
         return ChildChain
+    if name == "Source":
+        from noria.client.source import Source
+
+        return Source
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,0 +1,66 @@
+"""``noria oracle new``: write a source from the pages that it reads."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from noria.cli.help import examples
+from noria.cli.oracle.source_options import (
+    ArgOption,
+    ExpectOption,
+    ForceOption,
+    HostOption,
+    PrivateOption,
+    RootOption,
+    fetch_settings,
+    named_values,
+)
+
+EXAMPLES = examples(
+    "noria oracle new https://api.firm.example/price",
+    "noria oracle new 'https://api.firm.example/{pair}' --arg pair=ETH-USD --path '$.last' -o price.json",
+)
+
+
+def new(
+    urls: Annotated[
+        list[str], typer.Argument(help="One to five JSON pages. {name} marks an argument.", metavar="URL...")
+    ],
+    path: Annotated[
+        list[str] | None,
+        typer.Option("--path", help="The value's path, once or for each page.", metavar="PATH"),
+    ] = None,
+    title: Annotated[str | None, typer.Option(help="What the value is, with its unit.")] = None,
+    decimals: Annotated[
+        int | None, typer.Option(help="Decimals that contracts get.", show_default="8, more for tiny values")
+    ] = None,
+    text: Annotated[bool, typer.Option("--text", help="Return a text instead of a number.")] = False,
+    need: Annotated[
+        int | None, typer.Option(help="Pages that must give a value.", show_default="a majority")
+    ] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option(help="An HTTP header for every page. Repeatable.", metavar="NAME:VALUE"),
+    ] = None,
+    output: Annotated[
+        Path | None, typer.Option("--output", "-o", help="The file to write.", show_default="from the URL")
+    ] = None,
+    arg: ArgOption = None,
+    expect: ExpectOption = None,
+    force: ForceOption = False,
+    private: PrivateOption = False,
+    host: HostOption = None,
+    root: RootOption = None,
+) -> None:
+    """Show a page's values, ask which one to use, and write a source.
+
+    With --path the command asks nothing. It tries the source before it writes the file.
+    """
+    from noria.cli.oracle.new_dialogue import Choices, create_source
+
+    headers = {name: value.strip() for name, value in named_values(header, "--header", ":").items()}
+    choices = Choices(urls, path or [], title, decimals, text, need, headers, named_values(arg, "--arg"))
+    create_source(choices, output, fetch_settings(host, root, trusted=private), expect=expect, force=force)

@@ -1,0 +1,86 @@
+"""The options of every command that fetches a source's pages."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from noria.cli.errors import BadArgument
+
+if TYPE_CHECKING:
+    from noria.oracle.fetching.fetcher import Fetcher
+    from noria.oracle.fetching.settings import FetchSettings
+
+SourceArgument = Annotated[Path, typer.Argument(help="The source's file.", metavar="FILE")]
+ArgOption = Annotated[
+    list[str] | None,
+    typer.Option("--arg", help="An argument of the source. Repeatable.", metavar="NAME=VALUE"),
+]
+HostOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--host",
+        help="Connect to this address for this name, in addition to `NORIA_ORACLE_HOSTS`. Repeatable.",
+        metavar="NAME=IP:PORT",
+    ),
+]
+RootOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--root",
+        help="PEM file with root certificates for mapped or private hosts. Overrides `NORIA_ORACLE_ROOTS`.",
+        metavar="FILE",
+    ),
+]
+PrivateOption = Annotated[
+    bool,
+    typer.Option("--private", help="Allow http://, ports and private addresses, for a feed that you sign."),
+]
+ExpectOption = Annotated[
+    str | None,
+    typer.Option("--expect", help="Warn unless the value is within 10 % of this.", metavar="NUMBER"),
+]
+ForceOption = Annotated[bool, typer.Option("--force", help="Continue despite warnings about the source.")]
+
+
+def named_values(values: Sequence[str] | None, option: str, separator: str = "=") -> dict[str, str]:
+    """Split the values of a repeated option such as ``--arg NAME=VALUE``."""
+    named: dict[str, str] = {}
+    for text in values or ():
+        name, found, value = text.partition(separator)
+        if not found:
+            raise BadArgument(f"{option} needs a name and a value: write {option} NAME{separator}VALUE")
+        if name in named:
+            raise BadArgument(f"{option} {name} is given twice: remove one")
+        named[name] = value
+    return named
+
+
+def parse_arg_options(values: Sequence[str] | None) -> bytes:
+    """Encode the values of ``--arg`` as a feed or a request holds them."""
+    from noria.oracle.source_errors import InvalidArguments
+    from noria.oracle.source_urls import encode_arguments
+
+    try:
+        return encode_arguments(named_values(values, "--arg"))
+    except InvalidArguments as error:
+        raise BadArgument(f"--arg: {error}") from None
+
+
+def fetch_settings(
+    hosts: Sequence[str] | None, roots: Path | None, *, trusted: bool = False
+) -> FetchSettings:
+    """Combine ``--host`` and ``--root`` with the environment's settings."""
+    from noria.oracle.fetching.settings import FetchSettings
+
+    return FetchSettings.from_environment(trusted=trusted, hosts=hosts or (), roots=roots)
+
+
+def open_fetcher(hosts: Sequence[str] | None, roots: Path | None, *, trusted: bool = False) -> Fetcher:
+    """Return a fetcher with the `fetch_settings`."""
+    from noria.oracle.fetching.fetcher import Fetcher
+
+    return Fetcher(fetch_settings(hosts, roots, trusted=trusted))

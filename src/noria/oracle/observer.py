@@ -1,0 +1,196 @@
+"""Observes a source, and runs another machine's observation again from its record."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from fractions import Fraction
+from typing import Any, Final
+
+from noria.market.requester.errors import plain_text
+from noria.oracle import extract
+from noria.oracle.fetching.page import FetchError, Page
+from noria.oracle.observation import error_value, is_number, text_value
+from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
+from noria.oracle.record import InvalidRecord, Record, decode_record
+from noria.oracle.source import InvalidArguments, PageRule, SourceDocument
+from noria.oracle.terms import TEXT_BYTES_MAX
+from noria.primitives.types import Hash32
+from noria.work import values
+from noria.work.guest.container import OUTPUT_MAGIC
+from noria.work.ids import blob_id
+from noria.work.receipts import Status
+from noria.work.workers import Outcome
+
+Fetch = Callable[[str, Mapping[str, str]], Awaitable[Page]]
+"""Gets the page at a URL with these headers, or raises `FetchError`."""
+
+OUTPUT_BYTES_MAX: Final = 4096
+LOCAL_RULES: Final = frozenset({"denied", "rate", "proxy", "busy"})
+"""The fetching rules whose failure says nothing about the page."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The result of an observation. Exactly one of `number`, `text` and `error` is set.
+
+    Attributes
+    ----------
+    number
+        The value in units of the source's last decimal.
+    error
+        One of `noria.oracle.extract.REASONS`.
+    detail
+        This machine's explanation of the error, on one line. It is never signed.
+    problems
+        For each page, why it does not count, or an empty string.
+    unrounded, fuel
+        The approximate number before rounding, and the fuel that a function burned.
+    """
+
+    number: int | None
+    text: bytes | None
+    error: bytes | None
+    record: bytes = field(repr=False)
+    pages: tuple[Page | None, ...] = field(repr=False)
+    detail: str = ""
+    problems: tuple[str, ...] = ()
+    unrounded: float = 0.0
+    fuel: int = 0
+
+    @property
+    def value(self) -> int:
+        """What a reporter signs: the number, or the hash of the text or the error."""
+        if self.error is not None:
+            return error_value(self.error)
+        return text_value(self.text or b"") if self.number is None else self.number
+
+    @property
+    def record_id(self) -> Hash32:
+        """The id of the unit's input."""
+        return blob_id(self.record)
+
+
+async def observe(
+    source: SourceDocument, args: bytes, time: int, fetch: Fetch, sandbox: FunctionSandbox
+) -> Reading:
+    """Fetch the pages of the round at `time`, in Unix seconds, and compute the value.
+
+    Bad arguments, pages and functions give a reading with an error.
+
+    Raises
+    ------
+    CannotObserve
+        If this machine's sandbox, deny list, rate limit or proxy is the reason why there is no value.
+    """
+
+    async def attempt(url: str, rule: PageRule) -> Page | FetchError:
+        try:
+            return await fetch(url, rule.headers)
+        except FetchError as error:
+            return error
+
+    replies: Sequence[Page | FetchError | None]
+    try:
+        replies = await asyncio.gather(*map(attempt, source.urls(args, time), source.pages))
+    except InvalidArguments:
+        replies = [None] * len(source.pages)
+    pages = tuple(reply if isinstance(reply, Page) else None for reply in replies)
+    reading = await _evaluate(Record(source, args, time, pages), replies, sandbox)
+    for reply in replies:
+        if reading.error and isinstance(reply, FetchError) and reply.rule in LOCAL_RULES:
+            raise CannotObserve(str(reply))
+    return reading
+
+
+async def replay(
+    record: bytes,
+    source: SourceDocument,
+    args: bytes,
+    time: int,
+    sandbox: FunctionSandbox,
+    *,
+    record_id: Hash32 | None = None,
+) -> Reading:
+    """Compute the value of an untrusted record. The caller compares it with the signed value.
+
+    Raises
+    ------
+    InvalidRecord
+        If the record is malformed, or belongs to another id, source, arguments or time.
+    SandboxUnavailable
+        If this machine cannot run the source's function.
+    """
+    if record_id is not None and blob_id(record) != record_id:
+        raise InvalidRecord("the record is not the one that was signed")
+    decoded = decode_record(record)
+    if decoded.source.data != source.data:
+        raise InvalidRecord("the record belongs to another source")
+    if decoded.args != args:
+        raise InvalidRecord("the record belongs to other arguments")
+    if decoded.time != time:
+        raise InvalidRecord(f"the record belongs to the time {decoded.time}, not {time}")
+    return await _evaluate(decoded, decoded.pages, sandbox)
+
+
+async def _evaluate(
+    record: Record, replies: Sequence[Page | FetchError | None], sandbox: FunctionSandbox
+) -> Reading:
+    source, data, fuel = record.source, record.encode(), 0
+    found, problems = _page_values(source, replies)
+    try:
+        source.urls(record.args, record.time)
+    except InvalidArguments as error:
+        return Reading(None, None, extract.BAD_ARGUMENTS.encode(), data, record.pages, str(error), problems)
+    if source.function is None:
+        value, more = extract.combine(found, source.scale, source.need)
+    else:
+        outcome = await sandbox.run(data, source.terms.fuel)
+        (value, more), fuel = unit_result(outcome, source), outcome.fuel
+    if isinstance(value, int):
+        return Reading(value, None, None, data, record.pages, "", problems, more, fuel)
+    if isinstance(value, bytes):
+        return Reading(None, value, None, data, record.pages, "", problems, fuel=fuel)
+    causes = [more, *(f"page {number}: {problem}" for number, problem in enumerate(problems, 1) if problem)]
+    detail = plain_text("; ".join(filter(None, causes)) or value, 1000)
+    return Reading(None, None, value.encode(), data, record.pages, detail, problems, fuel=fuel)
+
+
+def unit_result(outcome: Outcome, source: SourceDocument) -> tuple[Any, Any]:
+    """Return what `noria.oracle.extract.run` returned in a unit.
+
+    A function can write any output, so the limits are checked again here.
+    """
+    if outcome.status == Status.OUT_OF_FUEL:
+        return extract.OUT_OF_FUEL, f"its limit is {source.terms.fuel:,}"
+    returned = OUTPUT_MAGIC + b"V"
+    if outcome.status != Status.OK or not outcome.output.startswith(returned):
+        return extract.FUNCTION_FAILED, "it ended the interpreter or exceeded a limit of the sandbox"
+    with suppress(values.MalformedValue):
+        match source.returns, values.decode(outcome.output[len(returned) :], limit=OUTPUT_BYTES_MAX):
+            case "number", (int(number), float(unrounded)) if is_number(number) and math.isfinite(unrounded):
+                return int(number), unrounded
+            case "text", (bytes(text), None) if len(text) <= TEXT_BYTES_MAX:
+                return text, None
+            case _, (str(reason), str(detail)) if reason in extract.REASONS:
+                return reason, detail
+    return extract.BAD_RESULT, "it replaced the unit's output"
+
+
+def _page_values(
+    source: SourceDocument, replies: Sequence[Page | FetchError | None]
+) -> tuple[list[Fraction | bytes], tuple[str, ...]]:
+    """Return the values that the paths find, and each page's problem."""
+    found, problems = [], [""] * len(replies)
+    for index, (rule, reply) in enumerate(zip(source.pages, replies, strict=True)):
+        if not isinstance(reply, Page):
+            problems[index] = str(reply or "it was not fetched")
+        elif source.function is None:
+            try:
+                found.append(extract.page_value(reply.status, reply.content, rule.steps, source.scale))
+            except extract.NoValue as error:
+                problems[index] = str(error)
+    return found, tuple(problems)

@@ -1,0 +1,56 @@
+"""Observes a source on this machine as a reporter would, and looks for its author's mistakes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from noria.oracle.fetching.fetcher import Fetcher
+from noria.oracle.fetching.settings import FetchSettings
+from noria.oracle.observer import Reading, observe
+from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.source import SourceDocument
+from noria.oracle.source_checks import explain_error, exposed_secrets, find_mistakes, volatile
+
+SECOND_TRY_SECONDS: Final = 1.1
+"""Long enough for a clock in the text to change."""
+
+
+class SourceFailed(ValueError):
+    """Reporters would answer with an error."""
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """A reading that has a value, and the doubts about it."""
+
+    reading: Reading
+    warnings: list[str]
+
+
+async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings) -> Trial:
+    """Observe a source now. A text is observed twice.
+
+    Raises
+    ------
+    InvalidSource, InvalidArguments, SourceFailed
+        If reporters would refuse the source or the arguments, or would get no value.
+    CannotObserve
+        If this machine cannot tell.
+    """
+    now = int(time.time())
+    if not settings.trusted:
+        source.check_public()
+    source.urls(args, now)
+    with FunctionSandbox(install=True) as sandbox:
+        async with Fetcher(settings) as fetcher:
+            reading = await observe(source, args, now, fetcher.fetch, sandbox)
+            if reading.error is not None:
+                raise SourceFailed(explain_error(source, reading))
+            warnings = find_mistakes(source, reading, now)
+            if reading.text is not None:
+                await asyncio.sleep(SECOND_TRY_SECONDS)
+                warnings += volatile(reading.text, await observe(source, args, now, fetcher.fetch, sandbox))
+    return Trial(reading, warnings if settings.trusted else warnings + exposed_secrets(source))
