@@ -36,6 +36,7 @@ class _Order:
     target: Target
     request: bytes
     priority: Priority
+    rank: int
     deadline: asyncio.Timeout
 
 
@@ -96,16 +97,19 @@ class Fetcher:
             self._relay.close()
 
     async def fetch(
-        self, url: str, headers: Mapping[str, str] = {}, *, priority: Priority = Priority.FEED
+        self, url: str, headers: Mapping[str, str] = {}, *, priority: Priority = Priority.FEED, rank: int = 0
     ) -> Page:
-        """Return the page at `url`, or raise `FetchError`. Every status but 3xx and 429 gives a page."""
+        """Return the page at `url`, or raise `FetchError`. Every status but 3xx and 429 gives a page.
+
+        Among waiting fetches of one priority, a lower `rank` goes first.
+        """
         target = parse_url(url, trusted=self._settings.trusted)
         check_headers(headers, trusted=self._settings.trusted)
         self._unfinished[priority] += 1
         try:
             async with asyncio.timeout(self._timeout_seconds) as deadline:
                 got = await self._response(
-                    _Order(target, encode_request(target, headers), priority, deadline)
+                    _Order(target, encode_request(target, headers), priority, rank, deadline)
                 )
         except TimeoutError:
             problem = f"the page did not arrive within {self._timeout_seconds:g} s: try again, or use another"
@@ -129,7 +133,6 @@ class Fetcher:
             now = clock()
             self._pauses.pause(host, request, priority, now, response.retry_seconds)
             self._pauses.check(host, request, priority, now)
-        self._pauses.note_page(request, priority)
         return response
 
     # ------------------------------------------------------------ three ways to a response
@@ -229,6 +232,6 @@ class Fetcher:
         clock, deadline = asyncio.get_running_loop().time, order.deadline
         seconds_left = (deadline.when() or 0) - clock()
         deadline.reschedule(None)
-        await self._rate.wait(keys, order.priority, self._timeout_seconds)
+        await self._rate.wait(keys, (order.priority, order.rank), self._timeout_seconds)
         deadline.reschedule(clock() + seconds_left)
         self._pauses.check(order.target.host, order.request, order.priority, clock())

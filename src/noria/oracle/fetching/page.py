@@ -58,6 +58,6 @@ class PageFetcher(Protocol):
     """Fetches pages."""
 
     async def fetch(
-        self, url: str, headers: Mapping[str, str] = ..., *, priority: Priority = Priority.FEED
+        self, url: str, headers: Mapping[str, str] = ..., *, priority: Priority = Priority.FEED, rank: int = 0
     ) -> Page:
-        """Return the page at `url`, or raise `FetchError`."""
+        """Return the page at `url`, or raise `FetchError`. Within a priority, a lower `rank` goes first."""
