@@ -1,9 +1,9 @@
-"""Runs an oracle command's operation on a node, and gives its account money on a development chain."""
+"""Runs an oracle command's operation on a node, and prints its progress."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, TypeVar
 
 import typer
@@ -12,7 +12,9 @@ from noria.cli.errors import one_line
 from noria.cli.node_access import connected
 
 if TYPE_CHECKING:
+    from noria.client.oracle.account import OracleAccount
     from noria.client.rpc_access import RpcAccess
+    from noria.primitives.keys import PrivateKey
 
 _T = TypeVar("_T")
 
@@ -30,3 +32,21 @@ def run_on_node(node: str | None, operation: Callable[[RpcAccess], Awaitable[_T]
 def note(message: str) -> None:
     """Print progress on standard error, so that standard output holds only the result."""
     typer.echo(one_line(message), err=True)
+
+
+def run_as(key: PrivateKey, node: str | None, operation: Callable[[OracleAccount], Awaitable[_T]]) -> _T:
+    """Run an operation that sends transactions."""
+    from noria.client.oracle.account import OracleAccount
+    from noria.node.logs import configure_logging
+
+    configure_logging("warning")
+    try:
+        return run_on_node(node, lambda access: operation(OracleAccount(access, key, note)))
+    except KeyboardInterrupt:
+        note("interrupted: a transaction that was sent can still take effect; see `noria oracle list`")
+        raise
+
+
+def table(rows: Iterable[tuple[str, str]]) -> str:
+    """Format named lines, which may quote other parties."""
+    return "\n".join(f"{name:<10} {one_line(text)}" for name, text in rows)

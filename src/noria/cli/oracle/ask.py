@@ -1,0 +1,94 @@
+"""``noria oracle ask``: sends one request to the panel and prints its answer."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import KeyFileOption, SenderOption, account_key
+from noria.cli.child.session import show
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, NodeOption, amount_option
+from noria.cli.oracle.session import note, run_as, run_on_node
+from noria.cli.oracle.source_options import (
+    ArgOption,
+    ForceOption,
+    HostOption,
+    RootOption,
+    parse_arg_options,
+)
+from noria.cli.oracle.trying import check_source
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+
+if TYPE_CHECKING:
+    from noria.client.oracle.account import OracleAccount
+    from noria.oracle.source import SourceDocument
+
+EXAMPLES: Final = examples("noria oracle ask weather.json --arg city=Berlin")
+
+
+def ask(
+    reference: Annotated[
+        str, typer.Argument(help="A source's file, or a published source's name.", metavar="FILE|NAME")
+    ],
+    arg: ArgOption = None,
+    max_price: Annotated[str, typer.Option(help="Refuse a dearer request.", metavar="AMOUNT")] = "1 NOR",
+    wait: Annotated[
+        int, typer.Option(min=0, max=86_400, help="Seconds to wait; 0 prints the request's number.")
+    ] = 600,
+    force: ForceOption = False,
+    host: HostOption = None,
+    root: RootOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Ask the panel once. The source and the arguments become public."""
+    from noria.client.oracle.requests import await_answer, request_number, send_request, show_answer
+    from noria.client.oracle.trust import require_panel
+
+    args, limit = parse_arg_options(arg), amount_option(max_price, "--max-price")
+    source = _find_source(reference, node)
+    check_source(source, args, host, root, force=force)
+
+    async def request(account: OracleAccount) -> None:
+        await require_panel(account.access)
+        sent = await send_request(account, source, args, limit)
+        if wait == 0:
+            show(json_output, str(request_number(sent)), id=request_number(sent))
+            return
+        answer = await await_answer(account, sent, wait)
+        shown = show_answer(source, answer)
+        if answer.error:
+            raise CommandError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
+        note(f"check the answer with `noria oracle verify {answer.id}`")
+        if source.returns == "text":
+            show(json_output, shown, id=answer.id, text=answer.answer.decode(errors="replace"))
+        else:
+            value = str(int.from_bytes(answer.answer, signed=True))
+            show(json_output, shown, id=answer.id, value=value, decimals=source.decimals)
+
+    run_as(account_key(sender, private_key_file, keystore, password_file), node, request)
+
+
+def _find_source(reference: str, node: str | None) -> SourceDocument:
+    from noria.client.oracle.names import published_document
+    from noria.oracle.source_file import read_source
+    from noria.primitives.hexes import parse_data
+    from noria.primitives.types import HASH_BYTES, Hash32
+
+    if not reference.startswith("0x") or "." in reference:
+        return read_source(Path(reference))
+    try:
+        name = Hash32(parse_data(reference.strip(), size=HASH_BYTES))
+    except ValueError as error:
+        raise BadArgument(f"not a source's name, as `noria oracle publish` prints it: {error}") from None
+    if (source := run_on_node(node, lambda access: published_document(access, name))) is None:
+        raise CommandError(f"this chain has no valid source named {reference}: give the source's file")
+    return source

@@ -1,0 +1,191 @@
+"""``noria oracle feed`` and ``post``: opens a feed, and reports a value by hand."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import KeyFileOption, SenderOption, account_key
+from noria.cli.child.session import show
+from noria.cli.errors import BadArgument
+from noria.cli.formatting import short_amount
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, NodeOption, address_option
+from noria.cli.oracle.feed_options import (
+    DECIMALS,
+    DeviationOption,
+    EveryOption,
+    FeedArgument,
+    HeartbeatOption,
+    MaxAgeOption,
+    TitleOption,
+    describe_terms,
+    encode_title,
+    feed_terms,
+    own_title,
+    read_feed_source,
+)
+from noria.cli.oracle.money import describe_money, money_warning, positive_amount
+from noria.cli.oracle.quantities import parse_value
+from noria.cli.oracle.session import note, run_as
+from noria.cli.oracle.source_options import (
+    ArgOption,
+    ExpectOption,
+    ForceOption,
+    HostOption,
+    RootOption,
+    parse_arg_options,
+)
+from noria.cli.oracle.trying import check_source
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+
+if TYPE_CHECKING:
+    from noria.client.oracle.account import OracleAccount
+    from noria.oracle.source import SourceDocument
+    from noria.oracle.terms import FeedTerms
+    from noria.primitives.types import Address
+
+EXAMPLES: Final = examples(
+    "noria oracle feed ETH-USD --signer me", 'noria oracle feed price.json --panel --fund "50 NOR"'
+)
+POST_EXAMPLES: Final = examples("noria oracle post ETH-USD 2400", "noria oracle post Frost -3.5")
+
+
+def feed(
+    subject: Annotated[str, typer.Argument(help="A title, or a source's .json file.", metavar="TITLE|FILE")],
+    signer: Annotated[
+        list[str] | None, typer.Option(help="`me` or an address. Repeat it for a group.", metavar="ADDRESS")
+    ] = None,
+    panel: Annotated[bool, typer.Option("--panel", help="Publish the source; the panel signs.")] = False,
+    fund: Annotated[
+        str | None, typer.Option(help="Money for the panel. It is never returned.", metavar="AMOUNT")
+    ] = None,
+    arg: ArgOption = None,
+    title: TitleOption = None,
+    decimals: Annotated[
+        int | None, typer.Option(help="Decimals of a feed without a file.", show_default=str(DECIMALS))
+    ] = None,
+    every: EveryOption = None,
+    heartbeat: HeartbeatOption = None,
+    deviation: DeviationOption = None,
+    max_age: MaxAgeOption = None,
+    spread: Annotated[str, typer.Option(help="How far signers may differ.", metavar="PERCENT")] = "5%",
+    expect: ExpectOption = None,
+    force: ForceOption = False,
+    host: HostOption = None,
+    root: RootOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Open a feed and print its address. Nobody can change it afterwards."""
+    from noria.client.oracle.trust import describe_trust, require_panel
+    from noria.oracle.hub.views import read_feed
+    from noria.oracle.terms import FeedDefinition
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.types import ZERO_HASH
+
+    if panel == bool(signer):
+        raise BadArgument("say who signs: either --signer me (or addresses), or --panel")
+    if panel and fund is None:
+        raise BadArgument('the panel works only for money: add --fund "50 NOR", or another amount')
+    if fund is not None and not panel:
+        raise BadArgument("named signers are not paid: leave out --fund")
+    if "://" in subject:
+        raise BadArgument("a URL is not a source: make a file from it with `noria oracle new`")
+    money, args = 0 if fund is None else positive_amount(fund, "--fund"), parse_arg_options(arg)
+    source = read_feed_source(subject) if panel or subject.lower().endswith(".json") else None
+    if title is not None and (panel or source is None):
+        raise BadArgument("--title goes with a source's file and --signer: leave it out")
+    if source is None:
+        if args or expect:
+            raise BadArgument("--arg and --expect need a source: give its .json file instead of a title")
+        name, label = ZERO_HASH, encode_title(subject)
+        decimals = DECIMALS if decimals is None else decimals
+    elif decimals in (None, source.decimals):
+        name, label = (source.name, args) if panel else (ZERO_HASH, own_title(source, args, title))
+        decimals = source.decimals
+    else:
+        raise BadArgument(f"{subject} has {source.decimals} decimals: change them there, not with --decimals")
+    terms = feed_terms(decimals, every, heartbeat, deviation, max_age, spread, panel=panel)
+    key = account_key(sender, private_key_file, keystore, password_file)
+    definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
+    if source is not None:
+        check_source(source, args, host, root, force=force, trusted=not panel, expect=expect)
+
+    async def open_feed(account: OracleAccount) -> None:
+        members = await require_panel(account.access) if panel else None
+        note(f"terms: {describe_terms(terms)}")
+        note(f"trust: {describe_trust(definition, members)}")
+        if source is not None and panel:
+            await _prepare_for_panel(account, source, terms, money)
+        if exists := await read_feed(account.access, definition.address) is not None:
+            note("this feed exists already" + (", so it only gets the money" if panel else ""))
+        if panel or not exists:
+            await account.open(definition, money)
+        state = await read_feed(account.access, definition.address)
+        if state is not None and (warning := money_warning(state)):
+            note(f"warning: {warning}")
+
+    run_as(key, node, open_feed)
+    show(json_output, checksum_address(definition.address), feed=definition.address)
+
+
+def _signers(texts: Sequence[str], me: Address) -> tuple[Address, ...]:
+    signers = sorted(me if text == "me" else address_option(text, "--signer") for text in texts)
+    if len(set(signers)) < len(signers):
+        raise BadArgument("--signer names one account twice: name each once")
+    return tuple(signers)
+
+
+async def _prepare_for_panel(
+    account: OracleAccount, source: SourceDocument, terms: FeedTerms, money: int
+) -> None:
+    from noria.oracle.hub.views import read_parameters, read_round_price
+
+    limits = await read_parameters(account.access)
+    if terms.every < limits.every_min_seconds or terms.heartbeat < limits.paid_gap_seconds:
+        raise BadArgument(
+            f"this chain's panel needs at least --every {limits.every_min_seconds}s and --heartbeat "
+            f"{limits.paid_gap_seconds}s"
+        )
+    price = await read_round_price(account.access, await account.publish(source))
+    if money < price:
+        raise BadArgument(f"one reading costs {short_amount(price)}: raise --fund")
+    note(f"money: {describe_money(money, price, terms.every)}; it is never returned")
+
+
+def post(
+    reference: FeedArgument,
+    value: Annotated[str, typer.Argument(help="The value itself, such as 2400.5.", metavar="VALUE")],
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Sign and report the next value of your own feed."""
+    from noria.client.oracle.clock import signing_time
+    from noria.client.oracle.names import find_feed
+    from noria.oracle.source_values import show_number
+    from noria.oracle.terms import LATE_SECONDS
+    from noria.primitives.addresses import checksum_address
+
+    async def report(account: OracleAccount) -> None:
+        state = await find_feed(account.access, reference, account.address)
+        number, decimals = parse_value(value, state.terms.decimals), state.terms.decimals
+        await account.check_signer(state.definition)
+        await account.provide()
+        signed_time = await signing_time(account.access, note)
+        note(f"reporting to {checksum_address(state.address)}: waiting up to {LATE_SECONDS} s for a block")
+        posted = await account.post(state.definition, signed_time, number)
+        text = f"round {posted.round}: {show_number(number, decimals)} (contracts read {number})"
+        show(json_output, text, feed=state.address, round=posted.round, value=str(number), time=posted.time)
+
+    run_as(account_key(sender, private_key_file, keystore, password_file), node, report)

@@ -1,0 +1,119 @@
+"""The options that define a feed. Their defaults are part of its address, so they must never change."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.errors import BadArgument
+from noria.cli.oracle.quantities import parse_basis_points, parse_seconds
+
+if TYPE_CHECKING:
+    from noria.oracle.source import SourceDocument
+    from noria.oracle.terms import FeedTerms
+
+TITLE_CHARACTERS_MAX: Final = 200
+DECIMALS: Final = 8
+NAMED_EVERY_SECONDS: Final = 10
+PANEL_EVERY_SECONDS: Final = 60
+HEARTBEAT_SECONDS: Final = 3600
+SLACK_SECONDS: Final = 120
+"""Least time that the default maximum age leaves for a heartbeat's report."""
+
+FeedArgument = Annotated[str, typer.Argument(help="A feed's address, or its title.", metavar="FEED")]
+TitleOption = Annotated[
+    str | None, typer.Option("--title", help="Public title of your own feed.", show_default="the source's")
+]
+EveryOption = Annotated[
+    str | None,
+    typer.Option("--every", help="Time between readings.", metavar="TIME", show_default="10s; panel: 1min"),
+]
+HeartbeatOption = Annotated[
+    str | None,
+    typer.Option("--heartbeat", help="Report at least this often.", metavar="TIME", show_default="1h"),
+]
+DeviationOption = Annotated[
+    str | None,
+    typer.Option("--deviation", help="Report a change of this size.", metavar="PERCENT", show_default="0.5%"),
+]
+MaxAgeOption = Annotated[
+    str | None,
+    typer.Option(
+        "--max-age", help="Reads of an older value revert.", metavar="TIME", show_default="2 heartbeats"
+    ),
+]
+
+
+def feed_terms(
+    decimals: int,
+    every: str | None,
+    heartbeat: str | None,
+    deviation: str | None,
+    max_age: str | None,
+    spread: str = "5%",
+    *,
+    panel: bool = False,
+) -> FeedTerms:
+    """Return the terms that the options give. A time that is left out adapts to the others."""
+    from noria.oracle.terms import FeedTerms, InvalidTerms
+
+    period = 0 if every is None else parse_seconds(every, "--every")
+    beat = 0 if heartbeat is None else parse_seconds(heartbeat, "--heartbeat")
+    age = 0 if max_age is None else parse_seconds(max_age, "--max-age")
+    beat = beat or max(min(HEARTBEAT_SECONDS, age // 2) if age else HEARTBEAT_SECONDS, period, 1)
+    try:
+        return FeedTerms(
+            every=period or min(PANEL_EVERY_SECONDS if panel else NAMED_EVERY_SECONDS, beat),
+            heartbeat=beat,
+            deviation=parse_basis_points("0.5%" if deviation is None else deviation, "--deviation"),
+            max_age=age or beat + max(beat, SLACK_SECONDS),
+            spread=parse_basis_points(spread, "--spread"),
+            decimals=decimals,
+        )
+    except InvalidTerms as error:
+        raise BadArgument(str(error)) from None
+
+
+def describe_terms(terms: FeedTerms) -> str:
+    """Describe a feed's terms in one line."""
+    from noria.client.child.progress import format_duration
+
+    return (
+        f"{terms.decimals} decimals; read every {format_duration(terms.every)}; reported after a change of "
+        f"{terms.deviation / 100:g} % or {format_duration(terms.heartbeat)}; too old after "
+        f"{format_duration(terms.max_age)}; spread {terms.spread / 100:g} %"
+    )
+
+
+def read_feed_source(file: str) -> SourceDocument:
+    """Read a source that a feed can use."""
+    from pathlib import Path
+
+    from noria.oracle.source_file import read_source
+
+    source = read_source(Path(file))
+    if source.returns != "number":
+        raise BadArgument(f"{file} returns a text, and a feed needs a number: use `noria oracle ask`")
+    return source
+
+
+def own_title(source: SourceDocument, args: bytes, title: str | None) -> bytes:
+    """Return the title of a named signer's feed. The arguments stay out, because they may hold a key."""
+    if args and title is None:
+        raise BadArgument("--arg stays off the chain, so it cannot tell your feeds apart: add --title")
+    return encode_title(source.title if title is None else title)
+
+
+def encode_title(title: str) -> bytes:
+    """Check a title and return it as a feed stores it."""
+    from noria.client.oracle.names import is_address
+
+    title = title.strip()
+    if not 0 < len(title) <= TITLE_CHARACTERS_MAX or not title.isprintable():
+        raise BadArgument(f"a title has 1 to {TITLE_CHARACTERS_MAX} printable characters, like ETH-USD")
+    if is_address(title) or title.isdecimal() or title == "me":
+        raise BadArgument(
+            f"{title!r} would be taken for an account or a request: choose a title like ETH-USD"
+        )
+    return title.encode()

@@ -1,0 +1,128 @@
+"""``noria oracle fund`` and ``claim``: the money of feeds, and the credit of accounts."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import KeyFileOption, SenderOption, account_key
+from noria.cli.child.session import show
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.formatting import short_amount
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option
+from noria.cli.oracle.session import note, run_as
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+
+if TYPE_CHECKING:
+    from noria.client.oracle.account import OracleAccount
+    from noria.oracle.hub.state import FeedState
+
+FUND_EXAMPLES: Final = examples('noria oracle fund 0x5FbDB2315678afecb367f032d93F642f64180aa3 "1 NOR"')
+CLAIM_EXAMPLES: Final = examples("noria oracle claim")
+
+
+def fund(
+    who: Annotated[str, typer.Argument(help="A panel's feed, a contract that asks, or `me`.", metavar="WHO")],
+    amount: Annotated[str, typer.Argument(help='With its unit, in quotes: "1 NOR".', metavar="AMOUNT")],
+    force: Annotated[bool, typer.Option("--force", help="Accept an address without a contract.")] = False,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Add money to a feed, or credit to a contract that sends requests. You cannot take it back."""
+    from noria.client.oracle.names import find_feed, is_address
+    from noria.oracle.hub.calls import fund_call
+    from noria.oracle.hub.views import read_credit, read_feed
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.amounts import format_amount
+
+    wei = positive_amount(amount, "AMOUNT")
+    given = address_option(who.strip(), "WHO") if is_address(who) else None
+
+    async def pay(account: OracleAccount) -> None:
+        access = account.access
+        address = account.address if who == "me" else given or (await find_feed(access, who)).address
+        name, feed = checksum_address(address), await read_feed(access, address)
+        if feed is not None and not feed.definition.uses_panel:
+            raise CommandError(f"{name} has named signers and needs no money: they pay their own gas")
+        if not (force or address == account.address or await access.code(address)):
+            raise CommandError(f"{name} is no feed or contract on this chain: check it, or add --force")
+        await account.call_hub(f"paying {format_amount(wei)} for {name}", fund_call(address), wei)
+        if (feed := await read_feed(access, address)) is None:
+            credit = await read_credit(access, address)
+            text = f"{name} has {format_amount(credit)} of credit"
+            show(json_output, text, account=address, credit_wei=str(credit))
+            return
+        if warning := money_warning(feed):
+            note(f"warning: {warning}")
+        text = f"{name} has {describe_money(feed.money, feed.round_price, feed.terms.every)}"
+        show(json_output, text, feed=address, money_wei=str(feed.money))
+
+    run_as(account_key(sender, private_key_file, keystore, password_file), node, pay)
+
+
+def claim(
+    to: Annotated[
+        str | None, typer.Option(help="The recipient.", metavar="ADDRESS", show_default="the account itself")
+    ] = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Withdraw your credit: refunds, your sources' fees and a reporter's earnings."""
+    from noria.oracle.hub.calls import claim_call
+    from noria.oracle.hub.views import read_credit
+    from noria.primitives.addresses import checksum_address
+    from noria.primitives.amounts import format_amount
+
+    given = None if to is None else address_option(to, "--to")
+    if given is not None and not any(given):
+        raise BadArgument("--to: money for the zero address is lost; name an account")
+
+    async def withdraw(account: OracleAccount) -> None:
+        recipient, text = given or account.address, f"{checksum_address(account.address)} has no credit"
+        if credit := await read_credit(account.access, account.address):
+            await account.call_hub("withdrawing the credit", claim_call(recipient))
+            text = f"{format_amount(credit)} went to {checksum_address(recipient)}"
+        show(json_output, text, recipient=recipient, wei=str(credit))
+
+    run_as(account_key(sender, private_key_file, keystore, password_file), node, withdraw)
+
+
+def positive_amount(text: str, option: str) -> int:
+    """Parse an amount that must not be zero."""
+    if (wei := amount_option(text.strip(), option)) == 0:
+        raise BadArgument(f'{option}: the amount is zero; give one like "1 NOR"')
+    return wei
+
+
+def describe_money(money: int, round_price: int, every: int) -> str:
+    """Say how long a feed's money lasts."""
+    from noria.client.child.progress import DAY_SECONDS, format_duration
+
+    lasts = format_duration(money // max(round_price, 1) * every)
+    daily = short_amount(round_price * DAY_SECONDS // every)
+    return f"{short_amount(money)}, enough for at most {lasts} at {daily} a day plus gas"
+
+
+def money_warning(feed: FeedState) -> str | None:
+    """Return a warning if the panel does not serve its feed, or will stop within a day."""
+    from noria.client.child.progress import DAY_SECONDS
+    from noria.primitives.addresses import checksum_address
+
+    remedy = f"run `noria oracle fund {checksum_address(feed.address)} AMOUNT`"
+    if not feed.definition.uses_panel:
+        return None
+    if feed.money < max(feed.round_price, 1):
+        return f"the feed's money is used up, so it gets no reports: {remedy}"
+    if not feed.served:
+        return f"feeds with more money have taken the panel's capacity, so this one gets no reports: {remedy}"
+    return f"the feed's money runs out within a day: {remedy}" if feed.seconds_left <= DAY_SECONDS else None

@@ -1,0 +1,54 @@
+"""Reads values, durations and percentages as people type them. What has two readings is refused."""
+
+from __future__ import annotations
+
+import re
+from fractions import Fraction
+from typing import Final
+
+from noria.cli.errors import BadArgument
+
+_DECIMAL: Final = r"[0-9]{1,80}(?:\.[0-9]{1,80})?|\.[0-9]{1,80}"
+_GROUPED: Final = r"[1-9][0-9]{0,2}(?:(?:,[0-9]{3}){1,26}\.[0-9]{1,80}|(?:,[0-9]{3}){2,26})"
+_SECONDS: Final = {
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86_400),
+}
+
+
+def parse_value(text: str, decimals: int) -> int:
+    """Return a value in units of the feed's last decimal, without rounding."""
+    from noria.oracle.observation import is_number
+
+    if not re.fullmatch(rf"[+-]?(?:{_DECIMAL}|{_GROUPED})", text.strip()):
+        cause = "has a comma, which can mean decimals or thousands" if "," in text else "is not a number"
+        raise BadArgument(f"{text[:40]!r} {cause}: write it like 2400 or 2400.5")
+    value = Fraction(text.replace(",", "")) * 10**decimals
+    if value.denominator != 1:
+        raise BadArgument(f"{text} has more than the feed's {decimals} decimals: round it")
+    if not is_number(int(value)):
+        raise BadArgument(f"{text} with {decimals} decimals does not fit a feed's 192 bits: check the value")
+    return int(value)
+
+
+def parse_seconds(text: str, option: str) -> int:
+    """Return a duration such as ``90s`` or ``1.5 h`` in seconds."""
+    match = re.fullmatch(rf"({_DECIMAL}) ?([a-z]+)", text.strip())
+    seconds = Fraction(match[1]) * _SECONDS.get(match[2], 0) if match else Fraction()
+    if seconds < 1 or seconds.denominator != 1:
+        raise BadArgument(
+            f"{option}: {text[:40]!r} is not a duration in whole seconds, like 10s, 5min, 2h or 1d"
+        )
+    return int(seconds)
+
+
+def parse_basis_points(text: str, option: str) -> int:
+    """Return a percentage such as ``0.5%`` in hundredths of a per cent."""
+    match = re.fullmatch(rf"({_DECIMAL}) ?%|0", text.strip())
+    if match is None or (points := Fraction(match[1] or 0) * 100).denominator != 1 or points > 10_000:
+        raise BadArgument(
+            f"{option}: {text[:40]!r} is not a percentage like 0.5%, in steps of 0.01% up to 100%"
+        )
+    return int(points)

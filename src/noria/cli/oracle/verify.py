@@ -1,0 +1,170 @@
+"""``noria oracle verify`` and ``explain``: checks a report, or finds out why there is none."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.session import show
+from noria.cli.errors import BadArgument, CommandError
+from noria.cli.formatting import count_of
+from noria.cli.help import examples
+from noria.cli.node_access import JsonOption, NodeOption
+from noria.cli.oracle.session import note, run_on_node, table
+
+if TYPE_CHECKING:
+    from noria.client.oracle.verification import Verification
+    from noria.client.rpc_access import RpcAccess
+
+EXAMPLES: Final = examples("noria oracle verify 812", "noria oracle verify ETH-USD --round 3")
+EXPLAIN_EXAMPLES: Final = examples("noria oracle explain 812")
+SubjectArgument = Annotated[
+    str, typer.Argument(help="A request's number, or a feed's address or title.", metavar="ID|FEED")
+]
+
+
+def verify(
+    subject: SubjectArgument,
+    round_number: Annotated[
+        int | None, typer.Option("--round", min=1, help="The feed's round.", show_default="the latest")
+    ] = None,
+    code: Annotated[
+        list[str] | None,
+        typer.Option(help="An enclave code to accept.", metavar="HEX", show_default="this release's"),
+    ] = None,
+    node: NodeOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Check an answer or a feed's round: its signatures, and a new run of each reporter's record.
+
+    The exit code is 1 if a record does not give the value that was signed, or if all records are gone.
+    """
+    from noria.client.oracle.names import find_feed
+    from noria.client.oracle.reports import answer_report, round_report
+    from noria.client.oracle.verification import verify_report
+    from noria.oracle.observer_sandbox import FunctionSandbox
+    from noria.primitives.hexes import parse_data
+    from noria.primitives.types import HASH_BYTES
+
+    number = _request_number(subject)
+    if number is not None and round_number is not None:
+        raise BadArgument("only a feed has rounds: give its address, or leave out --round")
+    try:
+        codes = [parse_data(each.strip(), size=HASH_BYTES) for each in code] if code else None
+    except ValueError as error:
+        raise BadArgument(f"--code: {error}") from None
+
+    async def check(access: RpcAccess) -> Verification:
+        if number is None:
+            posted = await round_report(access, await find_feed(access, subject), round_number)
+        else:
+            posted = await answer_report(access, number)
+        if posted.source is not None:
+            note(f"fetching and running the records of {len(posted.signers)} reporters")
+        return await verify_report(access, posted, sandbox, codes)
+
+    with FunctionSandbox(install=True) as sandbox:
+        found = run_on_node(node, check)
+    show(json_output, table(_rows(found)), **_fields(found))
+    if found.verdict in ("false", "gone"):
+        raise CommandError(conclusion(found))
+
+
+def explain(subject: SubjectArgument, node: NodeOption = None) -> None:
+    """Show what each reporter saw, and why a request has no answer or a feed no report."""
+    from noria.client.oracle.explanation import explain_feed, explain_request
+    from noria.client.oracle.names import find_feed
+
+    async def read(access: RpcAccess) -> list[str]:
+        if (number := _request_number(subject)) is not None:
+            return await explain_request(access, number)
+        return await explain_feed(access, await find_feed(access, subject))
+
+    print("\n".join(run_on_node(node, read)))
+
+
+def conclusion(found: Verification) -> str:
+    """Say in one line what a verification shows."""
+    from noria.primitives.addresses import checksum_address
+
+    total, good = len(found.observations), sum(each.outcome == "reproduced" for each in found.observations)
+    false = ", ".join(checksum_address(each.miner) for each in found.observations if each.outcome == "false")
+    return {
+        "signed": "the signatures are valid; named signers keep no records, so the value is their word",
+        "reproduced": f"all {total} records give the values that were signed",
+        "partly reproduced": f"{good} of {total} records give the values that were signed; the rest are gone",
+        "gone": "no reporter supplies a record (they keep them for a day), so only signatures are checked",
+        "false": f"these reporters signed a value that their record does not give: {false}",
+    }[found.verdict]
+
+
+def _request_number(subject: str) -> int | None:
+    return int(subject) if subject.strip().isdecimal() and len(subject) < 40 else None
+
+
+def _rows(found: Verification) -> Iterator[tuple[str, str]]:
+    from noria.primitives.addresses import checksum_address
+
+    posted, report = found.posted, found.posted.report
+    yield "report", posted.subject
+    yield (
+        "value",
+        f"{posted.shown}, seen at {time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(report.time))}",
+    )
+    if posted.source is None:
+        yield "signers", f"{len(posted.signers)} of {posted.eligible} named"
+        yield from (("signer", checksum_address(signer)) for signer in posted.signers)
+    else:
+        yield "source", f"0x{posted.source.name.hex()} {posted.source.title}"
+        yield "signers", f"{len(posted.signers)} of the {posted.eligible} members of panel {report.panel}"
+        for each in found.observations:
+            yield "reporter", f"{checksum_address(each.miner)} {each.outcome}: {each.detail}"
+        pages = [page for each in found.observations for page in each.pages if page]
+        for (url, status), count in Counter((page.url, page.status) for page in pages).items():
+            versions = count_of(
+                len({page.content for page in pages if (page.url, page.status) == (url, status)}), "version"
+            )
+            yield "page", f"{url}: status {status} in {count_of(count, 'record')}, {versions}"
+        yield "enclaves", str(found.evidence)
+        yield "limit", "without a real enclave's evidence, a page is its reporter's word: a forged one passes"
+    yield "result", conclusion(found)
+
+
+def _fields(found: Verification) -> dict[str, object]:
+    report = found.posted.report
+    return {
+        "verdict": found.verdict,
+        "value": str(report.value),
+        "time": report.time,
+        "panel": report.panel or None,
+        "signers": found.posted.signers,
+        "evidence": asdict(found.evidence),
+        "observations": [
+            {
+                "miner": each.miner,
+                "signer": each.signer,
+                "value": str(each.signed.value),
+                "record": each.signed.record,
+                "outcome": each.outcome,
+                "detail": each.detail,
+                "has_evidence": each.claims is not None,
+                "pages": [
+                    page
+                    and {
+                        "url": page.url,
+                        "status": page.status,
+                        "date": page.date,
+                        "certificate": page.certificate,
+                        "text": page.content.decode(errors="replace"),
+                    }
+                    for page in each.pages
+                ],
+            }
+            for each in found.observations
+        ],
+    }
