@@ -20,6 +20,7 @@ from noria.execution.forks import FORKS
 CONTRACTS = Path(__file__).resolve().parent
 ARTIFACTS = CONTRACTS.parent / "src" / "noria" / "execution" / "artifacts"
 COMPILER = "0.4.3"
+DEPLOYED_BY_USERS = {"FeedMirror"}
 FORK_BLOCK = re.compile(r"^ *# fork (\S+)\n.*?^ *# end fork\n", re.MULTILINE | re.DOTALL)
 
 
@@ -45,9 +46,8 @@ def compile_contract(source: Path, text: str) -> dict[str, Any]:
 
     # A relative path keeps the output independent of this machine.
     path = Path(source.name)
-    output: dict[str, Any] = compile_from_file_input(
-        FileInput(0, path, path, text), output_formats=["abi", "bytecode_runtime", "layout", "settings_dict"]
-    )
+    formats = ["abi", "bytecode", "bytecode_runtime", "layout", "settings_dict"]
+    output: dict[str, Any] = compile_from_file_input(FileInput(0, path, path, text), output_formats=formats)
     settings, layout = output["settings_dict"], output["layout"]
     immutables = sorted(layout.get("code_layout", {}).items(), key=lambda item: item[1]["offset"])
     # Genesis appends the immutables to the code in this order, one word each.
@@ -61,6 +61,7 @@ def compile_contract(source: Path, text: str) -> dict[str, Any]:
         "compiler": f"vyper {COMPILER}",
         "settings": {"evm_version": settings["evm_version"], "optimize": settings["optimize"]},
         "source_sha256": hashlib.sha256(text.encode()).hexdigest(),
+        **({"creation_bytecode": output["bytecode"]} if source.stem in DEPLOYED_BY_USERS else {}),
     }
 
 

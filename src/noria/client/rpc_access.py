@@ -451,6 +451,8 @@ def _facts(found: _Facts) -> ChainFacts:
 
 def _request(sender: Address | None, to: Address, data: bytes, value: int) -> dict[str, str]:
     request = {"to": "0x" + to.hex(), "data": "0x" + data.hex(), "value": hex(value)}
+    if not to:
+        del request["to"]  # The request creates a contract.
     return request if sender is None else {"from": "0x" + sender.hex(), **request}
 
 

@@ -126,6 +126,8 @@ class Artifact(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     compiler: str
     settings: dict[str, str]
     source_sha256: str
+    creation_bytecode: str = "0x"
+    """The code that deploys the contract, if users deploy it."""
 
     @property
     def code(self) -> bytes:

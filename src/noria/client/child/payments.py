@@ -57,10 +57,13 @@ async def sign_payment(
     *,
     gas: int | None = None,
     max_fee: int = MAX_FEE_WEI,
+    nonce: int | None = None,
 ) -> Transaction:
     """Sign a transaction at the price of an operator from `reach_operator`, up to `max_fee` wei in all."""
     balance = await operator.balance(key.address)
-    tip, nonce = await operator.tip(), await operator.nonce(key.address)
+    tip = await operator.tip()
+    if nonce is None:
+        nonce = await operator.nonce(key.address)
     if gas is None and value < balance:
         gas = min(with_margin(await operator.estimate_gas(key.address, to, data, value), data), MAX_WORK)
     gas = max(gas or 0, 21_000)

@@ -1,0 +1,97 @@
+"""``noria oracle mirror``: a feed of the main chain on a child chain."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.child.options import KeyFileOption, ParentOption, SenderOption, account_key
+from noria.cli.errors import CommandError
+from noria.cli.node_access import JsonOption, address_option, amount_option
+from noria.cli.oracle.session import note, run_on_node
+from noria.cli.secrets import KeystoreOption, PasswordFileOption
+from noria.cli.send import MAX_FEE, MaxFeeOption
+
+if TYPE_CHECKING:
+    from noria.client.oracle.mirrors import MirrorStatus
+    from noria.client.rpc_access import RpcAccess
+
+GRACE_SECONDS: Final = 600
+"""How much longer than expected ``--once`` waits."""
+
+
+def mirror(
+    feed: Annotated[str, typer.Argument(help="The feed's address or title.", metavar="FEED")],
+    chain: Annotated[
+        str, typer.Option("--chain", help="The child's number, or its name on this machine.", metavar="CHILD")
+    ],
+    at: Annotated[
+        str | None, typer.Option("--at", help="Verify and keep an existing mirror.", metavar="ADDRESS")
+    ] = None,
+    once: Annotated[bool, typer.Option("--once", help="Stop when the present value has arrived.")] = False,
+    max_fee: MaxFeeOption = MAX_FEE,
+    parent: ParentOption = None,
+    sender: SenderOption = None,
+    private_key_file: KeyFileOption = None,
+    keystore: KeystoreOption = None,
+    password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Deploy a feed's mirror on a child chain, print its address, and keep it current."""
+    from noria.childchain.genesis import child_chain_id
+    from noria.client.child.names import find_child
+    from noria.client.child.payments import reach_operator
+    from noria.client.child.progress import format_duration
+    from noria.client.oracle import mirrors
+    from noria.client.oracle.mirror_keeper import MirrorKeeper
+    from noria.client.oracle.names import find_feed
+    from noria.oracle.mirror import verify_mirror
+
+    limit, existing = amount_option(max_fee, "--max-fee"), None if at is None else address_option(at, "--at")
+    key = account_key(sender, private_key_file, keystore, password_file)
+
+    async def keep(access: RpcAccess) -> None:
+        child, state = find_child(access.genesis_root, chain), await find_feed(access, feed, key.address)
+        delay, present = await mirrors.mirror_delay(access), state.latest.number if state.latest else 0
+        async with reach_operator(child, child_chain_id(access.chain_id, child.number)) as operator:
+            if existing is not None:
+                await verify_mirror(operator, existing, state.definition)
+                mirrors.remember_mirror(child, state.address, existing)
+            note(f"Reports need up to {format_duration(delay)} to arrive. {mirrors.MIRROR_LIMITS}")
+            if warning := mirrors.age_warning(state.terms, delay):
+                note(f"warning: {warning}")
+            keeper, shown = MirrorKeeper(access, operator, child, state.definition, key, limit), None
+            try:
+                async with asyncio.timeout(delay + GRACE_SECONDS if once else None):
+                    async for found in keeper.follow(note, present if once else None):
+                        status = mirrors.MirrorStatus(state.address, child, found.address, found.latest)
+                        _show(status, shown, state.terms.decimals, json_output)
+                        shown = status
+            except TimeoutError:
+                raise CommandError(
+                    f"round {present} has not reached {child.label} within "
+                    f"{format_duration(delay + GRACE_SECONDS)}: run the command again to keep waiting"
+                ) from None
+
+    run_on_node(parent, keep)
+
+
+def _show(status: MirrorStatus, previous: MirrorStatus | None, decimals: int, json_output: bool) -> None:
+    from noria.oracle.source_values import show_number
+
+    if previous is not None and previous.address != status.address:
+        note("warning: the mirror has a new address: contracts that use the old one get no more updates")
+        previous = None
+    if json_output:
+        if status.round is not None or previous is None:
+            event = "deployed" if not status.round else "updated" if previous and previous.round else "ready"
+            typer.echo(json.dumps({"event": event, **status.fields()}))
+        return
+    if previous is None:
+        typer.echo(status.fields()["mirror"])
+    if status.round is not None:
+        value = show_number(status.round.value, decimals)
+        note(f"round {status.round.number} on {status.child.label}: {value}")
