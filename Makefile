@@ -98,7 +98,9 @@ bench: build tools peers $(STAMPS)/bench ## Run the benchmark programs; each pri
 		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools ## Run the full Ethereum suites, and the sandbox on ten times as many random programs
+conformance: build tools $(STAMPS)/aave ## Run Aave's oracle on a feed, the full Ethereum suites, and ten times as many random programs
+	$(call say,AaveOracle on a feed and on its mirror)
+	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_aave.py
 	@test -d "$(NORIA_FIXTURES)/ethereum-tests" || { echo "no test data: put a checkout of ethereum/tests at" \
 		"$(NORIA_FIXTURES)/ethereum-tests, or name another folder in NORIA_FIXTURES" >&2; exit 1; }
 	$(call say,Sandbox: ten times as many random modules$(comma) V8$(comma) 100 processes)
@@ -113,7 +115,7 @@ conformance: build tools ## Run the full Ethereum suites, and the sandbox on ten
 			print(f"{len(rows) - len(bad)} of {len(rows)} cases passed"); sys.exit(bool(bad) or not rows)' \
 			build/conformance/statetests.jsonl && exit $$status
 	$(call say,Witnesses$(comma) tries and RLP)
-	@$(PYTEST) -m 'conformance or not conformance' \
+	@$(PYTEST) -m 'conformance or not conformance' --ignore tests/conformance/test_aave.py \
 		tests/conformance tests/primitives/test_rlp_suite.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
@@ -196,6 +198,14 @@ $(STAMPS)/peers: tests/peers/package.json tests/peers/package-lock.json
 	$(call say,Peers from npm: anvil$(comma) cast$(comma) ethers)
 	@mkdir -p $(PEERS) $(@D) && cp $^ $(PEERS)/
 	@cd $(PEERS) && npm ci --no-fund --no-audit --loglevel=error
+	@touch $@
+
+# Aave's contracts are under the Business Source License, so the repository holds only their checksum.
+$(STAMPS)/aave: tests/peers/aave/package.json tests/peers/aave/package-lock.json
+	@$(call need,npm,install Node.js (Debian: apt install npm))
+	$(call say,Aave from npm)
+	@mkdir -p build/aave $(@D) && cp $^ build/aave/
+	@cd build/aave && npm ci --ignore-scripts --no-fund --no-audit --loglevel=error
 	@touch $@
 
 comma := ,
