@@ -122,6 +122,9 @@ async def test_settings_come_from_the_environment(site, monkeypatch, encoding):
                 await fetcher.fetch(f"https://{host}/price")
         await fetcher.fetch("https://otherapi.test/price")
     assert [request.host for request in site.requests] == ["otherapi.test"]
+    monkeypatch.setenv("NORIA_ORACLE_ROOTS", "missing.pem")
+    hosts = FetchSettings.from_environment(hosts=["API.test=[::1]:1"], roots=site.roots).hosts
+    assert (hosts["api.test"], hosts["otherapi.test"]) == (("::1", 1), ("127.0.0.1", site.port))
 
 
 async def test_a_mapped_name_obeys_the_rules_for_urls_and_headers(site, fetcher):

@@ -71,13 +71,18 @@ class FetchSettings:
         self.trusted: Final = trusted
 
     @classmethod
-    def from_environment(cls, *, trusted: bool = False) -> FetchSettings:
-        """Read ``NORIA_ORACLE_DENY``, ``…_PROXY``, ``…_HOSTS`` and ``…_ROOTS``. Commas separate items."""
-        deny, proxy, hosts, roots = (
+    def from_environment(
+        cls, *, trusted: bool = False, hosts: Sequence[str] = (), roots: Path | None = None
+    ) -> FetchSettings:
+        """Read ``NORIA_ORACLE_DENY``, ``…_PROXY``, ``…_HOSTS`` and ``…_ROOTS``. Commas separate items.
+
+        Command-line options come last: `hosts` adds items, and `roots` replaces its variable.
+        """
+        deny, proxy, listed, file = (
             os.environ.get(f"NORIA_ORACLE_{name}", "") for name in ("DENY", "PROXY", "HOSTS", "ROOTS")
         )
-        mapped = parse_hosts(hosts.split(","))
-        return cls([item for item in deny.split(",") if item.strip()], proxy, mapped, roots, trusted)
+        mapped = parse_hosts([*listed.split(","), *hosts])
+        return cls([item for item in deny.split(",") if item.strip()], proxy, mapped, roots or file, trusted)
 
     def denies(self, host: str) -> bool:
         """Return whether the deny list covers a lower-case name."""
