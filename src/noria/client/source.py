@@ -17,6 +17,7 @@ from noria.oracle.source_code import function_code
 from noria.oracle.source_file import read_source, write_source
 from noria.oracle.source_trial import SourceFailed, run_trial
 from noria.oracle.source_urls import encode_arguments
+from noria.work.runtimes import ensure_installed
 
 __all__ = ["InvalidArguments", "InvalidSource", "Source", "SourceFailed", "SourceWarning"]
 
@@ -112,6 +113,8 @@ class Source:
             If reporters would refuse the source or the arguments, or would get no value.
         """
         args = encode_arguments({name: str(value) for name, value in arguments.items()})
+        if self.document.function is not None:
+            ensure_installed()
         with closing(LoopThread()) as thread:
             trial = thread.run(lambda: run_trial(self.document, args, FetchSettings.from_environment()))
         for warning in trial.warnings:

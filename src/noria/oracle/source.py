@@ -136,7 +136,10 @@ def parse_source(data: bytes) -> SourceDocument:
     _check_fields(fields, _FIELDS)
     title = _text(fields, "title")
     if not 0 < len(title) <= TITLE_CHARACTERS_MAX or _CONTROLS.search(title):
-        raise InvalidSource(f'"title" must be one line of 1 to {TITLE_CHARACTERS_MAX} characters')
+        raise InvalidSource(
+            f'"title" must be one line of 1 to {TITLE_CHARACTERS_MAX} printable characters, '
+            f"not {show_leaf(title)}"
+        )
     function, code = _function(fields, tail if separator else None)
     pages = _pages(fields.get("get"), has_function=function is not None)
     need = _integer(fields, "need", 1, len(pages), default=len(pages) // 2 + 1)

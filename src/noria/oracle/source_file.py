@@ -67,6 +67,7 @@ def _remedy(text: str) -> str:
     for pattern, remedy in (
         (r"\A\s*\Z", "the file is empty; create it with `noria oracle new URL`"),
         (r"[{,]\s*['“”„]", 'use straight double quotes (")'),
+        (r"```", "remove the lines with ```"),
         (r"//|/\*|#", "remove the comments"),
         (r",\s*[}\]]", "remove the comma after the last entry"),
         (r"[\xa0\u200b]", "replace the invisible characters with plain spaces"),

@@ -33,6 +33,8 @@ class Trial:
 async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings) -> Trial:
     """Observe a source now. A text is observed twice.
 
+    For a function, install the runtime first and outside the event loop, where Ctrl-C can interrupt it.
+
     Raises
     ------
     InvalidSource, InvalidArguments, SourceFailed
@@ -44,7 +46,7 @@ async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings
     if not settings.trusted:
         source.check_public()
     source.urls(args, now)
-    with FunctionSandbox(install=True) as sandbox:
+    with FunctionSandbox() as sandbox:
         async with Fetcher(settings) as fetcher:
             reading = await observe(source, args, now, fetcher.fetch, sandbox)
             if reading.error is not None:

@@ -60,7 +60,7 @@ def test_new_asks_until_it_has_a_number(oracle, monkeypatch, site):
 def test_new_asks_nothing_of_a_script_and_keeps_a_tiny_price(oracle):
     assert oracle("new", URL, *PAIR, "--path", "$.data.tiny", "-o", "tiny.json").returncode == 0
     result = json.loads(oracle("try", "tiny.json", *PAIR, "--json").stdout)
-    assert (result["number"], result["decimals"]) == ("150000000000", 18)
+    assert (result["value"], result["decimals"]) == ("150000000000", 18)
 
 
 @pytest.mark.parametrize(

@@ -189,6 +189,7 @@ def test_the_name_survives_an_editor(tmp_path, source, encoding):
     ("content", "words"),
     [
         (b"", "empty"),
+        (b"```json\n{}\n```", "lines with ```"),
         (b'{"a": "//",\n}', "remove the comma"),
         (b"// price\n{}", "comments"),
         (b"{'a': 1}", "double quotes"),

@@ -59,9 +59,9 @@ def try_source(
         source=source.name,
         title=source.title,
         args=args.decode(),
-        number=None if reading.number is None else str(reading.number),
+        returns=source.returns,
+        value=str(reading.number) if reading.text is None else reading.text.decode(errors="replace"),
         decimals=source.decimals,
-        text=None if reading.text is None else reading.text.decode(errors="replace"),
         pages=reading.problems.count(""),
         fuel=reading.fuel,
         warnings=trial.warnings,
@@ -93,10 +93,13 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
     from noria.oracle.source_checks import unexpected
     from noria.oracle.source_trial import run_trial
     from noria.oracle.source_values import number_or_none
+    from noria.work.runtimes import ensure_installed
 
     expected = number_or_none(expect)
     if expect is not None and (expected is None or source.returns != "number"):
         raise BadArgument("--expect needs a number such as 3000.5, and a source that returns a number")
+    if source.function is not None:
+        ensure_installed()
     try:
         trial = asyncio.run(run_trial(source, args, settings))
     except InvalidArguments as error:
