@@ -10,6 +10,7 @@ import typer
 
 from noria.cli.child.options import KeyFileOption, ParentOption, SenderOption, account_key
 from noria.cli.errors import CommandError
+from noria.cli.help import examples
 from noria.cli.node_access import JsonOption, address_option, amount_option
 from noria.cli.oracle.session import note, run_on_node
 from noria.cli.secrets import KeystoreOption, PasswordFileOption
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
     from noria.client.oracle.mirrors import MirrorStatus
     from noria.client.rpc_access import RpcAccess
 
+EXAMPLES: Final = examples(
+    "noria oracle mirror ETH-USD --chain shop", "noria oracle mirror ETH-USD --chain shop --once"
+)
 GRACE_SECONDS: Final = 600
 """How much longer than expected ``--once`` waits."""
 
