@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -19,6 +19,14 @@ from noria.cli.mine_enclave import (
     notify_if_simulated,
 )
 from noria.cli.mine_folder import DEFAULT_FOLDER, GROUP_SETTINGS
+from noria.cli.mine_oracle import (
+    OracleDenyOption,
+    OracleHostOption,
+    OracleOption,
+    OracleProxyOption,
+    OracleRootsOption,
+    oracle_settings,
+)
 from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
 
@@ -33,6 +41,7 @@ EXAMPLES: Final = examples(
     "noria mine",
     "noria mine --ask '0.002 gwei' --cores 4 --dir ./my-miner",
     "noria mine --enclave --no-bond",
+    "noria mine --oracle",
     "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
 )
 LOCAL_LISTEN: Final = "/ip4/127.0.0.1/tcp/0"
@@ -69,6 +78,11 @@ def mine(
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,
+    oracle: OracleOption = None,
+    oracle_hosts: OracleHostOption = None,
+    oracle_roots: OracleRootsOption = None,
+    oracle_deny: OracleDenyOption = None,
+    oracle_proxy: OracleProxyOption = None,
     no_bond: Annotated[
         bool,
         typer.Option(
@@ -143,12 +157,15 @@ def mine(
         pccs=pccs,
         register_enclave=register_enclave is not False,
         no_bond=no_bond,
+        oracle=oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy),
     )
     check_enclave_options(
         enclave=options.enclave, pccs=pccs, registers=options.register_enclave, has_bond=not no_bond
     )
     if no_bond and (bond is not None or capacity is not None):
         raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
+    if no_bond and oracle:
+        raise BadArgument("--oracle needs a bonded miner: remove it or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     reporter = EventReporter(as_json=json_output)
@@ -205,6 +222,11 @@ def node_config(
         bool(target.bootstrap) and all(peer.startswith("/ip4/127.") for peer in target.bootstrap)
     )
     defaults = (LOCAL_LISTEN,) if is_local else NodeConfig().listen
+    oracle: dict[str, Any] = {
+        name: tuple(value) if isinstance(value, list) else value for name, value in options.oracle.items()
+    }
+    if roots := oracle.get("oracle_roots"):
+        oracle["oracle_roots"] = Path(roots)
     try:
         return NodeConfig(
             data_dir=home.node,
@@ -223,6 +245,7 @@ def node_config(
             register_enclave=options.register_enclave,
             unbonded_ask=None if options.ask is None else f"{options.ask} wei",
             log_level=log_level,
+            **oracle,
         )
     except InvalidConfiguration as error:
         raise BadArgument(f"--{str(error).replace('_', '-', 1)}") from None

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +25,8 @@ class MiningOptions:
         See `noria.node.config.NodeConfig`.
     no_bond
         Whether the miner registers only its enclave.
+    oracle
+        The result of `noria.cli.mine_oracle.oracle_settings`.
     """
 
     ask: int | None
@@ -33,3 +37,4 @@ class MiningOptions:
     pccs: str | None = None
     register_enclave: bool = True
     no_bond: bool = False
+    oracle: Mapping[str, Any] = field(default_factory=dict, repr=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +14,8 @@ from noria.cli.formatting import count_of, per_core_hour, short_amount
 
 if TYPE_CHECKING:
     from noria.market.miner.earnings import AssignmentEarnings, Totals
+    from noria.oracle.panel.reporter import Reporter
+    from noria.primitives.types import Wei
 
 
 class EventReporter:
@@ -39,6 +41,36 @@ class EventReporter:
     def warn(self, text: str) -> None:
         """Print a warning to standard error."""
         print(f"warning: {one_line(text)}", file=sys.stderr, flush=True)
+
+
+class OracleEvents:
+    """Prints the changes of a reporter's state, and asks the faucet once for the bond of its seat."""
+
+    def __init__(self, events: EventReporter, use_faucet: Callable[[Wei], Awaitable[bool]]) -> None:
+        self._events, self._use_faucet = events, use_faucet
+        self._last: dict[str, Any] = {"reason": "", "problems": []}
+        self._has_asked = False
+
+    async def report(self, oracle: Reporter | None) -> None:
+        """Print what is new since the last call."""
+        from noria.market.access import ChainAccessError
+
+        if oracle is None:
+            return
+        if oracle.seat.missing and not self._has_asked:
+            self._has_asked = True
+            try:
+                if await self._use_faucet(oracle.seat.missing):
+                    return
+            except ChainAccessError as error:
+                self._events.warn(f"the faucet did not pay for the oracle's seat: {error}")
+        status = oracle.status()
+        if status["reason"] != self._last["reason"]:
+            self._events.report("oracle", f"oracle: {status['reason']}", **status)
+        for problem in status["problems"]:
+            if problem not in self._last["problems"]:
+                self._events.warn(f"oracle: {problem}")
+        self._last = status
 
 
 @dataclass(frozen=True, slots=True)

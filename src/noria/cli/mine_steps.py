@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.formatting import count_of, per_core_hour, short_amount
 from noria.cli.mine_network import host_and_port
-from noria.cli.mine_report import MinerSnapshot, changes, enclave_line
+from noria.cli.mine_report import MinerSnapshot, OracleEvents, changes, enclave_line
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR, Wei
@@ -77,6 +76,7 @@ class MiningRun:
         self._new_terms: bytes | None = None
         self._refused_epoch = -1
         self._is_bonded = True
+        self._oracle = OracleEvents(reporter, self._use_faucet)
         self._first: Totals | None = None
         self._last: MinerSnapshot | None = None
 
@@ -155,6 +155,7 @@ class MiningRun:
             before = after
             await self._change_terms()
             self._report_enclave()
+            await self._oracle.report(self._full.oracle)
             status = self._market.status()
             if status.problem != problem:
                 problem = status.problem
@@ -429,8 +430,6 @@ class MiningRun:
 
     async def _fund(self, bond: int) -> None:
         """Use the faucet, or wait for a transfer, until the account can pay the bond and gas."""
-        from noria.client.wallet import NoFaucet, faucet
-
         address = self._account.address
         # A registered miner needs a top-up only once its gas reserve is nearly spent.
         needed = bond + (GAS_RESERVE if bond else GAS_RESERVE // 20)
@@ -438,12 +437,7 @@ class MiningRun:
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)
-        fund = self._target.fund
-        with suppress(NoFaucet):
-            await faucet(self._access, address, missing, fund_key=None if fund is None else fund.secret)
-            self._reporter.report(
-                "faucet", f"received {format_amount(missing)} from the faucet", wei=str(missing)
-            )
+        if await self._use_faucet(missing):
             return
         shown, and_bond = checksum_address(address), f" and a bond of {format_amount(bond)}" if bond else ""
         self._reporter.report(
@@ -456,6 +450,18 @@ class MiningRun:
         while await self._access.balance(address) < needed:
             await asyncio.sleep(POLL_SECONDS)
         self._reporter.report("funded", "funds received")
+
+    async def _use_faucet(self, wei: Wei) -> bool:
+        """Get money from the faucet. Return whether the network has one."""
+        from noria.client.wallet import NoFaucet, faucet
+
+        fund = self._target.fund
+        try:
+            await faucet(self._access, self._account.address, wei, fund_key=fund and fund.secret)
+        except NoFaucet:
+            return False
+        self._reporter.report("faucet", f"received {format_amount(wei)} from the faucet", wei=str(wei))
+        return True
 
     async def _send(self, data: bytes, wei: int, what: str) -> None:
         from noria.execution.system_contracts import MINER_REGISTRY

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from noria.cli import miner_oracle
 from noria.cli.endpoint import Endpoint, parse_quantity
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from noria.primitives.types import Address, Hash32
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
+app.add_typer(miner_oracle.app, name="oracle")
 WAIT_SECONDS: Final = 60.0
 
 RpcOption = Annotated[
@@ -265,7 +267,7 @@ def leave(
     node: NodeOption = None,
     json_output: JsonOption = False,
 ) -> None:
-    """Stop mining and withdraw the whole bond. Retire the miner's enclave, if it is registered.
+    """Stop mining and withdraw the whole bond. Retire the miner's enclave and its seat in the oracle.
 
     The first run starts unbonding and prints when the period ends. Run the command again then to withdraw the
     bond. Until it is withdrawn, the bond can be slashed.
@@ -338,6 +340,8 @@ async def _leave(node: str | None, account: PrivateKey) -> dict[str, Any]:
 
     shown = checksum_address(account.address)
     async with connected(node) as access:
+        if seat := await miner_oracle.leave_oracle(access, account):
+            typer.echo(seat, err=True)
         bond = await read_bond(access, account.address)
         if await read_enclave(access, account.address) is not None:
             await send_transaction(access, account, ATTESTATION_REGISTRY, retire_call())

@@ -19,6 +19,14 @@ from noria.cli.help import examples
 from noria.cli.mine_enclave import notify_if_simulated
 from noria.cli.mine_folder import LOG
 from noria.cli.mine_log import last_lines
+from noria.cli.mine_oracle import (
+    OracleDenyOption,
+    OracleHostOption,
+    OracleOption,
+    OracleProxyOption,
+    OracleRootsOption,
+    oracle_settings,
+)
 from noria.cli.mine_report import enclave_line
 
 if TYPE_CHECKING:
@@ -41,6 +49,7 @@ class Until(StrEnum):
     NOTHING = "nothing"
     BLOCKS = "blocks"
     FINALITY = "finality"
+    PANEL = "panel"
 
 
 DirOption = Annotated[Path, typer.Option("--dir", help="The network's folder.")]
@@ -57,6 +66,7 @@ AnyDirOption = Annotated[
     epilog=examples(
         "noria network up --nodes 4",
         "noria network up --enclaves",
+        "noria network up --oracle --until panel",
         "noria network up --dir ./net --until finality",
     ),
 )
@@ -71,6 +81,11 @@ def up(
         bool,
         typer.Option("--enclaves", help="Give each miner of a new network a simulated enclave, for tests."),
     ] = False,
+    oracle: OracleOption = None,
+    oracle_hosts: OracleHostOption = None,
+    oracle_roots: OracleRootsOption = None,
+    oracle_deny: OracleDenyOption = None,
+    oracle_proxy: OracleProxyOption = None,
     until: Annotated[
         Until,
         typer.Option(help="Milestone that every node must reach before the command returns."),
@@ -88,9 +103,13 @@ def up(
 
     On a member of a group, the command starts this machine's node. Pass --nodes for a local network instead.
     """
+    reporting = oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy)
     folder, member = _find(given if nodes is None and not enclaves else given or DEFAULT_FOLDER)
     if member is not None and enclaves:
         raise BadArgument(f"{folder} holds a group, and --enclaves makes a local network: pass another --dir")
+    if member is not None and reporting:
+        verb = "create" if member.is_creator else "join"
+        raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with the oracle's options")
     if member is not None:
         from noria.cli.group import process
 
@@ -102,7 +121,8 @@ def up(
     from noria.client import saved_network
     from noria.node.devnet.creation import NetworkPlan, make_network
     from noria.node.devnet.layout import has_network, load_network
-    from noria.node.devnet.processes import NodeLauncher
+    from noria.node.devnet.processes import NodeLauncher, stop_nodes
+    from noria.node.devnet.settings import change_settings
     from noria.work.runtimes import install_or_warn
 
     with NodeLauncher() as launcher:
@@ -120,10 +140,16 @@ def up(
             plan = NetworkPlan(units=units) if nodes is None else NetworkPlan(nodes=nodes, units=units)
             plan = replace(plan, enclaves=enclaves)
             network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
+        if reporting:
+            stop_nodes(network, change_settings(network, reporting))
         launcher.start(network, network.nodes)
     for node in network.nodes:
         _report(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
     notify_if_simulated(network.has_simulated_enclaves)
+    if oracle and until is not Until.PANEL:
+        _report(
+            f"a panel needs four seats and a draw: wait with `noria network up --dir {folder} --until panel`"
+        )
     _save_pointer(network.folder)
     if until is not Until.NOTHING:
         usual_seconds = ENCLAVES_SECONDS if network.has_simulated_enclaves else WAIT_SECONDS
@@ -177,6 +203,8 @@ def status(
     for row in rows:
         if enclave := row["enclave"]:
             print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
+        if oracle := row["oracle"]:
+            print(f"{row['name']:<9} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")
 
 
 @app.command("down", epilog=examples("noria network down", "noria network down --remove"))
@@ -311,6 +339,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "slot": None,
         "blocks_made": None,
         "enclave": None,
+        "oracle": None,
         "problem": None,
     }
     if pid is None:
@@ -330,6 +359,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "slot": found["slot"],
         "blocks_made": (found["miner"] or {}).get("blocks"),
         "enclave": found.get("enclave"),
+        "oracle": found.get("oracle"),
     }
 
 
@@ -343,8 +373,12 @@ def _await(network: Network, until: Until, wait_seconds: float) -> None:
         network = load_network(network.folder)  # A node with port 0 learns its port only when it starts.
         rows = [node_status(network, node) for node in network.nodes]
         waiting = _waiting_reason(network, rows, until) or _waiting_enclave(rows)
+        if until is Until.PANEL:
+            waiting = waiting or _waiting_panel(rows)
         if waiting is None:
-            if until is Until.FINALITY:
+            if until is Until.PANEL:
+                _report("the oracle's panel is drawn")
+            elif until is Until.FINALITY:
                 epoch = min(row["finalized_epoch"] for row in rows)
                 _report(f"all {len(rows)} nodes have finalised epoch {epoch}")
             else:
@@ -381,7 +415,7 @@ def _waiting_reason(network: Network, rows: Sequence[dict[str, Any]], until: Unt
     lowest = min(rows, key=lambda row: row["head_height"])
     if lowest["head_height"] == 0:
         return f"{lowest['name']} has no block yet"
-    if until is Until.BLOCKS:
+    if until is not Until.FINALITY:
         return None
     if behind["justified_epoch"] == 0:
         return f"{behind['name']} has blocks but no justified epoch yet (needs two epochs of votes)"
@@ -393,6 +427,14 @@ def _waiting_enclave(rows: Sequence[dict[str, Any]]) -> str | None:
         if row["enclave"] and not row["enclave"]["ready"]:
             return f"the enclave of {row['name']}: {row['enclave']['problem']}"
     return None
+
+
+def _waiting_panel(rows: Sequence[dict[str, Any]]) -> str | None:
+    reporters = [row for row in rows if row["oracle"]]
+    if not reporters:
+        raise BadArgument("--until panel needs reporters: add --oracle")
+    waiting = (row for row in reporters if not row["oracle"]["panel"])
+    return next((f"{row['name']}: {row['oracle']['reason']}" for row in waiting), None)
 
 
 def _save_pointer(folder: Path) -> None:

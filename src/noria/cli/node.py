@@ -12,6 +12,13 @@ import typer
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
 from noria.cli.mine_enclave import EnclaveOption, PccsOption, RegisterOption, notify_if_simulated
+from noria.cli.mine_oracle import (
+    OracleDenyOption,
+    OracleHostOption,
+    OracleOption,
+    OracleProxyOption,
+    OracleRootsOption,
+)
 
 if TYPE_CHECKING:
     from noria.node.config import NodeConfig, Setting
@@ -95,6 +102,11 @@ def node(
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,
+    oracle: OracleOption = None,
+    oracle_hosts: OracleHostOption = None,
+    oracle_roots: OracleRootsOption = None,
+    oracle_deny: OracleDenyOption = None,
+    oracle_proxy: OracleProxyOption = None,
     unbonded_ask: Annotated[
         str | None,
         typer.Option(

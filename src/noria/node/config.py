@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, fields
+from dataclasses import MISSING, dataclass, field, fields
 from difflib import get_close_matches
 from ipaddress import ip_address
 from pathlib import Path
@@ -93,6 +93,14 @@ class NodeConfig:
         Whether to keep the enclave registered on chain, which publishes the processor's identity.
     unbonded_ask
         The price per fuel of a registered enclave's miner while it has no bond, such as ``0.002 gwei``.
+    oracle
+        Whether the miner takes a seat in the oracle and reports pages. Requires ``miner_account_keystore``.
+    oracle_hosts, oracle_roots
+        Hosts to fetch from a fixed address, each as ``NAME=IP:PORT``, and a PEM file with roots for them.
+    oracle_deny, oracle_proxy
+        Hosts that the reporter refuses, and the URL of an HTTP proxy for the others.
+    oracle_storage_mb
+        Disk quota for the records of observations, in MiB; at least 64.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -128,6 +136,12 @@ class NodeConfig:
     pccs: str | None = None
     register_enclave: bool = True
     unbonded_ask: str | None = None
+    oracle: bool = False
+    oracle_hosts: tuple[str, ...] = ()
+    oracle_roots: Path | None = None
+    oracle_deny: tuple[str, ...] = ()
+    oracle_proxy: str | None = field(default=None, repr=False)
+    oracle_storage_mb: int = 4_096
     programs: Path | None = None
     archive: bool = False
     keep_blocks_days: int = 20
@@ -175,6 +189,13 @@ class NodeConfig:
         if self.enclave and not self.takes_jobs:
             raise InvalidConfiguration("enclave: needs a miner with miner_account_keystore and mine_jobs")
         check_pccs(self.pccs)
+        _within("oracle_storage_mb", self.oracle_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
+        if self.oracle:
+            from noria.node.oracle.settings import fetch_settings
+
+            if not self.takes_jobs:
+                raise InvalidConfiguration("oracle: needs a miner with miner_account_keystore and mine_jobs")
+            fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         if self.unbonded_ask is not None:
             try:
                 parse_amount(self.unbonded_ask)
@@ -254,12 +275,12 @@ def load_config(
         ) from None
     settings = [
         Setting(
-            field.name,
-            getattr(config, field.name),
-            found[field.name][1] if field.name in found else "default",
+            each.name,
+            getattr(config, each.name) if each.repr or each.name not in found else "(hidden)",
+            found[each.name][1] if each.name in found else "default",
         )
-        for field in fields(NodeConfig)
-        if field.default is not MISSING
+        for each in fields(NodeConfig)
+        if each.default is not MISSING
     ]
     return config, settings
 
@@ -308,6 +329,10 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
     where = name if origin == "flag" else f"{origin}: {name}"
     # TOML values are typed, but environment variables are always strings.
     text = origin.startswith(ENVIRONMENT_PREFIX) and isinstance(value, str)
+    if name == "oracle_hosts" and isinstance(value, dict):
+        if not all(isinstance(address, str) for address in value.values()):
+            raise InvalidConfiguration(f'{where}: quote both sides, as in "api.test" = "127.0.0.1:8443"')
+        value = [f"{host}={address}" for host, address in value.items()]
     if kind == tuple[str, ...]:
         items = value.split(",") if text else value
         if not isinstance(items, list | tuple) or not all(isinstance(item, str) for item in items):

@@ -49,6 +49,7 @@ from noria.node.precompile import compile_runtimes
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.resolving import resolved
 from noria.node.sync import STATUS_SECONDS, Sync
+from noria.oracle.panel.protocol import oracle_protocol
 from noria.primitives.addresses import parse_address
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.hexes import format_data
@@ -60,6 +61,7 @@ from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:
     from noria.node.enclave.service import NodeEnclave
+    from noria.oracle.panel.reporter import Reporter
 
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
 """Ban duration for a peer that the operator has blocked."""
@@ -87,9 +89,10 @@ class FullNode:
 
     Attributes
     ----------
-    execution, chain, operations, transport, discovery, gossip, sync, access, miner, market, enclave
+    execution, chain, operations, transport, discovery, gossip, sync, access, miner, market, enclave, oracle
         The services, available between `start` and `stop`. `miner` is `None` unless the node mines,
-        `market` unless it accepts jobs, and `enclave` unless it accepts confidential ones.
+        `market` unless it accepts jobs, `enclave` unless it accepts confidential ones, and `oracle` unless
+        it is a reporter.
 
     Examples
     --------
@@ -110,6 +113,7 @@ class FullNode:
     miner: ValidatorDuties | None
     market: MinerService | None
     enclave: NodeEnclave | None
+    oracle: Reporter | None
 
     def __init__(
         self, config: NodeConfig, version: str, progress: Callable[[str], None] = lambda line: None
@@ -119,6 +123,7 @@ class FullNode:
         self.miner = None
         self.market = None
         self.enclave = None
+        self.oracle = None
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()
@@ -259,6 +264,10 @@ class FullNode:
                 sender,
                 None if self.enclave is None else self.enclave.supervisor,
             )
+            if config.oracle:
+                from noria.node.oracle.service import start_reporter
+
+                self.oracle = await start_reporter(self._signers, self, account, sender)
         if miner is not None:
             self._begin_mining(miner, self._signers)
             self._tasks.spawn(self._guard_key())
@@ -302,7 +311,11 @@ class FullNode:
                 network=genesis_root.hex(),
                 agent=self.version,
                 topics=topic_specs(topics, parameters),
-                protocols=(*protocol_specs(topics, parameters), work_protocol(genesis_root)),
+                protocols=(
+                    *protocol_specs(topics, parameters),
+                    work_protocol(genesis_root),
+                    oracle_protocol(genesis_root),
+                ),
                 listen=config.listen,
                 external=config.external,
                 bootstrap=bootstrap,
@@ -420,7 +433,7 @@ class FullNode:
         """Stop signing if an earlier node with this key appears, as it can when a partition ends."""
         self._problem = await self.discovery.guard.watch(self.discovery.nodes)
         _log.error("key_in_use", reason=str(self._problem))
-        self.operations.alarm_signer = self.market = self.enclave = None
+        self.operations.alarm_signer = self.market = self.enclave = self.oracle = None
         try:
             await self._signers.aclose()
             await self.discovery.stop()

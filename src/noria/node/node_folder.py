@@ -2,7 +2,8 @@
 
 It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
 ``identity`` (the seed of the peer id), ``known-peers``, ``blocked-peers`` and ``address.json`` (the listening
-addresses). A miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``.
+addresses). A miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``, and a reporter
+``oracle/``.
 """
 
 from __future__ import annotations
@@ -61,6 +62,11 @@ class NodeFolder:
     def jobs(self) -> Path:
         """The miner's job journal and the requesters' uploads."""
         return self.path / "jobs"
+
+    @property
+    def oracle(self) -> Path:
+        """The reporter's signed observations and their records."""
+        return self.path / "oracle"
 
     @property
     def programs(self) -> Path:

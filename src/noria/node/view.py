@@ -7,7 +7,8 @@ strings.
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
 
 from noria.chain.block_store import StoredBlock
 from noria.chain.block_tree import BlockView
@@ -22,6 +23,9 @@ from noria.node.sync_progress import SyncProgress, sync_progress
 from noria.primitives.hexes import format_data
 from noria.primitives.subscriptions import Subscription
 from noria.primitives.types import Address, Hash32
+
+if TYPE_CHECKING:
+    from noria.node.oracle.view import PanelView
 
 BEHIND_MAX: Final = 4
 """Maximum number of blocks by which a healthy node trails its peers."""
@@ -45,6 +49,8 @@ class NodeView:
         problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
         if node.enclave is not None and node.enclave.problem:
             problems.append(f"enclave: {node.enclave.problem}")
+        if oracle := self.oracle():
+            problems += [f"oracle: {problem}" for problem in oracle["problems"]]
         return {
             "chain": node.spec.name,
             "chainId": node.spec.chain_id,
@@ -67,6 +73,7 @@ class NodeView:
             "clockAheadSeconds": node.sync.clocks.ahead_seconds,
             "miner": self.own_miner(),
             "enclave": None if node.enclave is None else node.enclave.status(),
+            "oracle": oracle,
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
             "reachability": {
@@ -76,6 +83,17 @@ class NodeView:
             },
             "problems": [*node.discovery.problems(), *filter(None, problems)],
         }
+
+    def oracle(self) -> dict[str, Any] | None:
+        """Return the state of the node's reporter, or `None` if it has none."""
+        return None if self._node.oracle is None else self._node.oracle.status()
+
+    @cached_property
+    def panel(self) -> PanelView:
+        """Queries to the oracle's panel. A node that never makes one does not load their code."""
+        from noria.node.oracle.view import PanelView
+
+        return PanelView(self._node.access, self._node.transport, self._node.oracle)
 
     def _is_stalled(self) -> bool:
         """Return whether finality is overdue, and not merely because this node is catching up."""

@@ -18,6 +18,14 @@ from noria.cli.help import examples
 from noria.cli.mine import CORES_MAX, usable_cores
 from noria.cli.mine_enclave import EnclaveOption, PccsOption, RegisterOption, check_enclave_options
 from noria.cli.mine_folder import MineFolder
+from noria.cli.mine_oracle import (
+    OracleDenyOption,
+    OracleHostOption,
+    OracleOption,
+    OracleProxyOption,
+    OracleRootsOption,
+    oracle_settings,
+)
 
 if TYPE_CHECKING:
     from noria.cli.group.folder import Member
@@ -86,6 +94,11 @@ def create(
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,
+    oracle: OracleOption = None,
+    oracle_hosts: OracleHostOption = None,
+    oracle_roots: OracleRootsOption = None,
+    oracle_deny: OracleDenyOption = None,
+    oracle_proxy: OracleProxyOption = None,
     service: ServiceOption = None,
     foreground: ForegroundOption = False,
     wait_seconds: WaitOption = WAIT_SECONDS,
@@ -122,6 +135,7 @@ def create(
         enclave=enclave,
         pccs=pccs,
         register_enclave=register_enclave,
+        oracle=oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy) or None,
     )
     if has_chain(folder):
         if member != saved:
@@ -147,6 +161,11 @@ def join(
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,
+    oracle: OracleOption = None,
+    oracle_hosts: OracleHostOption = None,
+    oracle_roots: OracleRootsOption = None,
+    oracle_deny: OracleDenyOption = None,
+    oracle_proxy: OracleProxyOption = None,
     service: ServiceOption = None,
     foreground: ForegroundOption = False,
     wait_seconds: WaitOption = WAIT_SECONDS,
@@ -184,6 +203,7 @@ def join(
         enclave=enclave,
         pccs=pccs,
         register_enclave=register_enclave,
+        oracle=oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy) or None,
         bond=bond,
     )
     if member != saved or not process.has_peers(folder, member):
@@ -295,6 +315,8 @@ def _changed(member: Member, **options: object) -> Member:
         raise BadArgument(f"--address {member.address!r:.80} is neither an IPv4 address nor a host name")
     if given.get("enclave") is False and "pccs" not in given:
         member = replace(member, pccs="")
+    if member.oracle.get("oracle") and not member.bond:
+        raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
     _check_enclave(member)
     return member
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from platformdirs import user_data_path
@@ -42,6 +42,8 @@ class Member(msgspec.Struct, frozen=True):
         See `noria.node.config.NodeConfig`. An empty `pccs` means Intel's service.
     bond
         Whether the miner registers with a bond.
+    oracle
+        The result of `noria.cli.mine_oracle.oracle_settings`.
     """
 
     name: str
@@ -57,6 +59,7 @@ class Member(msgspec.Struct, frozen=True):
     pccs: str = ""
     register_enclave: bool = True
     bond: bool = True
+    oracle: dict[str, Any] = {}
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -108,6 +108,7 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
         pccs=member.pccs or None,
         register_enclave=member.register_enclave,
         no_bond=not member.bond,
+        oracle=member.oracle,
     )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.cli.endpoint import Endpoint
-from noria.cli.errors import BadArgument, CommandError
+from noria.cli.errors import BadArgument, CommandError, one_line
 from noria.cli.formatting import count_of
 from noria.cli.group import process
 from noria.cli.group.folder import Member, command_for, has_chain, load_state, running_pid
@@ -86,6 +86,7 @@ def _ask(url: str) -> dict[str, Any]:
         "finalized_epoch": at["finalised"]["epoch"],
         "bootstrap": at["addresses"],
         "enclave": at.get("enclave"),
+        "oracle": at.get("oracle"),
         "problems": at["problems"],
     }
 
@@ -102,6 +103,8 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
         say(f"The node at {found['rpc']} is connected to {', '.join(found['peers']) or 'no other machine'}.")
         if (enclave := found["enclave"]) and not enclave["problem"]:
             say(enclave_line(enclave, enclave["registeredUntil"]))
+        if oracle := found["oracle"]:
+            say(one_line(f"Oracle: {oracle['reason']}."))
     else:
         say(f"{found['name']}: no node answers on this machine.")
     for problem in found["problems"]:

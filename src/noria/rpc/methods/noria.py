@@ -1,14 +1,15 @@
-"""``noria_*``: consensus, peers, certificates, miners and the market."""
+"""``noria_*``: consensus, peers, certificates, miners, the market and the oracle."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from noria.market.access import ChainAccessError
 from noria.market.miner.journal import MinerJournalError
 from noria.rpc.context import Context, unknown_block
 from noria.rpc.errors import server_error
-from noria.rpc.params import AddressArg, BlockArg, CountArg, an_object, array_of, nullable
+from noria.rpc.params import DATA, AddressArg, BlockArg, CountArg, HashArg, an_object, array_of, nullable
 from noria.rpc.registry import Registry
 
 if TYPE_CHECKING:
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
 
 registry: Final = Registry()
 
+_T = TypeVar("_T")
 _NUMBER: Final = {"type": "integer", "minimum": 0}
 NOW: Final = -1
 """Sentinel for an omitted epoch argument."""
@@ -133,4 +135,38 @@ async def earnings(context: Context, jobs: CountArg = DEFAULT_JOBS) -> dict[str,
     try:
         return await _view(context).earnings(jobs)
     except MinerJournalError as error:
+        raise server_error(str(error)) from None
+
+
+# ---------------------------------------------------------------- the oracle
+
+
+@registry.method("noria_oracle", nullable(an_object("Reporter")))
+def oracle(context: Context) -> dict[str, Any] | None:
+    """Return the state of this node's reporter, or null if the node has none."""
+    return _view(context).oracle()
+
+
+@registry.method("noria_report", nullable(an_object("Report")))
+async def report(context: Context, feed: AddressArg) -> dict[str, Any] | None:
+    """Return the panel's newest report for a feed, even if it was not posted."""
+    return await _from_panel(_view(context).panel.report(feed))
+
+
+@registry.method("noria_observations", array_of(an_object("Observation")))
+async def observations(context: Context, question: HashArg, time: CountArg) -> list[dict[str, Any]]:
+    """Return what each member of the panel signed for a question and a time, or why it signed nothing."""
+    return await _from_panel(_view(context).panel.observations(question, time))
+
+
+@registry.method("noria_record", nullable(DATA))
+async def record(context: Context, record: HashArg, signer: AddressArg = b"") -> str | None:
+    """Return the record of an observation, or null if no reporter has it. The signer is asked first."""
+    return await _from_panel(_view(context).panel.record(record, signer))
+
+
+async def _from_panel(query: Awaitable[_T]) -> _T:
+    try:
+        return await query
+    except ChainAccessError as error:
         raise server_error(str(error)) from None

@@ -1,0 +1,1 @@
+"""The work of the panel's members: rounds, signatures, records and duties."""

@@ -1,0 +1,134 @@
+"""The calls that some reporter must make for all: draw, collect, expire and accuse."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+import structlog
+
+from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
+from noria.market.access import CallReverted, ChainAccess, ChainAccessError
+from noria.market.sending import TransactionReverted, TransactionSender
+from noria.oracle.hub import calls, views
+from noria.oracle.hub.state import FeedState
+from noria.oracle.panel.follower import HubState
+from noria.oracle.panel.inbox import Inbox
+from noria.oracle.panel.problems import Problems
+from noria.oracle.panel.signer import Signer
+from noria.oracle.panel.witness import Witness
+from noria.oracle.terms import PANEL_MIN
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Address
+
+SENDING_MAX: Final = 16
+EXPIRIES_MAX: Final = 256
+PANELS_BACK: Final = 64
+"""How many panels a starting reporter checks for uncollected earnings."""
+DELAY_SECONDS_PER_SEAT: Final = 10
+RETRY_SECONDS_MAX: Final = 60
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Duty:
+    name: str
+    data: bytes
+    to: Address = ORACLE_HUB
+    gas: int | None = None
+    overdue: FeedState | None = None
+
+
+class Duties:
+    """Makes each call after a delay that differs between reporters, so that usually only one pays for it."""
+
+    def __init__(
+        self,
+        access: ChainAccess,
+        miner: TransactionSender,
+        witness: Witness,
+        inbox: Inbox,
+        problems: Problems,
+    ) -> None:
+        self._access, self._miner, self._witness = access, miner, witness
+        self._inbox, self._problems = inbox, problems
+        self._due_seconds: dict[bytes, float] = {}
+        self._sending: set[bytes] = set()
+        self._first_uncollected = 1
+        self._tasks = BackgroundTasks("oracle duties")
+
+    async def step(self, hub: HubState, signer: Signer) -> None:
+        """Start the calls whose delay is over, or raise `ChainAccessError`."""
+        seats, _ = await views.read_seat_counts(self._access)
+        duties = [duty async for duty in self._open(hub, seats)]
+        now, half_epoch = asyncio.get_running_loop().time(), hub.calendar.epoch_seconds / 2
+        window = min(half_epoch, DELAY_SECONDS_PER_SEAT * seats)
+        earlier, self._due_seconds = self._due_seconds, {}
+        for duty in duties:
+            is_accusation = duty.to == REPORTER_REGISTRY
+            share = int.from_bytes(keccak256(signer.address + hub.head.hash + duty.data), "big") / 2**256
+            due = earlier.get(duty.data, now if is_accusation else now + share * window)
+            if due <= now and duty.data not in self._sending and len(self._sending) < SENDING_MAX:
+                due = now + (half_epoch if duty.overdue else min(half_epoch, RETRY_SECONDS_MAX))
+                self._sending.add(duty.data)
+                self._tasks.spawn(self._send(duty, self._miner if is_accusation else signer.sender))
+            self._due_seconds[duty.data] = due
+
+    async def stop(self) -> None:
+        """Stop watching the transactions."""
+        await self._tasks.stop()
+
+    async def _open(self, hub: HubState, seats: int) -> AsyncIterator[_Duty]:
+        access, calendar, time = self._access, hub.calendar, hub.head.timestamp
+        newest = hub.panels[0] if hub.panels else await views.read_panel(access)
+        if seats >= PANEL_MIN and calendar.allows_draw(time):
+            if newest is None or newest.term < hub.term:
+                yield _Duty("draw", calls.draw_call())
+            # Without spare seats, a new draw would give the same members.
+            elif seats > len(newest.signers) and calendar.epoch(newest.drawn_at) < calendar.epoch(time):
+                for feed in hub.feeds:
+                    if feed.overdue_at <= time:
+                        yield _Duty("draw", calls.draw_call(feed.address), overdue=feed)
+        for signer, (key, first, second) in list(self._inbox.conflicts.items()):
+            miner = await views.read_miner_of(access, signer)
+            seat = None if miner is None else await views.read_seat(access, miner)
+            if seat is not None and seat.signer == signer and miner != self._miner.address:
+                yield _Duty("accuse", calls.accuse_call(*key, first, second), REPORTER_REGISTRY)
+        for number in await self._uncollected(newest.number if newest else 0, time):
+            yield _Duty("collect", calls.collect_call(number))
+        for request in islice(hub.requests.values(), EXPIRIES_MAX):
+            if request.can_expire(hub.head.number, time):
+                gas = calls.expire_gas_limit(request.callback_gas)
+                yield _Duty("expire", calls.expire_call(request.id), gas=gas)
+
+    async def _uncollected(self, newest: int, time: int) -> list[int]:
+        numbers = range(max(1, self._first_uncollected, newest - PANELS_BACK), newest + 1)
+        panels = [await views.read_panel(self._access, number) for number in numbers]
+        left = [
+            panel
+            for panel in panels
+            if panel and not panel.collected and (any(panel.counts) or time < panel.valid_until)
+        ]
+        # A reorganisation can undo the latest collection.
+        self._first_uncollected = min([newest - 2, *(panel.number for panel in left)])
+        return [panel.number for panel in left if panel.valid_until <= time]
+
+    async def _send(self, duty: _Duty, sender: TransactionSender) -> None:
+        try:
+            # If the page is at fault, another panel would do no better.
+            if duty.overdue is None or await self._witness.can_read(duty.overdue):
+                await sender.send_call(duty.to, duty.data, gas=duty.gas)
+                _log.info("oracle_duty_done", duty=duty.name)
+                self._problems.clear("duty")
+        except (CallReverted, TransactionReverted) as error:
+            # Usually another reporter was faster.
+            _log.info("oracle_duty_reverted", duty=duty.name, reason=str(error))
+        except ChainAccessError as error:
+            self._problems.add("duty", f"the call `{duty.name}` failed: {error}")
+        finally:
+            self._sending.discard(duty.data)

@@ -1,0 +1,100 @@
+"""Sends a collector's reports and answers to the hub."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from noria.execution.system_contracts import ORACLE_HUB
+from noria.market.access import ChainAccessError
+from noria.market.sending import TransactionReverted, TransactionSender
+from noria.oracle.hub import calls
+from noria.oracle.hub.state import FeedState, Panel, Request
+from noria.oracle.observation import Report
+from noria.oracle.panel.links import Links, NoAnswer
+from noria.oracle.panel.problems import Problems
+from noria.oracle.panel.records import RecordStore
+from noria.oracle.panel.storage import ReporterStorageError
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.types import Address, Hash32
+
+POSTS_MAX: Final = 256
+"""Most reports in flight. The next collector takes over the others."""
+POST_SECONDS: Final = 60.0
+
+_log = structlog.get_logger(__name__)
+
+
+class Poster:
+    """Posts reports in the background, and copies their records in case a member disappears.
+
+    Attributes
+    ----------
+    posted
+        The number of reports and answers that have reached a block since the start.
+    """
+
+    def __init__(self, links: Links, records: RecordStore, problems: Problems) -> None:
+        self._links, self._records, self._problems = links, records, problems
+        self._tasks = BackgroundTasks("oracle reports")
+        self.posted = 0
+
+    def post(
+        self,
+        sender: TransactionSender,
+        subject: FeedState | Request,
+        panel: Panel,
+        report: Report,
+        text: bytes,
+    ) -> None:
+        """Start to send a report for a feed, or an answer to a request."""
+        if len(self._tasks) < POSTS_MAX:
+            self._tasks.spawn(self._post(sender, subject, panel, report, text))
+
+    async def stop(self) -> None:
+        """Stop watching the transactions."""
+        await self._tasks.stop()
+
+    async def _post(
+        self,
+        sender: TransactionSender,
+        subject: FeedState | Request,
+        panel: Panel,
+        report: Report,
+        text: bytes,
+    ) -> None:
+        # No estimate: the head is older than the report, and a callback can deceive an estimate.
+        if isinstance(subject, Request):
+            data = calls.answer_call(subject.id, report, text)
+            gas = calls.answer_gas_limit(report, subject.callback_gas)
+        else:
+            data, gas = calls.report_call(subject.address, report), calls.report_gas_limit(report)
+        try:
+            result = await sender.send_call(ORACLE_HUB, data, gas=gas, timeout_seconds=POST_SECONDS)
+        except TransactionReverted as error:
+            # Usually another collector was faster.
+            _log.info("oracle_report_reverted", reason=str(error))
+            return
+        except ChainAccessError as error:
+            self._problems.add("post", f"a report was not posted: {error}")
+            return
+        self.posted += 1
+        _log.info(
+            "oracle_posted", question=subject.question.hex(), time=report.time, block=result.block_number
+        )
+        owners = {
+            observation.record: panel.signers[position]
+            for position, observation in zip(report.positions, report.observations, strict=True)
+        }
+        for record_id, signer in owners.items():
+            with suppress(NoAnswer, ReporterStorageError):
+                await self._copy(record_id, signer, of_request=isinstance(subject, Request))
+
+    async def _copy(self, record_id: Hash32, signer: Address, *, of_request: bool) -> None:
+        if not await asyncio.to_thread(self._records.keep, record_id):
+            record = await self._links.record(signer, record_id)
+            await asyncio.to_thread(self._records.add, record, of_request=of_request)
+            await asyncio.to_thread(self._records.keep, record_id)

@@ -1,0 +1,181 @@
+"""The reporter: joins the seat, the rounds and the duties to a chain and a transport."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import structlog
+
+from noria.execution.system_contracts import ORACLE_HUB
+from noria.market.access import ChainAccessError, EventLog, ParentAccess
+from noria.market.sending import TransactionSender
+from noria.network.transport import TransportProtocol
+from noria.oracle.hub.events import Reported, decode_event, topic_of
+from noria.oracle.hub.views import has_oracle
+from noria.oracle.panel.duties import Duties
+from noria.oracle.panel.follower import HubFollower, HubState, read_hub
+from noria.oracle.panel.guard import SigningGuard
+from noria.oracle.panel.links import Links
+from noria.oracle.panel.posting import Poster
+from noria.oracle.panel.problems import Problems
+from noria.oracle.panel.records import RecordStore
+from noria.oracle.panel.rounds import Rounds
+from noria.oracle.panel.seat import SeatKeeper
+from noria.oracle.panel.server import PanelServer
+from noria.oracle.panel.signer import Signer
+from noria.oracle.panel.storage import ReporterStorageError
+from noria.oracle.panel.witness import Observe, Witness
+from noria.primitives.addresses import checksum_address
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+
+POLL_SECONDS: Final = 1.0
+"""Longest time in which a new head of the same height goes unnoticed."""
+REPORT_BLOCKS: Final = 32
+"""Recent blocks in which the reporter looks for reports whose records it must keep."""
+SYNCING: Final = "waiting until the node has caught up with the chain"
+NO_FORK: Final = "waiting for the fork `oracle`, which this chain has not activated"
+
+_log = structlog.get_logger(__name__)
+
+
+class Reporter:
+    """A miner's work for the oracle.
+
+    Parameters
+    ----------
+    access, transport
+        The node's chain and network.
+    account, sender
+        The miner's key, and the sender of its transactions.
+    observe
+        Reads a source.
+    guard, records
+        The reporter's files. The caller closes them after `run` has ended.
+    clock
+        Returns Unix seconds.
+    is_behind
+        Returns whether the node is still syncing. The reporter starts nothing then.
+    """
+
+    def __init__(
+        self,
+        access: ParentAccess,
+        transport: TransportProtocol,
+        account: PrivateKey,
+        sender: TransactionSender,
+        *,
+        observe: Observe,
+        guard: SigningGuard,
+        records: RecordStore,
+        clock: Callable[[], float],
+        is_behind: Callable[[], bool],
+    ) -> None:
+        self._access, self._transport, self._sender = access, transport, sender
+        self._clock, self._is_behind = clock, is_behind
+        self._problems = Problems()
+        self.links, self.seat = Links(access, transport), SeatKeeper(access, account, sender)
+        self._witness = Witness(access, observe, guard, records, clock, self._problems)
+        self._poster = Poster(self.links, records, self._problems)
+        self._state: HubState | None = None
+        self._waiting: str | None = SYNCING
+        self._kept: set[EventLog] = set()
+
+    def status(self) -> dict[str, Any]:
+        """Return the reporter's state for the RPC."""
+        state, signer = self._state, self.seat.signer
+        return {
+            "miner": checksum_address(self._sender.address),
+            "signer": signer and checksum_address(signer.address),
+            "state": "waiting" if self._waiting else self.seat.state,
+            "reason": self._waiting or self.seat.reason,
+            "problems": self._problems.lines(),
+            "panel": len(state.panels[0].signers) if state and state.panels else 0,
+            "feeds": len(state.feeds) if state else 0,
+            "requests": len(state.requests) if state else 0,
+            "observations": self._witness.signed,
+            "reports": self._poster.posted,
+        }
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        hub, links = HubFollower(await self._next_state()), self.links
+        rounds = Rounds(hub, links, self._witness, self._poster, self._signer, self._clock)
+        duties = Duties(self._access, self._sender, self._witness, rounds.inbox, self._problems)
+        links.local = PanelServer(self._access.genesis_root, hub, links, rounds, self._witness).answer
+        self._transport.serve(links.protocol, links.local)
+
+        async def do_duties(state: HubState) -> None:
+            if (signer := self._signer()) is not None:
+                await duties.step(state, signer)
+
+        tasks = BackgroundTasks("oracle")
+        try:
+            tasks.spawn(self._at_each_head(hub, "seat", self.seat.step))
+            tasks.spawn(self._at_each_head(hub, "duties", do_duties))
+            tasks.spawn(self._at_each_head(hub, "records", self._keep_records))
+            tasks.spawn(rounds.run())
+            while True:
+                hub.update(await self._next_state())
+        finally:
+            await tasks.stop()
+            await duties.stop()
+            await self._poster.stop()
+
+    def _signer(self) -> Signer | None:
+        return None if self._waiting else self.seat.signer
+
+    async def _next_state(self) -> HubState:
+        access, last = self._access, self._state
+        while True:
+            with self._surviving("chain"):
+                head = await access.wait_head(last.head.number if last else -1, POLL_SECONDS)
+                if self._is_behind():
+                    self._waiting = SYNCING
+                elif last is None and not await has_oracle(access):
+                    self._waiting = NO_FORK
+                elif last is not None and head.hash == last.head.hash:
+                    self._waiting = None
+                    continue
+                else:
+                    self._state, self._waiting = await read_hub(access, head, last), None
+                    return self._state
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _at_each_head(
+        self, hub: HubFollower, name: str, step: Callable[[HubState], Awaitable[None]]
+    ) -> None:
+        while True:
+            state = hub.state
+            with self._surviving(name):
+                await step(state)
+            if hub.state is state:
+                await hub.changed()
+
+    async def _keep_records(self, state: HubState) -> None:
+        if not state.feeds or self.seat.signer is None or self.seat.signer.address not in state.signers:
+            return
+        questions, last = {feed.address: feed.question for feed in state.feeds}, state.head.number
+        topics = [[topic_of(Reported)], [Hash32(feed.rjust(32, b"\0")) for feed in questions]]
+        logs = await self._access.logs([ORACLE_HUB], topics, max(0, last - REPORT_BLOCKS), last)
+        for log in logs:
+            if log not in self._kept and isinstance(event := decode_event(log), Reported):
+                await asyncio.to_thread(self._witness.keep_record, (questions[event.feed], event.time))
+        self._kept = set(logs)
+
+    @contextmanager
+    def _surviving(self, name: str) -> Iterator[None]:
+        """Turn a failure into a problem in the status: a reporter that ends loses its seat."""
+        try:
+            yield
+        except (ChainAccessError, ReporterStorageError) as error:
+            self._problems.add(name, f"{name}: {error}")
+        except Exception as error:
+            _log.exception("oracle_step_failed", step=name)
+            self._problems.add(name, f"{name}: unexpected {type(error).__name__}; see the log")
+        else:
+            self._problems.clear(name)

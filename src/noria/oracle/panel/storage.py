@@ -1,0 +1,56 @@
+"""A reporter's SQLite file, which threads use one at a time."""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Literal
+
+from noria.primitives.databases import open_database, run_script, transaction
+from noria.primitives.folder_sync import sync_folder
+
+
+class ReporterStorageError(Exception):
+    """A reporter's file cannot be read or written."""
+
+
+class Storage:
+    """Opens a file, and creates it with `schema` if it is missing. Raises `ReporterStorageError`."""
+
+    def __init__(self, path: Path, schema: str, synchronous: Literal["NORMAL", "FULL"]) -> None:
+        self._path, self._lock = path, threading.Lock()
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            self._connection = open_database(path, synchronous=synchronous)
+            sync_folder(path.parent)
+        except (OSError, sqlite3.Error) as error:
+            raise self._error(error) from None
+        try:
+            with self.use() as database:
+                run_script(database, schema)
+        except BaseException:
+            self.close()
+            raise
+
+    @contextmanager
+    def use(self) -> Iterator[sqlite3.Connection]:
+        """Run one transaction, which excludes other threads and processes."""
+        try:
+            with self._lock, transaction(self._connection):
+                yield self._connection
+        except sqlite3.Error as error:
+            raise self._error(error) from None
+
+    def close(self) -> None:
+        """Wait for the running transaction and close the file."""
+        with self._lock:
+            self._connection.close()
+
+    def _error(self, cause: Exception) -> ReporterStorageError:
+        return ReporterStorageError(
+            f"{self._path} cannot be used ({cause}): check the disk; if the file is damaged, stop the node,"
+            " check the clock and delete the file"
+        )

@@ -1,0 +1,135 @@
+"""A member's own observations: it reads the source, keeps the record and signs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import Final, TypeAlias
+
+from noria.market.access import ChainAccess, ChainAccessError
+from noria.oracle.fetching.page import Priority
+from noria.oracle.hub.state import FeedState, Request
+from noria.oracle.hub.views import read_asked, read_source
+from noria.oracle.observation import Observation
+from noria.oracle.observer import Reading
+from noria.oracle.observer_sandbox import CannotObserve
+from noria.oracle.panel.guard import SigningGuard, UnsafeToSign
+from noria.oracle.panel.messages import RoundKey, Statement
+from noria.oracle.panel.problems import Problems
+from noria.oracle.panel.records import RecordStore
+from noria.oracle.panel.schedule import RoundPlan
+from noria.oracle.panel.storage import ReporterStorageError
+from noria.oracle.source import InvalidSource, SourceDocument, parse_published
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+
+Observe: TypeAlias = Callable[[SourceDocument, bytes, int, Priority, int], Awaitable[Reading]]
+"""Reads a source for some arguments and a time. The priority and then the rank order the fetches."""
+
+FRESH_SECONDS: Final = 20
+"""A member that cannot start to fetch this soon after a round's time skips the round."""
+REQUESTS_AT_ONCE: Final = 32
+SOURCES_MAX: Final = 256
+REASONS_MAX: Final = 8_192
+
+
+class _Skipped(Exception):
+    """The member signs nothing in a round. Peers may read the message."""
+
+
+class Witness:
+    """Makes this member's statement for each round.
+
+    Attributes
+    ----------
+    guard, records
+        The member's signatures and records.
+    signed
+        The number of observations since the start.
+    """
+
+    def __init__(
+        self,
+        access: ChainAccess,
+        observe: Observe,
+        guard: SigningGuard,
+        records: RecordStore,
+        clock: Callable[[], float],
+        problems: Problems,
+    ) -> None:
+        self._access, self._observe, self._clock, self._problems = access, observe, clock, problems
+        self.guard, self.records, self.signed = guard, records, 0
+        self._requests = asyncio.Semaphore(REQUESTS_AT_ONCE)
+        self._sources: dict[Hash32, SourceDocument] = {}
+        self._reasons: dict[RoundKey, str] = {}
+
+    async def statement(self, plan: RoundPlan, key: PrivateKey) -> Statement | None:
+        """Return the member's only statement for a round, or None if it has nothing to sign."""
+        try:
+            return await asyncio.to_thread(self.guard.find, plan.key) or await self._sign(plan, key)
+        except (_Skipped, InvalidSource) as error:
+            self._reasons[plan.key] = str(error)
+        except (CannotObserve, ChainAccessError, ReporterStorageError, UnsafeToSign) as error:
+            self._problems.add("observe", f"a round was missed: {error}")
+            self._reasons[plan.key] = "it had a problem on its own machine"
+        if len(self._reasons) > REASONS_MAX:
+            del self._reasons[next(iter(self._reasons))]
+        return None
+
+    def reason(self, key: RoundKey) -> str:
+        """Return why the member has no statement for a round."""
+        return self._reasons.get(key, "it has no observation of this round")
+
+    async def can_read(self, feed: FeedState) -> bool:
+        """Return whether a feed's source gives a value on this machine now. Sign nothing."""
+        try:
+            return (await self._read(feed, int(self._clock()))).error is None
+        except (_Skipped, InvalidSource, CannotObserve):
+            return False
+
+    def keep_record(self, key: RoundKey) -> None:
+        """Keep the member's record of a posted round for a day. Uses the disk."""
+        if (statement := self.guard.find(key)) is not None:
+            self.records.keep(statement.signed.record)
+
+    async def _sign(self, plan: RoundPlan, key: PrivateKey) -> Statement:
+        async with self._requests if plan.is_request else nullcontext():
+            is_just_started = 0 <= self.guard.started_seconds - plan.time <= FRESH_SECONDS + 1
+            if is_just_started or self._clock() > plan.time + FRESH_SECONDS:
+                raise _Skipped("it was too late for this round")
+            reading = await self._read(plan.subject, plan.time)
+        if reading.error is not None and not plan.signs_errors:
+            if isinstance(plan.subject, FeedState):
+                self._problems.add("feed", f"feed 0x{plan.subject.address.hex()}: {reading.detail}")
+            raise _Skipped(reading.error.decode())
+
+        def store_and_sign() -> Statement:
+            self.records.add(reading.record, of_request=plan.is_request)
+            observation = Observation(*plan.key, reading.value, reading.record_id)
+            return self.guard.sign(key, observation, reading.error or reading.text or b"")
+
+        statement = await asyncio.to_thread(store_and_sign)
+        self.signed += 1
+        return statement
+
+    async def _read(self, subject: FeedState | Request, time: int) -> Reading:
+        asked = (
+            subject.definition if isinstance(subject, FeedState) else await read_asked(self._access, subject)
+        )
+        if asked is None:
+            raise _Skipped("the request has left its block")
+        order = (Priority.FEED, -subject.money) if isinstance(subject, FeedState) else (Priority.REQUEST, 0)
+        return await self._observe(await self._source(asked.source), asked.args, time, *order)
+
+    async def _source(self, name: Hash32) -> SourceDocument:
+        source = self._sources.pop(name, None)
+        if source is None:
+            published = await read_source(self._access, name)
+            if published is None:
+                raise _Skipped("the source is not published")
+            source = parse_published(published.terms, published.document)
+        self._sources[name] = source
+        if len(self._sources) > SOURCES_MAX:
+            del self._sources[next(iter(self._sources))]
+        return source
