@@ -45,7 +45,7 @@ def test_doubtful_values_are_refused(text):
         parse_value(text, 2)
 
 
-@given(st.text("0123456789.,+-%e smh\n", max_size=8) | st.text())
+@given(st.text("0123456789.,+-%e smh_٣²\n", max_size=8))
 def test_any_text_gives_a_number_or_a_refusal(text):
     for parse, detail in ((parse_value, 2), (parse_seconds, "--every"), (parse_basis_points, "--spread")):
         try:

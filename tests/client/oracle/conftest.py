@@ -12,7 +12,7 @@ async def world(tmp_path, capsys, monkeypatch):
         site.pages["/price"] = {"last": "3000.12"}
         async with oracle_chain(tmp_path / "chain") as chain:
             world = World(chain, site, tmp_path, capsys)
-            async with world.server() as server, RpcAccess(server.url) as world.access:
-                for name, value in {**site.environment, "NORIA_NODE": server.url}.items():
+            async with world.server() as server, RpcAccess(server.http_url) as world.access:
+                for name, value in {**site.environment, "NORIA_NODE": server.http_url}.items():
                     monkeypatch.setenv(name, value)
                 yield world

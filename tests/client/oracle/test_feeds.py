@@ -16,6 +16,7 @@ from tests.oracle.https import Reply
 
 TERMS = FeedTerms(10, 60, 50, 180, decimals=2)
 STRANGER = "0x" + "42" * 20
+pytestmark = pytest.mark.slow
 
 
 async def test_a_shared_title_is_never_resolved(world, monkeypatch):

@@ -76,7 +76,7 @@ async def test_a_seat_does_not_sign_named_feeds(world, firm):
 async def test_a_network_gives_a_value_the_time_of_a_recent_block(world, monkeypatch):
     head = world.chain.now()
     monkeypatch.setattr(clock, "LATE_SECONDS", 0)
-    async with world.server(development=False) as server, RpcAccess(server.url) as access:
+    async with world.server(development=False) as server, RpcAccess(server.http_url) as access:
 
         async def at(now):
             monkeypatch.setattr(clock, "time", SimpleNamespace(time=lambda: now))

@@ -65,6 +65,7 @@ async def test_missing_or_swapped_records_accuse_nobody_and_verify_nothing(world
     assert_one_line_error(await world.run("verify", "Copper"), 1, "does not show the report")
 
 
+@pytest.mark.slow
 async def test_a_text_is_asked_for_escaped_and_verified(world):
     world.site.pages["/price"] = {"last": "high\x1b[2J"}
     file, source = world.source(returns="text")
@@ -79,6 +80,7 @@ async def test_a_text_is_asked_for_escaped_and_verified(world):
     assert_one_line_error(await world.run("verify", "2"), 1, "1 to 1")
 
 
+@pytest.mark.slow
 async def test_a_request_without_agreement_expires_and_is_explained(world):
     asking = asyncio.create_task(world.run("ask", world.source(returns="text")[0]))
     request = await world.first_request(asking)

@@ -30,7 +30,7 @@ async def send_request(
     await account.publish(source)
     # The base fee can rise before the block. What the hub does not take becomes credit.
     price = await read_price(access, source.name, 0, 2 * (await access.head()).base_fee)
-    cost = f"up to {format_amount(price)}, with the source's fee of {format_amount(source.fee)}"
+    cost = f"up to {format_amount(price)}, with the source's fee of {format_amount(source.terms.fee)}"
     if price > price_max:
         raise OracleError(f"the request costs {cost}: allow that with --max-price")
     missing = max(price - await read_credit(access, account.address), 0)
