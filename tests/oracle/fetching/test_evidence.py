@@ -17,6 +17,9 @@ from noria.node.enclave import supervisor
 from noria.oracle.evidence import Evidence, InvalidEvidence, summarise, verify_evidence
 from noria.oracle.fetching import relay
 from noria.oracle.fetching.page import Priority
+from noria.oracle.observer import observe, replay
+from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.source import build_source
 from noria.primitives.hashes import keccak256
 from noria.work.enclave_connection import EnclaveConnection, EnclaveRefused
 from noria.work.worker_channel import FETCH, RELAY, Frame
@@ -236,3 +239,13 @@ async def test_damaged_evidence_never_proves_anything_else(fetcher, enclave):
         )
         with suppress(InvalidEvidence):
             assert verify(replace(page, evidence=bytes(data))) == enclave.claims
+
+
+async def test_a_record_carries_the_evidence_to_another_machine(fetcher, enclave):
+    rule = {"url": PRICE + "?pair={pair}", "path": "$", "headers": {"Accept": "text/plain"}}
+    source = build_source({"title": "Ether", "returns": "number", "decimals": 2, "get": [rule]})
+    with FunctionSandbox() as sandbox:
+        seen = await observe(source, b"pair=ETH", 1000, fetcher.fetch, sandbox)
+        again = await replay(seen.record, source, b"pair=ETH", 1000, sandbox)
+    assert again.number == 300012
+    assert verify(*again.pages, headers=source.pages[0].headers) == enclave.claims
