@@ -29,6 +29,7 @@ interface OracleFeed:
     def initialise(decimals: uint256, description: String[TEXT_MAX]): nonpayable
     def push(answer: int256, time: uint256) -> uint256: nonpayable
     def latest_word() -> uint256: view
+    def round_word(number: uint256) -> uint256: view
     def description() -> String[TEXT_MAX]: view
 
 interface StoredRoster:
@@ -54,10 +55,8 @@ struct Feed:
     # Signers (8; 0 for the panel), 32 bits each for max_age, spread, deviation, heartbeat and every, shape (88).
     terms: uint256
     question: bytes32
-    # The time up to which rounds are charged (0 if the panel does not serve the feed), money (128).
+    # The time up to which rounds are charged (128; 0 unless the feed is admitted), last paid round (32), money (96).
     account: uint256
-    # The last paid round, packed like those of OracleFeed.
-    paid: uint256
     source: bytes32
 
 struct Request:
@@ -67,6 +66,12 @@ struct Request:
     # Kind (8), round fees for each observation (56), fetching fee (96), gas reserve (96).
     money: uint256
     royalty: uint256
+
+struct Signed:
+    answer: int256
+    record: bytes32
+    r: uint256
+    vs: uint256
 
 struct Verified:
     median: int256
@@ -168,8 +173,8 @@ ENTRY_BYTES: constant(uint256) = 128
 REPORT_MAX: constant(uint256) = HEAD_BYTES + QUORUM_MAX * ENTRY_BYTES
 
 # The gas that senders get back.
-REPORT_GAS: constant(uint256) = 100_000
-ANSWER_GAS: constant(uint256) = 80_000
+REPORT_GAS: constant(uint256) = 92_000
+ANSWER_GAS: constant(uint256) = 70_000
 OBSERVATION_GAS: constant(uint256) = 6_500
 TEXT_BYTE_GAS: constant(uint256) = 40
 EXPIRE_GAS: constant(uint256) = 80_000
@@ -188,10 +193,12 @@ SIGNERS: constant(uint256) = 248
 LOW_24: constant(uint256) = 2**24 - 1
 LOW_32: constant(uint256) = 2**32 - 1
 LOW_40: constant(uint256) = 2**40 - 1
+LOW_48: constant(uint256) = 2**48 - 1
 LOW_56: constant(uint256) = 2**56 - 1
 LOW_64: constant(uint256) = 2**64 - 1
 LOW_96: constant(uint256) = 2**96 - 1
 LOW_128: constant(uint256) = 2**128 - 1
+PAID_ROUND: constant(uint256) = LOW_32 << 96
 COLLECTED: constant(uint256) = 2**40
 # A one in each of a word's eight counts, and the factor that moves bit i of a byte to bit 32 · i.
 ONES: constant(uint256) = max_value(uint256) // LOW_32
@@ -216,8 +223,8 @@ feed_count: public(uint256)
 feed_at: public(HashMap[uint256, address])
 _served: DynArray[address, SERVED_MAX]
 panel_count: public(uint256)
-# By number, from 1: stored roster (160), collected (56), members (8), time of the draw (32). A roster is 31 signers
-# and the domain separator.
+# By number, from 1: stored roster (160), end of validity (48), collected (8), members (8), time of the draw (32).
+# A roster is 31 signers and the domain separator.
 _panels: HashMap[uint256, uint256]
 # 32 counts of 32 bits, lowest first: the panel's paid reports, then the round fees that each member has earned.
 _counts: HashMap[uint256, uint256[4]]
@@ -390,18 +397,18 @@ def _fund(who: address, amount: uint256):
         self.credit[who] += amount
         return
     account: uint256 = self._feeds[who].account
-    money: uint256 = (account & LOW_128) + amount
-    assert money <= LOW_128
+    money: uint256 = (account & LOW_96) + amount
+    assert money <= LOW_96, "OracleHub: too much money"
     charged: uint256 = account >> 128
     if charged == 0:
         if money >= self._round_price(terms) and self._admit(who, money):
             charged = block.timestamp
     elif self._money_left(who) == 0:
         # A feed owes nothing for the rounds after its money ran out.
-        self._burn(account & LOW_128)
+        self._burn(account & LOW_96)
         money = amount
         charged = block.timestamp
-    self._feeds[who].account = charged << 128 | money
+    self._feeds[who].account = charged << 128 | account & PAID_ROUND | money
 
 @internal
 def _admit(feed: address, money: uint256) -> bool:
@@ -419,8 +426,8 @@ def _admit(feed: address, money: uint256) -> bool:
         if least == money:
             return False
         replaced = self._served[index]
-        self._burn((self._feeds[replaced].account & LOW_128) - least)
-        self._feeds[replaced].account = least
+        self._burn((self._feeds[replaced].account & LOW_96) - least)
+        self._feeds[replaced].account = self._feeds[replaced].account & PAID_ROUND | least
         self._served[index] = feed
     log Served(feed=feed, replaced=replaced)
     return True
@@ -429,25 +436,27 @@ def _admit(feed: address, money: uint256) -> bool:
 def _pay_report(feed: address, terms: uint256, time: uint256, panel: uint256, found: Verified, shown: uint256) -> bool:
     account: uint256 = self._feeds[feed].account
     charged: uint256 = account >> 128
-    last: uint256 = self._feeds[feed].paid
+    last: uint256 = shown
+    if account >> 96 & LOW_32 != shown & LOW_32:
+        last = staticcall OracleFeed(feed).round_word(account >> 96 & LOW_32)
     waited: uint256 = time - (last >> 32 & LOW_32)
     if charged == 0 or time <= charged or waited < PAID_GAP_SECONDS:
         return False
     heartbeat: uint256 = terms >> HEARTBEAT & LOW_32
     # Without the comparison with the shown value, an unpaid report of a short spike would stand for a heartbeat.
-    if not (waited >= heartbeat or self._deviates(found.median, last, terms) or self._deviates(found.median, shown, terms)):
-        return False
+    if waited < heartbeat and not self._deviates(found.median, last, terms):
+        if not self._deviates(found.median, shown, terms):
+            return False
     every: uint256 = terms >> EVERY & LOW_32
     rounds: uint256 = time // every - charged // every
     fees: uint256 = self._round_fees(terms)
     cost: uint256 = rounds * fees * found.quorum * self._gross_fee()
-    money: uint256 = account & LOW_128
+    money: uint256 = account & LOW_96
     if cost > money:
         return False
     self._burn(cost - self._earn(panel, found, min(rounds, self._ceiling(heartbeat, every)) * fees))
     money = self._refund_gas(REPORT_GAS + found.quorum * OBSERVATION_GAS, money - cost)
-    self._feeds[feed].account = time << 128 | money
-    self._feeds[feed].paid = convert(convert(found.median, bytes32), uint256) << 64 | time << 32
+    self._feeds[feed].account = time << 128 | (shown & LOW_32) + 1 << 96 | money
     return True
 
 @internal
@@ -462,11 +471,11 @@ def _deviates(answer: int256, packed_round: uint256, terms: uint256) -> bool:
 def _money_left(feed: address) -> uint256:
     account: uint256 = self._feeds[feed].account
     if account <= LOW_128:
-        return account
+        return account & LOW_96
     terms: uint256 = self._feeds[feed].terms
     every: uint256 = terms >> EVERY & LOW_32
     owed: uint256 = (block.timestamp // every - (account >> 128) // every) * self._round_price(terms)
-    return max(account & LOW_128, owed) - owed
+    return max(account & LOW_96, owed) - owed
 
 @internal
 @view
@@ -497,12 +506,15 @@ def draw(overdue: address):
         assert last // TERM_EPOCHS < term or (
             last < epoch and self._is_served(overdue) and block.timestamp >= self._overdue_at(overdue)
         ), "OracleHub: a new draw needs a later epoch and an overdue feed"
+        cut: uint256 = max(self._valid_until(number - 1), block.timestamp + LATE + 1) - (block.timestamp + LATE + 1)
+        self._panels[number - 1] -= cut << 48
     seed: bytes32 = staticcall Consensus(CONSENSUS).draw_randao(0)
     signers: DynArray[address, SIGNERS_MAX] = staticcall ReporterRegistry(REGISTRY).select(seed)
     if len(signers) < PANEL_MIN:
         self._refuse_without_panel()
     stored: address = raw_create(concat(RETURN_REST, RETURN_REST, abi_encode(self._new_roster(signers))))
-    self._panels[number] = convert(stored, uint256) << 96 | len(signers) << 32 | self._now()
+    bonds_free: uint256 = GENESIS_SECONDS + (term + 2) * TERM_EPOCHS * EPOCH_SECONDS
+    self._panels[number] = convert(stored, uint256) << 96 | bonds_free << 48 | len(signers) << 32 | self._now()
     self.panel_count = number
     log Drawn(panel=number, term=term)
 
@@ -542,9 +554,10 @@ def _verify(report: Bytes[REPORT_MAX], question: bytes32, named: address, spread
     roster: uint256[32] = empty(uint256[32])
     size: uint256 = 0
     if named == empty(address):
-        assert block.timestamp < self._valid_until(panel), "OracleHub: the panel is not valid"
-        roster = self._stored_roster(self._panels[panel])
-        size = self._panels[panel] >> 32 & 255
+        word: uint256 = self._panels[panel]
+        assert block.timestamp < word >> 48 & LOW_48, "OracleHub: the panel is not valid"
+        roster = self._stored_roster(word)
+        size = word >> 32 & 255
     else:
         assert panel == 0, "OracleHub: the feed has no panel"
         roster = self._new_roster(self._signers[named])
@@ -555,30 +568,26 @@ def _verify(report: Bytes[REPORT_MAX], question: bytes32, named: address, spread
     assert (
         len(report) == HEAD_BYTES + quorum * ENTRY_BYTES and positions << 8 * quorum == 0
     ), "OracleHub: wrong number of observations"
-    lowest: int256 = extract32(report, HEAD_BYTES, output_type=int256)
+    observations: DynArray[Signed, QUORUM_MAX] = abi_decode(
+        concat(convert(quorum, bytes32), slice(report, HEAD_BYTES, quorum * ENTRY_BYTES)),
+        DynArray[Signed, QUORUM_MAX],
+        unwrap_tuple=False,
+    )
+    lowest: int256 = observations[0].answer
     highest: int256 = lowest
-    counted: uint256 = 0
-    at: uint256 = HEAD_BYTES
-    for i: uint256 in range(quorum, bound=QUORUM_MAX):
+    everyone: uint256 = (1 << size) - 1
+    missing: uint256 = everyone
+    for each: Signed in observations:
         position: uint256 = positions >> 248
-        assert position < size and counted >> position & 1 == 0, "OracleHub: unknown or repeated signer"
-        answer: int256 = extract32(report, at, output_type=int256)
-        assert answer >= highest, "OracleHub: values must ascend"
-        message: bytes32 = keccak256(
-            abi_encode(OBSERVATION_TYPE, question, head >> 192, answer, extract32(report, unsafe_add(at, 32)))
-        )
-        vs: uint256 = extract32(report, unsafe_add(at, 96), output_type=uint256)
-        signer: address = ecrecover(
-            keccak256(concat(0x1901, convert(roster[SIGNERS_MAX], bytes32), message)),
-            unsafe_add(27, vs >> 255),
-            extract32(report, unsafe_add(at, 64), output_type=uint256),
-            vs << 1 >> 1,
-        )
+        assert missing >> position & 1 != 0, "OracleHub: unknown or repeated signer"
+        assert each.answer >= highest, "OracleHub: values must ascend"
+        message: bytes32 = keccak256(abi_encode(OBSERVATION_TYPE, question, head >> 192, each.answer, each.record))
+        digest: bytes32 = keccak256(concat(0x1901, convert(roster[SIGNERS_MAX], bytes32), message))
+        signer: address = ecrecover(digest, unsafe_add(27, each.vs >> 255), each.r, each.vs << 1 >> 1)
         assert convert(signer, uint256) == roster[position], "OracleHub: wrong signature"
-        counted |= 1 << position
-        highest = answer
+        missing ^= 1 << position
+        highest = each.answer
         positions = positions << 8
-        at = unsafe_add(at, ENTRY_BYTES)
     if is_hash:
         assert lowest == highest, "OracleHub: the texts differ"
     else:
@@ -586,8 +595,7 @@ def _verify(report: Bytes[REPORT_MAX], question: bytes32, named: address, spread
         # Relative to the smaller end, so that an outlier cannot widen the range.
         allowed: uint256 = min(self._magnitude(lowest), self._magnitude(highest)) * spread // BASIS_POINTS
         assert self._magnitude(highest - lowest) <= max(allowed, 1), "OracleHub: the values exceed the spread"
-    median: int256 = extract32(report, HEAD_BYTES + quorum // 2 * ENTRY_BYTES, output_type=int256)
-    return Verified(median=median, counted=counted, quorum=quorum)
+    return Verified(median=observations[quorum // 2].answer, counted=everyone ^ missing, quorum=quorum)
 
 @internal
 def _earn(panel: uint256, found: Verified, fees: uint256) -> uint256:
@@ -612,18 +620,13 @@ def _earn(panel: uint256, found: Verified, fees: uint256) -> uint256:
                 added -= excess << 32 * lane
                 if i | lane != 0:
                     total -= excess
-        self._counts[panel][i] = word + added
+        self._counts[panel][i] = unsafe_add(word, added)
     return total * self._gross_fee()
 
 @internal
 @view
 def _valid_until(panel: uint256) -> uint256:
-    drawn: uint256 = self._panels[panel] & LOW_32
-    if drawn == 0:
-        return 0
-    bonded: uint256 = GENESIS_SECONDS + (self._epoch(drawn) // TERM_EPOCHS + 2) * TERM_EPOCHS * EPOCH_SECONDS
-    replaced: uint256 = self._panels[panel + 1] & LOW_32
-    return bonded if replaced == 0 else min(bonded, replaced + LATE + 1)
+    return self._panels[panel] >> 48 & LOW_48
 
 @internal
 @view
@@ -871,14 +874,14 @@ def round_price(source: bytes32) -> uint256:
 
 @external
 @view
-def feed(who: address) -> (Feed, String[TEXT_MAX], DynArray[address, SIGNERS_MAX], uint256[5]):
+def feed(who: address) -> (Feed, String[TEXT_MAX], DynArray[address, SIGNERS_MAX], uint256[6]):
     """
     @notice A feed's record, arguments and signers; then its latest round, the money left, the price of a round,
-            whether the panel serves it, and when it is overdue. All zeros if there is no such feed.
+            whether the panel serves it, when it is overdue, and its last paid round. All zeros if there is no feed.
     """
     record: Feed = self._feeds[who]
     args: String[TEXT_MAX] = ""
-    status: uint256[5] = empty(uint256[5])
+    status: uint256[6] = empty(uint256[6])
     if record.terms != 0:
         args = staticcall OracleFeed(who).description()
         status[0] = staticcall OracleFeed(who).latest_word()
@@ -887,6 +890,7 @@ def feed(who: address) -> (Feed, String[TEXT_MAX], DynArray[address, SIGNERS_MAX
             status[2] = self._round_price(record.terms)
             status[3] = convert(self._is_served(who), uint256)
             status[4] = self._overdue_at(who)
+            status[5] = staticcall OracleFeed(who).round_word(record.account >> 96 & LOW_32)
     return record, args, self._signers[who], status
 
 @external

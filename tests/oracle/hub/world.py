@@ -111,7 +111,7 @@ class World(main_chain.World):
 
     @property
     def member(self):
-        return KEY_OF[self.panel.signers[0]]
+        return KEY_OF[self.panel.signers[len(self.panel.signers) // 2]]
 
     # ------------------------------------------------------------ feeds
 

@@ -109,10 +109,8 @@ async def read_feed_count(access: ChainAccess) -> int:
 
 async def read_feed(access: ChainAccess, address: Address) -> FeedState | None:
     """Return a feed, with its definition checked against the address, or None if there is none."""
-    types = "(uint256,bytes32,uint256,uint256,bytes32) bytes address[] uint256[5]"
-    (word, _, account, paid_word, source), args, signers, status = await _read(
-        access, types, "feed(address)", address
-    )
+    types = "(uint256,bytes32,uint256,bytes32) bytes address[] uint256[6]"
+    (word, _, account, source), args, signers, status = await _read(access, types, "feed(address)", address)
     if not word:
         return None
     _, decimals, _, every, heartbeat, deviation, spread, max_age = _unpack(word, 64, 8, 16, *[32] * 5)
@@ -123,7 +121,7 @@ async def read_feed(access: ChainAccess, address: Address) -> FeedState | None:
         raise _invalid("feed") from None
     if definition.address != address:
         raise _invalid("feed")
-    latest, money, round_price, served, overdue_at = status
+    latest, money, round_price, served, overdue_at, paid_word = status
     paid = Round.from_word(paid_word)
     return FeedState(
         address=address,
