@@ -12,7 +12,7 @@ from noria._core import Engine, InvalidBlock, InvalidRequest, StoreForeign
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 from noria.chain.rules import chain_rules
 from noria.execution.accounts import DevAccount
-from noria.execution.forks import CHILDREN, ENCLAVES, FORKS, Fork
+from noria.execution.forks import CHILDREN, ENCLAVES, FORKS, ORACLE, Fork
 from noria.execution.spec import ChainSpec, SpecError, dev_spec
 from noria.execution.system_contracts import (
     ATTESTATION_REGISTRY,
@@ -50,8 +50,9 @@ def edited(spec: ChainSpec, fields: dict[str, Any]) -> ChainSpec:
         (AT_GENESIS, "428e031d54df78cdebefafa86e97dc62"),
         (AT_GENESIS | {"simulated_enclaves": True}, "65612a70e062d5b50fccf734d2defddf"),
         ({"forks": {ENCLAVES: 0, CHILDREN: 0}}, "f4101b98284251d2fa56020081027821"),
+        ({"forks": {ENCLAVES: 0, CHILDREN: 0, ORACLE: 0}}, "30e9143d1d7eb409e822c8d54c9d27b9"),
     ],
-    ids=["original", "enclaves", "simulated", "children"],
+    ids=["original", "enclaves", "simulated", "children", "oracle"],
 )
 def test_released_contracts_and_roots_never_change(fields: dict[str, Any], expected: str) -> None:
     assert keccak256(edited(dev_spec([], 1), fields).engine_json())[:16].hex() == expected

@@ -176,6 +176,7 @@ class Hub(RuleBasedStateMachine):
     def ask(self, gas):
         if request := self.attempt(self.soon < self.panels[-1].until, self.world.ask, self.source, gas):
             reserve = 4 * self.world.base_fee * (110_960 + 6_500 * self.panels[-1].drawn.quorum + gas)
+            assert request.gas_reserve == reserve
             self.requests[request] = (self.round_price, reserve, FEE)
 
     @precondition(lambda self: self.requests)

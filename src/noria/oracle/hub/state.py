@@ -184,6 +184,8 @@ class Request:
     time: int
     callback_gas: int
     expires_block: int
+    gas_reserve: int = 0
+    """The most wei that the sender of its answer or expiry gets back."""
 
     def can_expire(self, block_number: int, time: int) -> bool:
         """Return whether ``expire`` works in a block with this number and time."""

@@ -253,11 +253,12 @@ async def read_asked(access: ChainAccess, request: Request) -> Asked | None:
 
 
 async def _request(access: ChainAccess, number: int, parameters: OracleParameters) -> Request | None:
-    head, question = await _read(access, "uint256 bytes32", "requests(uint256)", number)
+    head, question, money = await _read(access, "uint256 bytes32 uint256", "requests(uint256)", number)
     if not head:
         return None
     gas, time, block = _unpack(head, 24, 32, 40)
-    return Request(number, head.to_bytes(32)[:20], question, block, time, gas, block + parameters.ask_blocks)
+    requester, expires = head.to_bytes(32)[:20], block + parameters.ask_blocks
+    return Request(number, requester, question, block, time, gas, expires, money % 2**96)
 
 
 def _unpack(word: int, *widths: int) -> list[int]:
