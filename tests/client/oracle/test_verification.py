@@ -5,6 +5,8 @@ import itertools
 import json
 from types import SimpleNamespace
 
+import pytest
+
 from noria.client.node_errors import CallFailed
 from noria.client.oracle import reports
 from noria.client.oracle.explanation import MemberView, diagnose

@@ -69,7 +69,7 @@ def ask(
             raise CommandError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
         note(f"check the answer with `noria oracle verify {answer.id}`")
         if source.returns == "text":
-            show(json_output, shown, id=answer.id, text=answer.answer.decode(errors="replace"))
+            show(json_output, shown, id=answer.id, answer=answer.answer.decode(errors="replace"))
         else:
             value = str(int.from_bytes(answer.answer, signed=True))
             show(json_output, shown, id=answer.id, value=value, decimals=source.decimals)
