@@ -86,7 +86,7 @@ def select(value: Any, path: Sequence[str | int]) -> Any:
         if type(value) is not (dict if type(step) is str else list):
             raise NoValue("the path finds nothing")
         try:
-            value = value[step]
+            value = value[step]  # type: ignore[index]
         except (LookupError, OverflowError):
             raise NoValue("the path finds nothing") from None
     return value
