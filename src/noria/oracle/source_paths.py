@@ -1,4 +1,4 @@
-"""Singular queries of JSONPath (RFC 9535, section 2.3.5.1), such as ``$.data[0]['spot price']``."""
+"""Singular queries of JSONPath (RFC 9535), such as ``$.data[0]['spot price']``."""
 
 from __future__ import annotations
 
