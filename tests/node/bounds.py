@@ -29,6 +29,10 @@ from noria.market.miner import service as miner_service
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
 from noria.node import block_lookup, gossip, peer_heads, range_sync, sync
+from noria.node.market_access import LOGS_MAX
+from noria.oracle.hub.views import REQUESTS_SEARCHED
+from noria.oracle.panel import inbox, links, posting, rounds, witness
+from noria.oracle.terms import SERVED_MAX, SIGNERS_MAX
 from noria.primitives import line_budget
 from noria.primitives.background import BackgroundTasks
 from tests.chain.harness import PARAMETERS
@@ -46,7 +50,7 @@ MODULES: Final = (
     "noria.execution.chain", "noria.execution.transaction_admission", "noria.execution.inclusion_waiters",
     "noria.execution.writer", "noria.execution.events",
     "noria.market.miner.", "noria.network.", "noria.node.", "noria.primitives.background",
-    "noria.primitives.line_budget", "noria.primitives.subscriptions",
+    "noria.primitives.line_budget", "noria.primitives.subscriptions", "noria.oracle.panel.",
 )  # fmt: skip
 LIMITS: Final = TransportLimits()
 
@@ -65,6 +69,7 @@ def connections_and(more: int, times: int = 1) -> Bound:
     return at_most(LIMITS.connections * times + more)
 
 
+VALID_PANELS: Final = 10
 WAITING: Final[Bound] = of(import_queue, "BLOCKS_MAX")
 BOUNDS: Final[Mapping[str, Bound]] = {
     # Incoming and known blocks.
@@ -203,6 +208,24 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UploadStore._refused": of(upload_store, "REFUSED_MAX"),
     "ProgramFiles._programs": at_most(2),
     "WorkArchive._held": of(work_archive, "_BATCHES_HELD"),
+    # The reporter, which `tests.oracle.panel.network` checks.
+    "HubState.panels": at_most(VALID_PANELS),
+    "HubState.signers": at_most(VALID_PANELS * SIGNERS_MAX),
+    "HubState.feeds": at_most(SERVED_MAX),
+    "HubState.feeds_of": at_most(SERVED_MAX),
+    "HubState.feeds_of[]": at_most(SERVED_MAX),
+    "HubState.requests": at_most(REQUESTS_SEARCHED),
+    "Inbox._members": at_most(VALID_PANELS * SIGNERS_MAX),
+    "Inbox._members[]": of(inbox, "STATEMENTS_MAX"),
+    "Inbox.conflicts": at_most(VALID_PANELS * SIGNERS_MAX),
+    "Links._links": of(links, "LINKS_MAX"),
+    "Poster._tasks": of(posting, "POSTS_MAX"),
+    "Problems._kinds": at_most(9),
+    "Reporter._kept": at_most(LOGS_MAX),
+    "Rounds._rounds": of(rounds, "ROUNDS_MAX"),
+    "Rounds._tasks": of(rounds, "ROUNDS_MAX", times=4, more=VALID_PANELS * SIGNERS_MAX),
+    "Witness._sources": of(witness, "SOURCES_MAX"),
+    "Witness._reasons": of(witness, "REASONS_MAX"),
 }
 
 

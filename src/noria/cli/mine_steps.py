@@ -457,7 +457,7 @@ class MiningRun:
 
         fund = self._target.fund
         try:
-            await faucet(self._access, self._account.address, wei, fund_key=fund and fund.secret)
+            await faucet(self._access, self._account.address, wei, fund_key=fund.secret if fund else None)
         except NoFaucet:
             return False
         self._reporter.report("faucet", f"received {format_amount(wei)} from the faucet", wei=str(wei))

@@ -26,6 +26,7 @@ from noria.oracle.source import build_source
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR
 from tests.network.memory import MemoryNetwork
+from tests.node.bounds import BOUNDS, containers
 from tests.oracle.chain import MINERS, TEST_ORACLE, oracle_chain, with_miners
 from tests.virtual_time import run_virtually
 
@@ -47,7 +48,7 @@ class SharedAccess:
     """The chain of all members. It runs each call once per head, and names peers after their miners."""
 
     def __init__(self, chain):
-        self._chain, self._results = chain, {}
+        self._chain, self._results, self.moved = chain, {}, {}
 
     def __getattr__(self, name):
         return getattr(self._chain.access, name)
@@ -59,7 +60,7 @@ class SharedAccess:
         return self._results[key]
 
     async def contact(self, miner):
-        return MinerContact(miner.hex(), ())
+        return MinerContact(self.moved.get(miner, miner.hex()), ())
 
 
 class Member:
@@ -183,9 +184,9 @@ class PanelNetwork:
     async def send(self, data, value=0):
         await self.run(TransactionSender(self.access, self.chain.keys[0]).send_call(ORACLE_HUB, data, value))
 
-    async def open(self, every=10, heartbeat=600):
+    async def open(self, every=10, heartbeat=600, money=100 * NOR):
         feed = FeedDefinition(PRICE.name, b"", FeedTerms(every, heartbeat, 100, 3_600, decimals=0))
-        await self.send(calls.open_call(feed), 100 * NOR)
+        await self.send(calls.open_call(feed), money)
         return feed
 
     async def ask(self, source=PRICE):
@@ -227,6 +228,9 @@ async def panel_network(folder, size=31, *, drawn=True, oracle=TEST_ORACLE, **fi
                 yield net
             assert [line for line in logs if line["log_level"] == "error"] == []
             assert all(len(statements) == 1 for statements in net.signed.values())
+            reporter = net.members[0].reporter
+            for name, owner, length in containers(reporter, reporter.links.local.__self__):
+                assert length <= BOUNDS[name](owner, None), name
         finally:
             for member in net.members:
                 await member.kill()

@@ -194,7 +194,7 @@ async def test_a_reporter_waits_for_the_fork(tmp_path):
         net = PanelNetwork(OracleChain(parent.chain, 0, False), tmp_path, 1)
         [member] = net.members
         member.start()
-        await net.blocks()
+        await net.blocks(2)
         await member.kill()
         assert "the fork `oracle`" in member.status["reason"]
         assert await leave_oracle(net.access, member.account) is None

@@ -6,14 +6,15 @@ from dataclasses import replace
 import pytest
 
 from noria.oracle.extract import REASONS
-from noria.oracle.hub import views
+from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered, Expired, Reported
 from noria.oracle.observation import Report
 from noria.oracle.observer import replay
 from noria.oracle.panel import records, rounds
 from noria.primitives.hexes import parse_data
+from noria.primitives.types import NOR
 from tests.oracle.chain import TEST_ORACLE
-from tests.oracle.panel.network import PRICE, WORD, panel_network, virtual
+from tests.oracle.panel.network import PRICE, WORD, Member, panel_network, virtual
 
 pytestmark = pytest.mark.slow
 
@@ -253,3 +254,30 @@ async def test_posted_records_outlive_their_members_and_the_others_are_deleted(t
             assert reading.value == int(row["value"])
         problems = {row["problem"] for row in await net.view.observations(feed.question, posted.time)}
         assert problems == {None, "its node sent an invalid observation", "its node cannot be reached"}
+
+
+@virtual
+async def test_of_two_nodes_with_one_account_only_the_registered_one_signs(tmp_path):
+    async with panel_network(tmp_path, 4) as net:
+        old = net.members[0]
+        new = Member(net, old.account)
+        new.peer, new.folder, new.value = "new", tmp_path / "new", 3_001
+        net.members.append(new)
+        new.start()
+        await net.open(every=4)
+        await net.next(Reported)
+        assert "names another node" in new.status["reason"]
+        net.access.moved[old.account.address] = new.peer
+        await net.blocks(2)
+        assert (new.fetches, old.status["state"]) == (0, "waiting")
+        await net.until(lambda: new.status["observations"], blocks=35)
+
+
+@virtual
+async def test_no_member_pays_the_gas_of_a_poor_feed(tmp_path):
+    async with panel_network(tmp_path, 4, oracle=replace(TEST_ORACLE, round_fee_wei=10_000)) as net:
+        feed = await net.open(every=2, money=10**9)
+        await net.until(lambda: "cannot pay the gas" in str(net.members[0].status["problems"]))
+        assert await transactions(net) == 0
+        await net.send(calls.fund_call(feed.address), NOR)
+        assert (await net.next(Reported)).paid

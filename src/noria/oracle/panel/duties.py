@@ -41,7 +41,8 @@ class _Duty:
     data: bytes
     to: Address = ORACLE_HUB
     gas: int | None = None
-    overdue: FeedState | None = None
+    overdue: tuple[FeedState, ...] = ()
+    """For a new draw, the feeds that could justify it, richest first."""
 
 
 class Duties:
@@ -91,38 +92,33 @@ class Duties:
                 yield _Duty("draw", calls.draw_call())
             # Without spare seats, a new draw would give the same members.
             elif seats > len(newest.signers) and calendar.epoch(newest.drawn_at) < calendar.epoch(time):
-                for feed in hub.feeds:
-                    if feed.overdue_at <= time:
-                        yield _Duty("draw", calls.draw_call(feed.address), overdue=feed)
+                feeds = sorted(hub.feeds, key=lambda feed: -feed.money)
+                if overdue := tuple(feed for feed in feeds if feed.overdue_at <= time):
+                    yield _Duty("draw", calls.draw_call(), overdue=overdue)
         for signer, (key, first, second) in list(self._inbox.conflicts.items()):
             miner = await views.read_miner_of(access, signer)
             seat = None if miner is None else await views.read_seat(access, miner)
             if seat is not None and seat.signer == signer and miner != self._miner.address:
                 yield _Duty("accuse", calls.accuse_call(*key, first, second), REPORTER_REGISTRY)
-        for number in await self._uncollected(newest.number if newest else 0, time):
+        for number in await self._uncollected(newest.number - len(hub.panels) if newest else 0):
             yield _Duty("collect", calls.collect_call(number))
         for request in islice(hub.requests.values(), EXPIRIES_MAX):
-            if request.can_expire(hub.head.number, time):
-                gas = calls.expire_gas_limit(request.callback_gas)
+            gas = calls.expire_gas_limit(request.callback_gas)
+            if request.can_expire(hub.head.number, time) and request.gas_reserve >= gas * hub.head.base_fee:
                 yield _Duty("expire", calls.expire_call(request.id), gas=gas)
 
-    async def _uncollected(self, newest: int, time: int) -> list[int]:
-        numbers = range(max(1, self._first_uncollected, newest - PANELS_BACK), newest + 1)
+    async def _uncollected(self, last_ended: int) -> list[int]:
+        numbers = range(max(1, self._first_uncollected, last_ended - PANELS_BACK), last_ended + 1)
         panels = [await views.read_panel(self._access, number) for number in numbers]
-        left = [
-            panel
-            for panel in panels
-            if panel and not panel.collected and (any(panel.counts) or time < panel.valid_until)
-        ]
+        left = [panel.number for panel in panels if panel and not panel.collected and any(panel.counts)]
         # A reorganisation can undo the latest collection.
-        self._first_uncollected = min([newest - 2, *(panel.number for panel in left)])
-        return [panel.number for panel in left if panel.valid_until <= time]
+        self._first_uncollected = min([last_ended, *left])
+        return left
 
     async def _send(self, duty: _Duty, sender: TransactionSender) -> None:
         try:
-            # If the page is at fault, another panel would do no better.
-            if duty.overdue is None or await self._witness.can_read(duty.overdue):
-                await sender.send_call(duty.to, duty.data, gas=duty.gas)
+            if data := await self._redraw(duty.overdue) if duty.overdue else duty.data:
+                await sender.send_call(duty.to, data, gas=duty.gas)
                 _log.info("oracle_duty_done", duty=duty.name)
                 self._problems.clear("duty")
         except (CallReverted, TransactionReverted) as error:
@@ -132,3 +128,10 @@ class Duties:
             self._problems.add("duty", f"the call `{duty.name}` failed: {error}")
         finally:
             self._sending.discard(duty.data)
+
+    async def _redraw(self, overdue: tuple[FeedState, ...]) -> bytes | None:
+        """Return the call for a new draw, unless the pages are at fault: no panel would do better then."""
+        for feed in overdue:
+            if await self._witness.can_read(feed):
+                return calls.draw_call(feed.address)
+        return None

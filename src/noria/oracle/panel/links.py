@@ -128,7 +128,7 @@ class Links:
         return await self._transport.request(peer, self.protocol, data, timeout_seconds=timeout_seconds)
 
     def _link(self, signer: Address) -> _Link:
-        link = self._links[signer] = self._links.pop(signer, None) or _Link()
+        link = self._links[signer] = self._links.pop(signer) if signer in self._links else _Link()
         if len(self._links) > LINKS_MAX:
             del self._links[next(iter(self._links))]
         return link

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 
 from noria.execution.system_contracts import ORACLE_HUB
-from noria.market.access import ChainAccessError
+from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.sending import TransactionReverted, TransactionSender
 from noria.oracle.hub import calls
 from noria.oracle.hub.state import FeedState, Panel, Request
@@ -37,8 +37,8 @@ class Poster:
         The number of reports and answers that have reached a block since the start.
     """
 
-    def __init__(self, links: Links, records: RecordStore, problems: Problems) -> None:
-        self._links, self._records, self._problems = links, records, problems
+    def __init__(self, access: ChainAccess, links: Links, records: RecordStore, problems: Problems) -> None:
+        self._access, self._links, self._records, self._problems = access, links, records, problems
         self._tasks = BackgroundTasks("oracle reports")
         self.posted = 0
 
@@ -72,7 +72,13 @@ class Poster:
             gas = calls.answer_gas_limit(report, subject.callback_gas)
         else:
             data, gas = calls.report_call(subject.address, report), calls.report_gas_limit(report)
+        budget = subject.gas_reserve if isinstance(subject, Request) else subject.money
         try:
+            if budget < gas * (await self._access.head()).base_fee:
+                self._problems.add(
+                    "budget", "a report was not posted: its feed or request cannot pay the gas"
+                )
+                return
             result = await sender.send_call(ORACLE_HUB, data, gas=gas, timeout_seconds=POST_SECONDS)
         except TransactionReverted as error:
             # Usually another collector was faster.

@@ -39,6 +39,11 @@ REPORT_BLOCKS: Final = 32
 """Recent blocks in which the reporter looks for reports whose records it must keep."""
 SYNCING: Final = "waiting until the node has caught up with the chain"
 NO_FORK: Final = "waiting for the fork `oracle`, which this chain has not activated"
+ELSEWHERE: Final = "the miner's registration names another node, and only that one reports"
+MOVED: Final = (
+    "the miner has just moved to this node: waiting a minute until its former node has stopped signing"
+)
+MOVE_SECONDS: Final = 60.0
 
 _log = structlog.get_logger(__name__)
 
@@ -80,9 +85,10 @@ class Reporter:
         self._problems = Problems()
         self.links, self.seat = Links(access, transport), SeatKeeper(access, account, sender)
         self._witness = Witness(access, observe, guard, records, clock, self._problems)
-        self._poster = Poster(self.links, records, self._problems)
+        self._poster = Poster(access, self.links, records, self._problems)
         self._state: HubState | None = None
         self._waiting: str | None = SYNCING
+        self._is_registered, self._moved_until = False, 0.0
         self._kept: set[EventLog] = set()
 
     def status(self) -> dict[str, Any]:
@@ -127,24 +133,35 @@ class Reporter:
             await self._poster.stop()
 
     def _signer(self) -> Signer | None:
-        return None if self._waiting else self.seat.signer
+        return self.seat.signer if self._is_registered and not self._waiting else None
 
     async def _next_state(self) -> HubState:
         access, last = self._access, self._state
         while True:
             with self._surviving("chain"):
                 head = await access.wait_head(last.head.number if last else -1, POLL_SECONDS)
-                if self._is_behind():
+                # The contracts learn the genesis root, which all signatures name, from the first block.
+                if self._is_behind() or head.number == 0:
                     self._waiting = SYNCING
                 elif last is None and not await has_oracle(access):
                     self._waiting = NO_FORK
-                elif last is not None and head.hash == last.head.hash:
-                    self._waiting = None
+                elif last is not None and head.hash == last.head.hash and not self._waiting:
                     continue
+                elif reason := await self._other_node():
+                    self._waiting = reason
                 else:
                     self._state, self._waiting = await read_hub(access, head, last), None
                     return self._state
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _other_node(self) -> str | None:
+        """Return why another node may be signing: each one with the account's key has the signer's, too."""
+        contact, now = await self._access.contact(self._sender.address), asyncio.get_running_loop().time()
+        self._is_registered = contact is not None
+        if contact is not None and contact.peer != self._transport.peer_id:
+            self._moved_until = now + MOVE_SECONDS
+            return ELSEWHERE
+        return MOVED if now < self._moved_until else None
 
     async def _at_each_head(
         self, hub: HubFollower, name: str, step: Callable[[HubState], Awaitable[None]]

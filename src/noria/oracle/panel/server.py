@@ -29,6 +29,8 @@ from noria.primitives.types import Hash32
 SUBMISSIONS: Final = Budget(100, 1_024)
 QUERIES: Final = Budget(20, 256)
 """The rates that each peer gets."""
+BYTES_PER_SECOND: Final = 4 << 20
+"""The rate of all responses together, which share a link with the miner's votes."""
 
 
 class PanelServer:
@@ -53,7 +55,9 @@ class PanelServer:
                 await self._take(message, request.peer)
                 return b""
             async with self._disk:
-                return await asyncio.to_thread(self._look_up, message)
+                found = await asyncio.to_thread(self._look_up, message)
+                await asyncio.sleep(len(found) / BYTES_PER_SECOND)
+            return found
         except (MalformedOracleMessage, InvalidReport) as error:
             raise Refusal(str(error)) from None
         except ReporterStorageError:
