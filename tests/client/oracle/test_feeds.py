@@ -7,7 +7,7 @@ import pytest
 
 from noria.cli.oracle import listing
 from noria.client.oracle import names
-from noria.client.oracle.trust import draw_chances
+from noria.client.oracle.trust import Seats, draw_chances
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR, ZERO_HASH
 from tests.cli.command import assert_one_line_error
@@ -88,5 +88,7 @@ async def test_mistakes_cost_no_money(world):
 
 
 def test_the_chances_of_a_draw():
+    rows = list(listing._seat_rows(Seats(100, 0, 0, NOR, None)))
+    assert re.fullmatch(r"a party with 30 seats: chance .* to control, 0.3 to silence", rows[-1][1])
     assert draw_chances(10**6, 300_000) == pytest.approx((1.6e-5, 0.31), rel=0.03)
     assert [draw_chances(31, held) for held in (10, 11, 20, 21)] == [(0, 0), (0, 1), (0, 1), (1, 1)]

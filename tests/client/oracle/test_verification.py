@@ -11,6 +11,7 @@ from noria.client.node_errors import CallFailed
 from noria.client.oracle import reports
 from noria.client.oracle.explanation import MemberView, diagnose
 from noria.client.oracle.history import PRUNED, find_event
+from noria.oracle.extract import FUNCTION_FAILED
 from noria.oracle.hub.calls import answer_call, report_call
 from noria.oracle.hub.events import Asked
 from noria.oracle.observation import error_value, text_value
@@ -20,6 +21,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error
 from tests.client.oracle.world import PAGE
+from tests.client.runtime import python_runtime
 
 
 async def post_round(world, **faults):
@@ -79,7 +81,20 @@ async def test_a_text_is_asked_for_escaped_and_verified(world):
     assert await asking == r'"high\u001b[2J"'
     assert "all 3 records" in await world.succeed("verify", "1")
     assert "was answered" in await world.succeed("explain", "1")
-    assert_one_line_error(await world.run("verify", "2"), 1, "1 to 1")
+    for unknown in ("0", "2"):
+        assert_one_line_error(await world.run("verify", unknown), 1, "1 to 1")
+
+
+@pytest.mark.slow
+async def test_the_error_of_a_function_is_run_again(world):
+    python_runtime()
+    fields = {"title": "T", "returns": "text", "function": "f", "get": [{"url": PAGE}]}
+    chain, source = world.chain, build_source(fields, "def f(pages): return pages[0].json()['none']")
+    request = await chain.ask(await chain.publish(source.terms, source.data))
+    await chain.advance(60)
+    report = await world.report(source, request.question, request.time + 60)
+    await chain.transact(chain.signers[0], answer_call(1, report, FUNCTION_FAILED.encode()))
+    assert (await world.succeed("verify", "1")).count("reproduced: its record gives the error") == 3
 
 
 @pytest.mark.slow

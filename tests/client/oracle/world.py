@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -71,9 +72,10 @@ class World:
     async def report(self, source, question, time, *, lie: int = 0, record_time=None) -> Report:
         """Let three members observe the website. The first adds `lie` to its value."""
         observed = {}
-        async with self.site.fetcher() as fetcher:
+        async with self.site.fetcher() as fetcher, AsyncExitStack() as stack:
+            sandbox = stack.enter_context(FunctionSandbox())
             for key, extra in zip(self.chain.signers, (lie, 0, 0), strict=False):
-                reading = await observe(source, b"", record_time or time, fetcher.fetch, FunctionSandbox())
+                reading = await observe(source, b"", record_time or time, fetcher.fetch, sandbox)
                 self.records[reading.record_id] = reading.record
                 observation = Observation(question, time, reading.value + extra, reading.record_id)
                 observed[key.address] = observation.sign(self.chain.genesis_root, key)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from noria.cli.errors import BadArgument
+from noria.cli.formatting import count_of
 from noria.cli.oracle.quantities import parse_basis_points, parse_seconds
 
 if TYPE_CHECKING:
@@ -80,7 +81,8 @@ def describe_terms(terms: FeedTerms) -> str:
     from noria.client.child.progress import format_duration
 
     return (
-        f"{terms.decimals} decimals; read every {format_duration(terms.every)}; reported after a change of "
+        f"{count_of(terms.decimals, 'decimal')}; "
+        f"read every {format_duration(terms.every)}; reported after a change of "
         f"{terms.deviation / 100:g} % or {format_duration(terms.heartbeat)}; too old after "
         f"{format_duration(terms.max_age)}; spread {terms.spread / 100:g} %"
     )

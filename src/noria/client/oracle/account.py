@@ -45,7 +45,7 @@ class OracleAccount:
         """Take what is missing for `value` and gas from the network's faucet, up to its usual amount."""
         balance = await self.access.balance(self.address)
         if balance < value + GAS_RESERVE_WEI and value <= FAUCET_WEI:
-            missing = Wei(value + NOR - balance)
+            missing = Wei(((value - balance) // NOR + 2) * NOR)
             with suppress(NoFaucet):  # The transaction's own error then names the amounts.
                 await faucet(self.access, self.address, missing)
                 self.report(f"the faucet sent {format_amount(missing)} to {checksum_address(self.address)}")

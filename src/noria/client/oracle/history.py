@@ -55,7 +55,8 @@ async def find_event(
 
 async def find_request(access: ChainAccess, number: int) -> tuple[Asked, EventLog]:
     """Return the event that made a request, or raise `NotVerifiable`."""
-    if not 1 <= number <= (count := await read_request_count(access)):
+    count = await read_request_count(access)
+    if not 1 <= number <= count:
         known = f"the requests are 1 to {count}" if count else "this chain has had none"
         raise NotVerifiable(f"there is no request {number}: {known}")
     if (found := await find_event(access, Asked, number)) is None:

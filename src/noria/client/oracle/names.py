@@ -78,7 +78,11 @@ async def find_feed(access: ChainAccess, reference: str, me: Address | None = No
         Unless exactly one feed matches.
     """
     if is_address(reference):
-        if (feed := await read_feed(access, parse_address(reference.strip()))) is None:
+        try:
+            address = parse_address(reference.strip())
+        except ValueError as error:
+            raise UnknownFeed(f"not an address ({error}): copy it from `noria oracle list`") from None
+        if (feed := await read_feed(access, address)) is None:
             raise UnknownFeed(f"{reference} is not a feed on this chain: see `noria oracle list`")
         return feed
     if (count := await read_feed_count(access)) > SEARCHED_MAX:
