@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +11,7 @@ from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered, Expired, Reported
 from noria.oracle.observation import Report
 from noria.oracle.observer import replay
-from noria.oracle.panel import records, rounds
+from noria.oracle.panel import records, refunds, rounds
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import NOR
 from tests.oracle.chain import TEST_ORACLE
@@ -281,3 +282,24 @@ async def test_no_member_pays_the_gas_of_a_poor_feed(tmp_path):
         assert await transactions(net) == 0
         await net.send(calls.fund_call(feed.address), NOR)
         assert (await net.next(Reported)).paid
+
+
+@virtual
+async def test_a_request_is_answered_after_the_base_fee_has_quadrupled(tmp_path):
+    async with panel_network(tmp_path, 4) as net:
+        request = await net.ask()
+        asked_at = (await net.access.block(request.block - 1)).base_fee
+
+        async def dear_head():
+            return replace(await net.chain.access.head(), base_fee=4 * asked_at)
+
+        net.access.head = dear_head
+        assert number(await net.next(Answered, blocks=1)) == 3_000
+        assert [refunds.covers_expiry(request, times * asked_at) for times in (4, 8)] == [True, False]
+        assert not refunds.covers_report(request, 3, b"", 8 * asked_at)
+
+
+@pytest.mark.parametrize("name", [name for name in vars(refunds) if name.endswith("_GAS")])
+def test_the_refunded_gas_is_that_of_the_contract(name):
+    contract = (Path(__file__).parents[3] / "contracts" / "OracleHub.vy").read_text()
+    assert f"\n{name}: constant(uint256) = {getattr(refunds, name):_}\n" in contract

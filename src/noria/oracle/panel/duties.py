@@ -18,6 +18,7 @@ from noria.oracle.hub.state import FeedState
 from noria.oracle.panel.follower import HubState
 from noria.oracle.panel.inbox import Inbox
 from noria.oracle.panel.problems import Problems
+from noria.oracle.panel.refunds import covers_expiry
 from noria.oracle.panel.signer import Signer
 from noria.oracle.panel.witness import Witness
 from noria.oracle.terms import PANEL_MIN
@@ -102,10 +103,14 @@ class Duties:
                 yield _Duty("accuse", calls.accuse_call(*key, first, second), REPORTER_REGISTRY)
         for number in await self._uncollected(newest.number - len(hub.panels) if newest else 0):
             yield _Duty("collect", calls.collect_call(number))
-        for request in islice(hub.requests.values(), EXPIRIES_MAX):
+        expired = (
+            request
+            for request in hub.requests.values()
+            if request.can_expire(hub.head.number, time) and covers_expiry(request, hub.head.base_fee)
+        )
+        for request in islice(expired, EXPIRIES_MAX):
             gas = calls.expire_gas_limit(request.callback_gas)
-            if request.can_expire(hub.head.number, time) and request.gas_reserve >= gas * hub.head.base_fee:
-                yield _Duty("expire", calls.expire_call(request.id), gas=gas)
+            yield _Duty("expire", calls.expire_call(request.id), gas=gas)
 
     async def _uncollected(self, last_ended: int) -> list[int]:
         numbers = range(max(1, self._first_uncollected, last_ended - PANELS_BACK), last_ended + 1)

@@ -17,6 +17,7 @@ from noria.oracle.observation import Report
 from noria.oracle.panel.links import Links, NoAnswer
 from noria.oracle.panel.problems import Problems
 from noria.oracle.panel.records import RecordStore
+from noria.oracle.panel.refunds import covers_report
 from noria.oracle.panel.storage import ReporterStorageError
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
@@ -72,9 +73,8 @@ class Poster:
             gas = calls.answer_gas_limit(report, subject.callback_gas)
         else:
             data, gas = calls.report_call(subject.address, report), calls.report_gas_limit(report)
-        budget = subject.gas_reserve if isinstance(subject, Request) else subject.money
         try:
-            if budget < gas * (await self._access.head()).base_fee:
+            if not covers_report(subject, panel.quorum, text, (await self._access.head()).base_fee):
                 self._problems.add(
                     "budget", "a report was not posted: its feed or request cannot pay the gas"
                 )
