@@ -4,7 +4,7 @@
 """
 
 interface Oracle:
-    def ask(source: bytes32, args: Bytes[1024], callback_gas: uint256) -> uint256: payable
+    def ask(source: bytes32, args: String[1024], callback_gas: uint256) -> uint256: payable
 
 ORACLE: constant(address) = 0x4E6F72696100000000000000000000000000000a
 
@@ -15,7 +15,7 @@ value: public(int256)
 @external
 @payable
 def ask(source: bytes32):
-    extcall Oracle(ORACLE).ask(source, b"", 100_000, value=msg.value)
+    extcall Oracle(ORACLE).ask(source, "", 100_000, value=msg.value)
 
 
 @external
