@@ -162,6 +162,11 @@ def latest_word() -> uint256:
 
 @external
 @view
+def round_word(number: uint256) -> uint256:
+    return self._round(number)
+
+@external
+@view
 def decimals() -> uint8:
     return DECIMALS
 

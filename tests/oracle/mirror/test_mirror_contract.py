@@ -15,7 +15,7 @@ from tests.rpc.evm import init_code
 pytestmark = pytest.mark.slow
 
 READS = [f["name"] for f in artifact("OracleFeed").abi if f["type"] == "function" and not f["inputs"]]
-HISTORY = "getRoundData(uint80)", "getAnswer(uint256)", "getTimestamp(uint256)"
+HISTORY = "getRoundData(uint80)", "getAnswer(uint256)", "getTimestamp(uint256)", "round_word(uint256)"
 
 
 async def read(access, contract, *call):
