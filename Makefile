@@ -122,8 +122,7 @@ conformance: build tools $(STAMPS)/aave ## Run Aave's oracle on a feed, the full
 
 soak: build tools peers ## Run five times as many random cases, then long network scenarios
 	@NORIA_CASES=5 $(PYTEST) --timeout 1800
-	@$(BIN)/python -m pytest -q -n0 -s -m soak tests/node/test_soak.py tests/market/test_market_soak.py \
-		tests/market/test_collusion_soak.py tests/oracle/scenarios
+	@$(BIN)/python -m pytest -q -n0 -s -m soak
 
 contracts: tools ## Compile the system contracts into the package
 	@$(BIN)/python contracts/build.py
