@@ -14,11 +14,13 @@ from typing import Any
 import pytest
 
 from noria.cli.group import process, service
+from noria.cli.group.folder import running_pid
 from noria.cli.mine_log import RotatingLog, last_lines
 from noria.execution.spec import ChainSpec
 from noria.primitives.types import ZERO_HASH
 from noria.work.folders import cache_folder
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
+from tests.node.networks import wait_for
 
 LOCAL = ("--host", "127.0.0.1", "--port", "0", "--rpc-port", "0", "--cores", "1", "--no-service")
 
@@ -130,6 +132,7 @@ def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_pat
     assert laptop.status()["miners"] == 3
 
     os.kill(late.status()["pid"], signal.SIGKILL)
+    wait_for("the end of the node", lambda: running_pid(late.folder) is None, LIMIT_SECONDS)
     assert "running here and has 3 miners" in late.output("up")
     log = late.output("logs", "--lines", "9999")
     assert log.count("node_started") == 2

@@ -134,9 +134,14 @@ async def test_several_peers_share_the_work(tmp_path: Path) -> None:
     server = BlobServer(BlobFolder(tmp_path, data))
     served: dict[int, int] = {}
 
+    def all_have_work() -> bool:
+        return len(served) == 3 and min(served.values()) >= 3
+
     def counting(number: int) -> Callable[[Request], object]:
         async def answer(request: Request) -> bytes:
             served[number] = served.get(number, 0) + 1
+            if served[number] > 1:  # A fast peer must not finish before a slow one has sent its list.
+                await eventually(all_have_work)
             return await server.answer(request)
 
         return answer
@@ -145,14 +150,13 @@ async def test_several_peers_share_the_work(tmp_path: Path) -> None:
         for number, node in enumerate(nodes[1:]):
             node.serve(PROTOCOL.name, counting(number))  # type: ignore[arg-type]
         assert await fetched(tmp_path, data, tuple(nodes)) == data
-    assert len(served) == 3
-    assert min(served.values()) >= 3
+    assert all_have_work()
     assert sum(served.values()) <= 23 + 3 + 6
     server.close()
 
 
 def wrong_piece(part: int, index: int, answer: bytes) -> bytes:
-    return answer[:-1] + bytes([answer[-1] ^ 1]) if part == 1 and index == 2 else answer
+    return answer[:-1] + bytes([answer[-1] ^ 1]) if part else answer
 
 
 def wrong_values(part: int, index: int, answer: bytes) -> bytes:
@@ -185,13 +189,18 @@ async def test_a_dishonest_peer_is_banned_and_the_blob_arrives(
 ) -> None:
     data = blob(8 * PIECE_BYTES - 100)
     server = BlobServer(BlobFolder(tmp_path, data))
+
+    async def answer(request: Request) -> bytes:
+        if REQUEST.unpack(request.data)[1]:  # The transfer must not end before the other peer has answered.
+            await eventually(lambda: bool(reader.bans()))
+        return await server.answer(request)
+
     async with connected(settings(), settings(), settings()) as nodes:
         reader, dishonest, honest = nodes
         dishonest.serve(PROTOCOL.name, DishonestServer(server, corrupt).answer)
-        honest.serve(PROTOCOL.name, server.answer)
+        honest.serve(PROTOCOL.name, answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data
-        if corrupt is not wrong_piece:  # Either peer may get the request for that piece.
-            await eventually(lambda: [ban.peer for ban in reader.bans()] == [dishonest.peer_id])
+        assert [ban.peer for ban in reader.bans()] == [dishonest.peer_id]
         assert honest.peer_id in [peer.peer for peer in reader.peers()]
     server.close()
 

@@ -213,15 +213,14 @@ async def test_messages_beyond_the_budget_are_ignored_and_a_flood_is_banned() ->
         heard.append(message.data)
         return Verdict.ACCEPT
 
-    settings = config(peer_messages=Budget(1, 50), ban_score=-50.0)
+    settings = config(peer_messages=Budget(0.001, 50), ban_score=-50.0)
     async with connected(settings, config()) as (strict, flood):
         strict.subscribe("votes", validate)
         await publish_until_heard(flood, "votes", b"first")
         for number in range(150):
             await flood.publish("votes", b"%d" % number)
-        await eventually(lambda: strict.statistics()["messages_received"] == 151)
-        assert 50 <= len(heard) <= 60
-        assert strict.statistics()["messages_over_budget"] == 151 - len(heard)
+        await eventually(lambda: strict.statistics()["messages_over_budget"] + len(heard) == 151)
+        assert len(heard) == 50
         assert strict.bans() == [], "exceeding the budget must not ban"
         async with strict.events() as events:
             for number in range(300):

@@ -6,7 +6,7 @@ import asyncio
 import random
 import struct
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -27,6 +27,7 @@ from tests.network.settings import (
 
 MULTISTREAM = b"\x13/multistream/1.0.0\n"
 NOISE = b"\x07/noise\n"
+NOT_AVAILABLE = b"\x03na\n"
 
 
 async def echo(request: Request) -> bytes:
@@ -37,18 +38,15 @@ def port(node: Transport) -> int:
     return int(node.addresses[0].split("/")[4])
 
 
-async def send(node: Transport, data: bytes, *, read: bool) -> bytes:
-    """Send bytes to a node's port and return its reply, up to a disconnection or a short silence."""
+async def send(node: Transport, data: bytes, *, read: bool) -> None:
+    """Send bytes to a node's port. If `read` is set, read up to a disconnection or a short silence."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port(node))
-    reply = b""
     with suppress(TimeoutError, ConnectionError):
         writer.write(data)
         await wait(writer.drain())
         while read:
-            more = await asyncio.wait_for(reader.read(4096), 0.1)
-            reply, read = reply + more, bool(more)
+            read = bool(await asyncio.wait_for(reader.read(4096), 0.1))
     writer.close()
-    return reply
 
 
 def mutations(count: int) -> list[bytes]:
@@ -86,14 +84,17 @@ async def test_any_bytes_on_the_port_change_nothing_for_others() -> None:
             await send(node, data, read=number % 3 == 0)
         assert await honest.request(node.peer_id, ECHO, b"still here") == b"still here"
         assert [peer.peer for peer in node.peers()] == [honest.peer_id]
-        assert node.statistics()["connections_refused"] > 100
+        await eventually(lambda: node.statistics()["connections_refused"] > 100)
 
 
 async def test_a_node_only_negotiates_protocols_before_the_handshake() -> None:
     async with transport(1) as node:
-        reply = await send(node, MULTISTREAM + b"\x0b/plaintext\n", read=True)
-        assert reply.startswith(MULTISTREAM)
-        assert b"noria" not in reply
+        reader, writer = await asyncio.open_connection("127.0.0.1", port(node))
+        with closing(writer):
+            writer.write(MULTISTREAM + b"\x0b/plaintext\n")
+            assert await wait(reader.readuntil(NOT_AVAILABLE)) == MULTISTREAM + NOT_AVAILABLE
+            writer.write_eof()
+            assert await wait(reader.read()) == b""
 
 
 async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
@@ -122,7 +123,7 @@ async def test_a_flood_takes_no_more_memory_than_declared() -> None:
         pending_messages=64,
         pending_message_bytes=8 << 20,
         peer_messages=Budget(1e6, 1e6),
-        validation_seconds=1.0,
+        validation_seconds=60.0,  # Each expired message would make room for another.
     )
     never = asyncio.Event()
     validated = 0
@@ -142,7 +143,9 @@ async def test_a_flood_takes_no_more_memory_than_declared() -> None:
             before = resident()
             for number in range(200):
                 await flood.publish("blocks", f"{number:03}", 1 << 19)
-            await eventually(lambda: node.statistics()["messages_received"] >= 150)
+                # The sender drops a message that has waited long in its queue.
+                await eventually(lambda sent=number: node.statistics()["messages_received"] >= sent - 32)
+            await eventually(lambda: node.statistics()["messages_received"] == 201)
             grown = resident() - before
         finally:
             await flood.kill()

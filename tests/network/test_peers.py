@@ -84,17 +84,18 @@ async def test_a_dial_returns_the_peer_id_or_a_named_error() -> None:
 
 async def test_a_ban_closes_the_connection_and_keeps_it_closed() -> None:
     async with connected(config(), config()) as (node, banned), node.events() as events:
-        node.ban(banned.peer_id, 1.5, "a whim")
+        node.ban(banned.peer_id, 600, "a whim")
         event = await until(events, PeerEventKind.BANNED)
         assert (event.peer, event.reason) == (banned.peer_id, "a whim")
         await until(events, PeerEventKind.DISCONNECTED, banned.peer_id)
         (ban,) = node.bans()
         assert (ban.peer, ban.reason) == (banned.peer_id, "a whim")
-        assert 0 < ban.seconds_left <= 1.5
+        assert 0 < ban.seconds_left <= 600
         # The peer keeps dialling and succeeds once the ban expires.
         before = node.statistics()["connections_refused"]
         await eventually(lambda: node.statistics()["connections_refused"] > before)
         assert node.peers() == []
+        node.ban(banned.peer_id, 0.1, "a shorter ban replaces the first")
         await until(events, PeerEventKind.UNBANNED, banned.peer_id)
         await until(events, PeerEventKind.CONNECTED, banned.peer_id)
         assert node.bans() == []

@@ -182,7 +182,7 @@ async def test_a_request_beyond_the_size_is_not_read() -> None:
 
 @pytest.mark.parametrize("size", [0, 1 << 20])
 async def test_requests_beyond_the_budget_are_refused_and_counted(size: int) -> None:
-    strict = config(peer_requests=Budget(0.5, 5))
+    strict = config(peer_requests=Budget(0.001, 5))
     async with connected(strict, config()) as (server, client):
         server.serve(ECHO, echo)
         refused = 0
@@ -191,7 +191,7 @@ async def test_requests_beyond_the_budget_are_refused_and_counted(size: int) -> 
                 await client.request(server.peer_id, ECHO, bytes(size))
             except OverBudget:
                 refused += 1
-        assert 10 <= refused <= 15
+        assert refused == 15
         assert server.statistics()["requests_refused"] == refused
         await eventually(lambda: server.peers()[0].score < -5)
 
@@ -257,7 +257,8 @@ async def test_retries_are_limited() -> None:
 
 
 async def test_outbound_requests_stay_below_the_stream_limit() -> None:
-    async with connected(config(), config(own_requests_open=256)) as (server, client):
+    # The server refuses nothing, because quick refusals would keep the client below its limit.
+    async with connected(config(peer_requests_open=200), config(own_requests_open=256)) as (server, client):
         server.serve(ECHO, hang)
         asked = [
             asyncio.create_task(client.request(server.peer_id, ECHO, b"", timeout_seconds=2))

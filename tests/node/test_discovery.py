@@ -21,6 +21,7 @@ from noria.network.transport import Request, peer_id
 from noria.node import full, precompile
 from noria.node.bls_keystore import write_keystore
 from noria.node.config import NodeConfig
+from noria.node.discovery import key_guard
 from noria.node.discovery.announcer import Announcer
 from noria.node.discovery.known_peers import read_known_peers
 from noria.node.errors import KeyInUse
@@ -84,6 +85,13 @@ async def has_card(node: FullNode, miner: FullNode, number: int = 0) -> None:
     async with asyncio.timeout(WAIT_SECONDS):
         while await directory.addresses(address(number), own.peer_id, asks_peers=False) != own.addresses:
             await asyncio.sleep(0.05)
+
+
+@pytest.fixture(autouse=True)
+def patient_key_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A late proof counts as none, and all nodes of a test share one event loop."""
+    for name in ("FORWARD_SECONDS", "ANSWER_SECONDS", "CHECK_SECONDS"):
+        monkeypatch.setattr(key_guard, name, WAIT_SECONDS)
 
 
 @pytest.fixture
