@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import structlog
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
 from noria.execution.accounts import DevAccount, dev_accounts
@@ -36,6 +37,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # Two busy cores say nothing about the code under test. In CI the examples are the same on every run.
 settings.register_profile("noria", deadline=None, derandomize=bool(os.environ.get("CI")))
 settings.load_profile("noria")
+if settings().derandomize:
+    # Hypothesis also draws constants from the modules that are loaded, which depend on the earlier tests.
+    pytest.MonkeyPatch().setattr(providers, "_get_local_constants", providers.Constants)
 
 
 def pytest_collection_finish() -> None:
