@@ -19,10 +19,11 @@ from typing import Final
 
 from benchmarks.report import Table, publish
 from noria._core import Engine, Transaction, blake3, decode_transactions, private_key_address
-from noria.chain.pruning import DAY_SECONDS, STEP_RECORDS, Retention
+from noria.chain.pruning import STEP_RECORDS, Retention
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec import dev_spec
 from noria.node.logs import configure_logging
+from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import Address
 from tests.chain.harness import GENESIS_SECONDS, Node, fast_network
 from tests.chain.transfers import transfer

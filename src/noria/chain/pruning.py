@@ -20,6 +20,7 @@ from noria.execution.consensus_state import ConsensusState
 from noria.execution.forks import CHILDREN
 from noria.execution.hub_history import HubBlocks
 from noria.execution.spec import ChainSpec
+from noria.primitives.times import DAY_SECONDS
 
 STEP_RECORDS: Final = 2_000
 """Records that one step deletes from the engine. Larger steps delay imports and bloat LMDB's free list."""
@@ -29,7 +30,6 @@ BLOCKHASH_DEPTH: Final = 256
 """Blocks that stay below the oldest state, because the EVM's ``BLOCKHASH`` reads them."""
 PAUSE_SECONDS: Final = 5.0
 """Time between two searches for old history."""
-DAY_SECONDS: Final = 86_400
 
 _log = structlog.get_logger(__name__)
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from noria.cli.errors import BadArgument, CommandError, one_line
 from noria.client.node_url import DEFAULT_URL as DEFAULT_URL
-from noria.client.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url, read_quantity
+from noria.client.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url
+from noria.primitives.hexes import read_quantity
 
 if TYPE_CHECKING:
     from http.client import HTTPConnection

@@ -7,6 +7,8 @@ import sys
 import traceback
 from typing import Final
 
+from noria.primitives.text import mask_unprintable
+
 DEBUG_VARIABLE: Final = "NORIA_DEBUG"
 EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
@@ -28,7 +30,7 @@ class BadArgument(CommandError):
 def one_line(text: str) -> str:
     """Collapse a message to one line and replace control characters that could affect the terminal."""
     joined = " ".join(text.split())
-    return "".join(character if character.isprintable() else "?" for character in joined)
+    return mask_unprintable(joined)
 
 
 def describe(error: BaseException) -> str:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.cli.errors import BadArgument, CommandError
+from noria.primitives.times import format_iso_time
 
 if TYPE_CHECKING:
     from noria.client.rpc_access import RpcAccess
@@ -100,7 +100,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "title": job.title,
         "requester": checksum_address(job.requester),
         "node": job.node,
-        "created": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(job.created)),
+        "created": format_iso_time(job.created),
         "process": job.pid if job.is_alive else None,
         "budget_wei": job.budget,
         "spent_wei": "0",

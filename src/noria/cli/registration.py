@@ -94,9 +94,6 @@ def withdraw_call(account: Address) -> bytes:
 
 def registry_call(signature: str, *values: object) -> bytes:
     """Encode a registry call from a signature such as ``withdraw(address)``."""
-    from eth_abi.abi import encode
+    from noria.market.contract_calls import call_data
 
-    from noria.primitives.hashes import keccak256
-
-    inner = signature[signature.index("(") + 1 : -1]
-    return keccak256(signature.encode())[:4] + encode(inner.split(",") if inner else [], values)
+    return call_data(signature, *values)

@@ -29,10 +29,6 @@ class WrongNetwork(NodeUnreachable):
     """The node follows another chain than the expected one."""
 
 
-class NotANode(ChainAccessError):
-    """The server does not answer like a Noria node."""
-
-
 class CallFailed(ChainAccessError):
     """The node answered with an error.
 

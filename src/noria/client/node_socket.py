@@ -15,9 +15,9 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import ConnectionClosed, InvalidStatus, WebSocketException
 from websockets.uri import parse_uri
 
-from noria.client.node_errors import CallFailed, NodeUnreachable, NotANode, is_revert
+from noria.client.node_errors import CallFailed, NodeUnreachable, is_revert
 from noria.client.node_url import MAX_ANSWER_BYTES, socket_url
-from noria.market.access import CallReverted, ChainAccessError
+from noria.market.access import CallReverted, ChainAccessError, NotANode
 from noria.market.requester.errors import closed_port, plain_text
 
 _NO_CONNECTION: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT)

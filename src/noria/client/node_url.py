@@ -1,4 +1,4 @@
-"""Parse a node's RPC URL and the quantities in its answers."""
+"""Parse a node's RPC URL."""
 
 from __future__ import annotations
 
@@ -33,13 +33,3 @@ def socket_url(url: str) -> str:
     """Return a node's WebSocket URL, with the same host and port as its HTTP URL, or raise `InvalidUrl`."""
     parts = parse_url(url, tuple(_SOCKETS))
     return parts._replace(scheme=_SOCKETS[parts.scheme], path=parts.path or "/").geturl()
-
-
-def read_quantity(value: object, what: str) -> int:
-    """Parse a ``0x`` quantity of at most 256 bits from a node; raise `ValueError` if it is malformed."""
-    try:
-        if not isinstance(value, str) or not value.startswith("0x") or len(value) > 66:
-            raise ValueError
-        return int(value, 16)
-    except ValueError:
-        raise ValueError(f"the node's answer to {what} is not a quantity: {value!r:.80}") from None

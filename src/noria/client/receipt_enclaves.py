@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Annotated, Any, TypeAlias
 
 import msgspec
@@ -13,6 +12,7 @@ from noria.market.enclaves.evidence import EnclaveProof, EnclaveRejected, enclav
 from noria.market.messages import Attestation
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.times import format_iso_time
 from noria.primitives.types import Hash32
 from noria.work.receipts import Receipt
 
@@ -94,8 +94,8 @@ def check_entry(entry: EnclaveEntry, receipt: Receipt) -> EnclaveProof:
 def enclave_values(proof: EnclaveProof) -> dict[str, Any]:
     """Return what a proof shows, as JSON values."""
     return proof.enclave.claims.to_json() | {
-        "verified_at": _utc(proof.enclave.verified_at),
-        "received_at": _utc(proof.received_at),
+        "verified_at": format_iso_time(proof.enclave.verified_at),
+        "received_at": format_iso_time(proof.received_at),
     }
 
 
@@ -107,10 +107,6 @@ def enclave_lines(proof: EnclaveProof) -> list[str]:
         *([SIMULATED_NOTICE] if proof.simulated else []),
         f"{claims.kind.upper()} enclave on platform 0x{claims.platform.hex()}, status {claims.status}",
         f"code 0x{claims.code.hex()}, which this release {listed}",
-        f"quote valid at {_utc(proof.enclave.verified_at)}, result received at {_utc(proof.received_at)} "
-        "(by the requester's clock)",
+        f"quote valid at {format_iso_time(proof.enclave.verified_at)}, "
+        f"result received at {format_iso_time(proof.received_at)} (by the requester's clock)",
     ]
-
-
-def _utc(seconds: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

@@ -18,21 +18,30 @@ from typing import Any, Final, Self
 
 import msgspec
 
-from noria.client.node_errors import NO_METHOD, CallFailed, NodeUnreachable, NotANode, WrongNetwork
+from noria.client.node_errors import NO_METHOD, CallFailed, NodeUnreachable, WrongNetwork
 from noria.client.node_socket import NodeSocket
-from noria.client.node_url import WAIT_SECONDS, read_quantity, socket_url
+from noria.client.node_url import WAIT_SECONDS, socket_url
 from noria.market.access import (
     ChainAccessError,
     EventLog,
     Head,
     MinerContact,
+    NotANode,
     TransactionRefused,
     TransactionResult,
 )
+from noria.market.access_json import (
+    LogJson,
+    ReceiptJson,
+    call_object,
+    decode_bytes,
+    decode_log,
+    decode_number,
+    decode_receipt,
+)
 from noria.primitives.hashes import keccak256
-from noria.primitives.hexes import parse_data
 from noria.primitives.staggered import AllFailed, first_success
-from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address, Hash32, Wei
+from noria.primitives.types import HASH_BYTES, Address, Hash32, Wei
 
 __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]
 
@@ -91,24 +100,6 @@ class _Header(msgspec.Struct):
 
 class _Numbered(msgspec.Struct):
     number: str
-
-
-class _Log(msgspec.Struct):
-    address: str
-    topics: list[str]
-    data: str
-    blockNumber: str
-    transactionHash: str
-
-
-class _Receipt(msgspec.Struct):
-    transactionHash: str
-    blockNumber: str
-    blockHash: str
-    status: str
-    gasUsed: str
-    effectiveGasPrice: str
-    logs: list[_Log]
 
 
 class _Contact(msgspec.Struct):
@@ -237,7 +228,7 @@ class RpcAccess:
             if error.code == NO_METHOD:
                 raise
             return None
-        return None if found is None else _bytes(found)
+        return None if found is None else decode_bytes(found)
 
     async def wait_head(self, after: int, timeout_seconds: float) -> Head:
         """Return the head once its number exceeds ``after``, or the current head after the timeout."""
@@ -254,16 +245,18 @@ class RpcAccess:
     async def finalised_number(self) -> int:
         """Return the number of the last final block."""
         found = await self.ask("eth_getBlockByNumber", "finalized", False, kind=_Numbered)
-        return _number(found.number)
+        return decode_number(found.number)
 
     async def call(self, to: Address, data: bytes, *, sender: Address | None = None, value: int = 0) -> bytes:
         """Call a contract in the head's state; raise `CallReverted` if it refuses."""
-        request = _request(sender, to, data, value)
-        return _bytes(await self.ask("eth_call", request, "latest", kind=str))
+        request = call_object(sender, to, data, value)
+        return decode_bytes(await self.ask("eth_call", request, "latest", kind=str))
 
     async def estimate_gas(self, sender: Address, to: Address, data: bytes, value: int) -> int:
         """Return the gas that a transaction would need; raise `CallReverted` if it would fail."""
-        return _number(await self.ask("eth_estimateGas", _request(sender, to, data, value), kind=str))
+        return decode_number(
+            await self.ask("eth_estimateGas", call_object(sender, to, data, value), kind=str)
+        )
 
     async def send(self, raw: bytes) -> Hash32:
         """Send a signed transaction; raise `TransactionRefused` if it is rejected. Resending is harmless."""
@@ -275,23 +268,12 @@ class RpcAccess:
             if not error.is_final:
                 raise
             raise TransactionRefused(f"the node rejected a transaction: {error.reason}") from None
-        return Hash32(_bytes(sent, HASH_BYTES))
+        return Hash32(decode_bytes(sent, HASH_BYTES))
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
         """Return a transaction's result; None unless it is in a canonical block."""
-        found = await self.ask("eth_getTransactionReceipt", "0x" + transaction.hex(), kind=_Receipt | None)
-        if found is None:
-            return None
-        gas = _number(found.gasUsed)
-        return TransactionResult(
-            transaction=Hash32(_bytes(found.transactionHash, HASH_BYTES)),
-            block_number=_number(found.blockNumber),
-            block_hash=Hash32(_bytes(found.blockHash, HASH_BYTES)),
-            ok=_number(found.status) == 1,
-            gas_used=gas,
-            fee=Wei(gas * _number(found.effectiveGasPrice)),
-            logs=tuple(_log(each) for each in found.logs),
-        )
+        found = await self.ask("eth_getTransactionReceipt", "0x" + transaction.hex(), kind=ReceiptJson | None)
+        return None if found is None else decode_receipt(found)
 
     async def logs(
         self,
@@ -309,31 +291,37 @@ class RpcAccess:
             "fromBlock": hex(first),
             "toBlock": hex(last),
         }
-        return [_log(each) for each in await self.ask("eth_getLogs", wanted, kind=list[_Log])]
+        return [decode_log(each) for each in await self.ask("eth_getLogs", wanted, kind=list[LogJson])]
 
     async def nonce(self, account: Address) -> int:
         """Return the next nonce, counting pending transactions."""
-        return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "pending", kind=str))
+        return decode_number(
+            await self.ask("eth_getTransactionCount", "0x" + account.hex(), "pending", kind=str)
+        )
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""
-        return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "finalized", kind=str))
+        return decode_number(
+            await self.ask("eth_getTransactionCount", "0x" + account.hex(), "finalized", kind=str)
+        )
 
     async def mined_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in blocks."""
-        return _number(await self.ask("eth_getTransactionCount", "0x" + account.hex(), "latest", kind=str))
+        return decode_number(
+            await self.ask("eth_getTransactionCount", "0x" + account.hex(), "latest", kind=str)
+        )
 
     async def balance(self, account: Address) -> Wei:
         """Return an account's balance."""
-        return Wei(_number(await self.ask("eth_getBalance", "0x" + account.hex(), "latest", kind=str)))
+        return Wei(decode_number(await self.ask("eth_getBalance", "0x" + account.hex(), "latest", kind=str)))
 
     async def code(self, account: Address) -> bytes:
         """Return an account's code."""
-        return _bytes(await self.ask("eth_getCode", "0x" + account.hex(), "latest", kind=str))
+        return decode_bytes(await self.ask("eth_getCode", "0x" + account.hex(), "latest", kind=str))
 
     async def tip(self) -> int:
         """Return the suggested priority fee in wei per gas."""
-        return _number(await self.ask("eth_maxPriorityFeePerGas", kind=str))
+        return decode_number(await self.ask("eth_maxPriorityFeePerGas", kind=str))
 
     async def contact(self, miner: Address) -> MinerContact | None:
         """Return a miner's peer id and addresses; None if it is not registered."""
@@ -439,54 +427,20 @@ class RpcAccess:
 
 def _facts(found: _Facts) -> ChainFacts:
     return ChainFacts(
-        chain_id=found.chainId if isinstance(found.chainId, int) else _number(found.chainId),
-        genesis_root=Hash32(_bytes(found.genesisRoot, HASH_BYTES)),
+        chain_id=found.chainId if isinstance(found.chainId, int) else decode_number(found.chainId),
+        genesis_root=Hash32(decode_bytes(found.genesisRoot, HASH_BYTES)),
         parameters=found.parameters,
         programs={
-            name: Hash32(_bytes(program, HASH_BYTES))
+            name: Hash32(decode_bytes(program, HASH_BYTES))
             for name, program in itertools.islice(found.programs.items(), NAMES_MAX)
         },
     )
 
 
-def _request(sender: Address | None, to: Address, data: bytes, value: int) -> dict[str, str]:
-    request = {"to": "0x" + to.hex(), "data": "0x" + data.hex(), "value": hex(value)}
-    if not to:
-        del request["to"]  # The request creates a contract.
-    return request if sender is None else {"from": "0x" + sender.hex(), **request}
-
-
-def _number(text: str) -> int:
-    try:
-        return read_quantity(text, "a number")
-    except ValueError as error:
-        raise NotANode(str(error)) from None
-
-
-def _bytes(text: str, length: int | None = None) -> bytes:
-    try:
-        data = parse_data(text)
-        if length is not None and len(data) != length:
-            raise ValueError(f"{len(data)} bytes, not {length}")
-    except ValueError as error:
-        raise NotANode(f"the node sent invalid hexadecimal data: {error}") from None
-    return data
-
-
 def _head(header: _Header) -> Head:
     return Head(
-        _number(header.number),
-        Hash32(_bytes(header.hash, HASH_BYTES)),
-        _number(header.timestamp),
-        _number(header.baseFeePerGas),
-    )
-
-
-def _log(log: _Log) -> EventLog:
-    return EventLog(
-        Address(_bytes(log.address, ADDRESS_BYTES)),
-        tuple(Hash32(_bytes(topic, HASH_BYTES)) for topic in log.topics[:4]),
-        _bytes(log.data),
-        _number(log.blockNumber),
-        Hash32(_bytes(log.transactionHash, HASH_BYTES)),
+        decode_number(header.number),
+        Hash32(decode_bytes(header.hash, HASH_BYTES)),
+        decode_number(header.timestamp),
+        decode_number(header.baseFeePerGas),
     )

@@ -12,7 +12,7 @@ from typing import Final
 from eth_abi.abi import encode
 
 from noria.execution.system_contracts import CONSENSUS
-from noria.primitives.hashes import keccak256
+from noria.primitives.hashes import function_selector
 from noria.primitives.types import BLS_SIGNATURE_BYTES, HASH_BYTES, Address, BlsSignature, Hash32
 
 GUILTY_MAX: Final = 16
@@ -30,7 +30,7 @@ _TYPES: Final = (
     "(uint256,uint256[],bool)[]",
     "address[]",
 )
-_SELECTOR: Final = keccak256(f"begin_slot({','.join(_TYPES)})".encode())[:4]
+_SELECTOR: Final = function_selector(f"begin_slot({','.join(_TYPES)})")
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from eth_abi.abi import encode
 
 from noria._core import CallResult
 from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY, WORK_LEDGER
-from noria.primitives.hashes import keccak256
+from noria.primitives.hashes import function_selector
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
 PAGE: Final = 256
@@ -431,7 +431,7 @@ def _miner(index: int, row: Sequence[bytes]) -> MinerState:
 def _signature(signature: str) -> tuple[bytes, tuple[str, ...]]:
     """Return a function's selector and the types of its arguments."""
     inner = signature[signature.index("(") + 1 : -1]
-    return keccak256(signature.encode())[:4], tuple(inner.split(",")) if inner else ()
+    return function_selector(signature), tuple(inner.split(",")) if inner else ()
 
 
 def _plain_words(arguments: Iterable[Any]) -> bytes:

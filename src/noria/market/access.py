@@ -25,6 +25,10 @@ class ChainAccessError(Exception):
     is_final: bool = False
 
 
+class NotANode(ChainAccessError):
+    """The server does not answer like a Noria node."""
+
+
 class CallReverted(ChainAccessError):
     """A call reverted. The message is the contract's revert reason."""
 

@@ -9,15 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final
 
-from eth_abi.abi import decode
-from eth_abi.exceptions import DecodingError
-
 from noria.attestation.quotes import FRESH_SECONDS as FRESH_SECONDS
 from noria.execution.system_contracts import ATTESTATION_REGISTRY as ATTESTATION_REGISTRY
+from noria.market.abi_decoding import decode_values
 from noria.market.access import ChainAccess
 from noria.market.contracts import MinerTerms, UndecodableReturnData, call_data, read_miner_terms
 from noria.market.miner_list import LISTED_MAX, PAGE
-from noria.primitives.addresses import parse_address
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32, Wei
 
@@ -117,8 +114,8 @@ def decode_enclave(answer: bytes) -> RegisteredEnclave | None:
     """Return the registration in an answer, or None if there is none."""
     if not answer:
         return None
-    miner, signer, *fields, peer = _decode(_ENCLAVE, answer)
-    values = [parse_address(miner), parse_address(signer), *fields, peer.decode(errors="replace")]
+    *fields, peer = _decode(_ENCLAVE, answer)
+    values = [*fields, peer.decode(errors="replace")]
     enclave = RegisteredEnclave(*values)
     return enclave if any(enclave.miner) else None
 
@@ -127,17 +124,16 @@ def decode_offers(answer: bytes) -> list[Address]:
     """Return the miners of a page that a job can hire without a bond."""
     # Offset, length and a full page. A longer list fails to decode.
     page = answer[: 32 * (2 + PAGE)]
-    return [parse_address(miner) for miner in _decode("address[]", page)] if page else []
+    return list(_decode("address[]", page)) if page else []
 
 
 def _decode(type_: str, answer: bytes) -> Any:
-    try:
-        [value] = decode([type_], answer)
-    except (DecodingError, OverflowError):
+    values = decode_values(type_, answer)
+    if values is None:
         raise UndecodableReturnData(
             f"the node sent an invalid answer of AttestationRegistry ({len(answer)} bytes): use another node"
-        ) from None
-    return value
+        )
+    return values[0]
 
 
 # ---------------------------------------------------------------- reading

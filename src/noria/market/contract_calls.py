@@ -10,8 +10,8 @@ from eth_abi.abi import encode
 from eth_abi.grammar import parse
 
 from noria.market.typed_data import BatchFields
-from noria.primitives.hashes import keccak256
-from noria.primitives.types import SIGNATURE_BYTES, Address, Hash32
+from noria.primitives.hashes import function_selector
+from noria.primitives.types import SIGNATURE_BYTES, Address
 
 LIST_MAX: Final = 64
 """Most batches in one call."""
@@ -244,6 +244,6 @@ def _compact(signature: bytes) -> tuple[int, int]:
 
 
 @cache
-def _signature(signature: str) -> tuple[Hash32, list[str]]:
-    selector, types = Hash32(keccak256(signature.encode())[:4]), signature[signature.index("(") :]
+def _signature(signature: str) -> tuple[bytes, list[str]]:
+    selector, types = function_selector(signature), signature[signature.index("(") :]
     return selector, [] if types == "()" else [each.to_type_str() for each in parse(types).components]

@@ -16,6 +16,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final, Literal
 
+from noria.primitives.times import format_time
+
 MIB: Final = 1024 * 1024
 GIB: Final = 1024 * MIB
 
@@ -135,7 +137,7 @@ def check_clock(
             f"the wall clock moved {drift:+.3f} s against the monotonic one in {CLOCK_WATCH_SECONDS} s",
             "the clock is being stepped: configure NTP to slew it",
         )
-    shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_before))
+    shown = format_time(wall_before)
     return CheckResult("clock", "ok", f"{shown}, drift {drift * 1000:+.1f} ms")
 
 

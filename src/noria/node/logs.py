@@ -9,6 +9,8 @@ from typing import Any, Final, TextIO
 
 import structlog
 
+from noria.primitives.text import mask_unprintable
+
 LEVELS: Final = ("debug", "info", "warning", "error")
 _SECRETS: Final = (
     "private_key",
@@ -75,5 +77,5 @@ def sanitise(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping
             event[key] = "0x" + value[: _LONGEST // 2].hex()
         elif isinstance(value, str) and key != "exception":
             cut = value if len(value) <= _LONGEST else value[:_LONGEST] + "…"
-            event[key] = "".join(char if char.isprintable() else "?" for char in cut)
+            event[key] = mask_unprintable(cut)
     return event

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -32,6 +32,7 @@ from noria.market.access import (
     TransactionRefused,
     TransactionResult,
 )
+from noria.market.access_json import LogJson, ReceiptJson, call_object, decode_log, decode_receipt
 from noria.market.attestation_registry import read_enclave
 from noria.market.contracts import read_miner_terms
 from noria.network.peer_lists import socket_of
@@ -39,7 +40,6 @@ from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.directory import MinerDirectory
 from noria.primitives.hashes import keccak256
-from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.subscriptions import SubscriptionClosed
 from noria.primitives.types import Address, Hash32, Wei
 
@@ -55,27 +55,9 @@ FULL_DENOMINATOR: Final = 4
 """A block counts as full from this fraction of its gas limit: a large transaction may not have fitted."""
 
 
-class _Log(msgspec.Struct):
-    address: str
-    topics: list[str]
-    data: str
-    blockNumber: str
-    transactionHash: str
-
-
-class _Receipt(msgspec.Struct):
-    transactionHash: str
-    blockNumber: str
-    blockHash: str
-    status: str
-    gasUsed: str
-    effectiveGasPrice: str
-    logs: list[_Log]
-
-
 _T = TypeVar("_T")
-_LOGS: Final = msgspec.json.Decoder(list[_Log])
-_RECEIPT: Final = msgspec.json.Decoder(_Receipt)
+_LOGS: Final = msgspec.json.Decoder(list[LogJson])
+_RECEIPT: Final = msgspec.json.Decoder(ReceiptJson)
 
 
 class NodeAccess:
@@ -199,19 +181,7 @@ class NodeAccess:
         if location is None:
             return None
         found = await self._read(engine.receipt_json, location[0], location[2])
-        if found is None:
-            return None
-        receipt = _RECEIPT.decode(found)
-        used = int(receipt.gasUsed, 16)
-        return TransactionResult(
-            transaction=transaction,
-            block_number=int(receipt.blockNumber, 16),
-            block_hash=Hash32(parse_data(receipt.blockHash)),
-            ok=int(receipt.status, 16) == 1,
-            gas_used=used,
-            fee=Wei(used * int(receipt.effectiveGasPrice, 16)),
-            logs=tuple(map(_log, receipt.logs)),
-        )
+        return None if found is None else decode_receipt(_RECEIPT.decode(found))
 
     async def logs(
         self,
@@ -232,7 +202,7 @@ class NodeAccess:
             raise ChainAccessError(
                 f"blocks {first} to {last} have too many matching events: {error}"
             ) from None
-        return [_log(entry) for entry in _LOGS.decode(found)]
+        return [decode_log(entry) for entry in _LOGS.decode(found)]
 
     # ------------------------------------------------------------ accounts
 
@@ -323,21 +293,10 @@ def _reachable(info: PeerInfo) -> list[str]:
 
 
 def _request(sender: Address | None, to: Address, data: bytes, value: int) -> bytes:
-    request: Mapping[str, str] = {"to": format_data(to), "data": format_data(data), "value": hex(value)}
-    return json.dumps(dict(request) | ({} if sender is None else {"from": format_data(sender)})).encode()
+    return json.dumps(call_object(sender, to, data, value)).encode()
 
 
 def _refused(result: CallResult) -> ChainAccessError:
     if result.status == "revert":
         return CallReverted(revert_reason(result.output) or "execution reverted without a reason")
     return CallReverted(result.error or result.status)
-
-
-def _log(entry: _Log) -> EventLog:
-    return EventLog(
-        address=Address(parse_data(entry.address)),
-        topics=tuple(Hash32(parse_data(topic)) for topic in entry.topics),
-        data=parse_data(entry.data),
-        block_number=int(entry.blockNumber, 16),
-        transaction=Hash32(parse_data(entry.transactionHash)),
-    )

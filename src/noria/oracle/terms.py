@@ -20,7 +20,6 @@ PAGES_MAX: Final = 5
 DECIMALS_MAX: Final = 36
 FUEL_MAX: Final = 10**9
 FEE_MAX: Final = 2**96 - 1
-CALLBACK_GAS_MAX: Final = 2_000_000
 EVERY_SECONDS_MAX: Final = 86_400
 SIGNERS_MAX: Final = 31
 PANEL_MIN: Final = 4

@@ -19,6 +19,17 @@ def keccak256(data: bytes) -> Hash32:
     return Hash32(_core.keccak256(data))
 
 
+def function_selector(signature: str) -> bytes:
+    """Return the four bytes that begin a call of a contract's function.
+
+    Examples
+    --------
+    >>> function_selector("transfer(address,uint256)").hex()
+    'a9059cbb'
+    """
+    return keccak256(signature.encode())[:4]
+
+
 def blake3(data: bytes) -> Hash32:
     """Hash with BLAKE3, default output length: the ``H`` of the protocol.
 

@@ -101,6 +101,16 @@ def parse_quantity(text: object, *, bits: int = 256) -> int:
     return value
 
 
+def read_quantity(value: object, what: str) -> int:
+    """Parse a quantity in a node's answer, allowing leading zeros; raise `ValueError` if it is malformed."""
+    try:
+        if not isinstance(value, str) or not value.startswith("0x") or len(value) > 66:
+            raise ValueError
+        return int(value, 16)
+    except ValueError:
+        raise ValueError(f"the node's answer to {what} is not a quantity: {value!r:.80}") from None
+
+
 def format_quantity(value: int) -> str:
     """Format a quantity.
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Final
 
+from noria.primitives.text import mask_unprintable
 from noria.work import worker_channel as messages
 from noria.work.sealing import SIGNATURE_BYTES
 from noria.work.worker_channel import Channel, ChannelClosed, Frame, MalformedFrame
@@ -122,4 +123,4 @@ class EnclaveConnection:
 
 def _one_line(text: bytes) -> str:
     """Make a reply safe for logs. After a crash, another program may listen on the enclave's port."""
-    return "".join(c if c.isprintable() else "?" for c in text[:MESSAGE_BYTES_MAX].decode(errors="replace"))
+    return mask_unprintable(text[:MESSAGE_BYTES_MAX].decode(errors="replace"))

@@ -17,6 +17,7 @@ from typing import IO, Final, Protocol
 
 import noria
 from noria._core import CacheFailure, InvalidProgram, SealBroken
+from noria.primitives.text import mask_unprintable
 from noria.work import worker_channel as messages
 from noria.work.ids import ProgramId
 from noria.work.receipts import InvalidReceipt, Status, status_of
@@ -290,7 +291,7 @@ class WorkerProcess:
         self._stderr.seek(max(0, size - STDERR_TAIL_BYTES))
         lines = self._stderr.read().decode(errors="replace").strip().splitlines()
         last_line = lines[-1] if lines else ""
-        last_line = "".join(c if c.isprintable() else "?" for c in last_line)[:300]
+        last_line = mask_unprintable(last_line)[:300]
         return f"a worker ended with exit code {code}" + (f": {last_line}" if last_line else "")
 
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from noria.client.child.progress import Step, format_duration, print_step
+from noria.client.child.progress import Step, print_step
+from noria.primitives.times import format_duration
 
 
 @pytest.mark.parametrize(

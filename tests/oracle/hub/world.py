@@ -4,10 +4,10 @@ import json
 from dataclasses import replace
 
 from noria._core import decode_transaction
-from noria.childchain.hub.decoding import decode_values
 from noria.execution.oracle_parameters import MAIN_ORACLE
 from noria.execution.reverts import revert_reason
 from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
+from noria.market.abi_decoding import decode_values
 from noria.market.access import CallReverted
 from noria.market.contract_calls import call_data
 from noria.market.sending import sign_transaction

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from noria.childchain.hub.decoding import decode_values
 from noria.childchain.messages import Batch
 from noria.execution.hub_parameters import HubParameters
 from noria.execution.spec_checks import SpecError
 from noria.execution.system_contracts import CHAIN_HUB
+from noria.market.abi_decoding import decode_values
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import UndecodableReturnData, call_data
 from noria.primitives.types import Address, Hash32, Wei

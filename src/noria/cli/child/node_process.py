@@ -24,13 +24,14 @@ from noria.cli.child.node_options import FIRST_PORT, Serving
 from noria.cli.dev import client_version
 from noria.cli.errors import BadArgument, CommandError, describe
 from noria.client.child.names import KnownChild, child_folder, remember_child
-from noria.client.child.progress import Step, format_duration, print_step
+from noria.client.child.progress import Step, print_step
 from noria.client.rpc_access import RpcAccess
 from noria.market.access import Head
 from noria.node.child import ChildConfig, ChildNode, open_child
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.times import format_duration
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
 from noria.rpc.methods.child import child_registry

@@ -101,9 +101,9 @@ async def _read(parent: str | None, reference: str, account: Address) -> ChildSt
 
 
 def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
-    from noria.client.child.progress import format_duration
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
+    from noria.primitives.times import format_duration
 
     yield "child", f"{found.name} (number {found.number})" if found.name else str(found.number)
     yield "chain id", str(found.chain_id)

@@ -1,4 +1,4 @@
-"""Points in time, as people type and read them."""
+"""Points in time, as people type them."""
 
 from __future__ import annotations
 
@@ -37,11 +37,6 @@ def parse_time(text: str) -> int | None:
         f"cannot read {text[:40]!r} as a time since 1970: write 2025-07-01, '2025-07-01 14:30', "
         "2025-07-01T14:30+02:00, Unix seconds or now"
     )
-
-
-def format_time(seconds: int) -> str:
-    """Format Unix seconds in a form that `parse_time` reads."""
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _parse_date(text: str) -> datetime | None:

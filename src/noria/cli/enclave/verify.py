@@ -50,7 +50,8 @@ def verify(
     from noria.attestation import quotes
     from noria.attestation.outdated import outdated_components
     from noria.cli.enclave.quote_files import read_quote
-    from noria.cli.enclave.times import format_time, parse_time
+    from noria.cli.enclave.times import parse_time
+    from noria.primitives.times import format_time
 
     moment = parse_time(at)
     if (collateral_file is None) == (pccs is None):
@@ -109,7 +110,7 @@ def _notice(is_simulated: bool) -> str:
 
 def _rows(claims: Claims, outdated: list[str], moment: int) -> list[tuple[str, str]]:
     from noria.attestation.quotes import ACCEPTED_STATUSES, FRESH_SECONDS
-    from noria.cli.enclave.times import format_time
+    from noria.primitives.times import format_time
 
     refused = "" if claims.status in ACCEPTED_STATUSES else " (confidential jobs refuse this by default)"
     stale = " (too old for confidential jobs)" if moment - claims.issued > FRESH_SECONDS else ""

@@ -104,9 +104,9 @@ def has_peers(folder: Path, member: Member) -> bool:
 def miner_count(url: str) -> int:
     """Return the number of registered miners."""
     from noria.execution.system_contracts import MINER_REGISTRY
-    from noria.primitives.hashes import keccak256
+    from noria.primitives.hashes import function_selector
 
-    call = {"to": f"0x{MINER_REGISTRY.hex()}", "data": f"0x{keccak256(b'count()')[:4].hex()}"}
+    call = {"to": f"0x{MINER_REGISTRY.hex()}", "data": f"0x{function_selector('count()').hex()}"}
     return Endpoint(url).quantity("eth_call", call, "latest")
 
 

@@ -78,7 +78,7 @@ def feed_terms(
 
 def describe_terms(terms: FeedTerms) -> str:
     """Describe a feed's terms in one line."""
-    from noria.client.child.progress import format_duration
+    from noria.primitives.times import format_duration
 
     return (
         f"{count_of(terms.decimals, 'decimal')}; "

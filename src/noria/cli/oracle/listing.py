@@ -125,10 +125,10 @@ async def _check_latest(
 
 
 def _rows(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> Iterator[tuple[str, str]]:
-    from noria.client.child.progress import format_duration
     from noria.client.oracle.trust import describe_trust
     from noria.oracle.source_values import show_number
     from noria.primitives.addresses import checksum_address
+    from noria.primitives.times import format_duration
 
     state, definition = feed.state, feed.state.definition
     yield "feed", checksum_address(state.address)

@@ -48,11 +48,11 @@ def mirror(
     from noria.childchain.genesis import child_chain_id
     from noria.client.child.names import find_child
     from noria.client.child.payments import reach_operator
-    from noria.client.child.progress import format_duration
     from noria.client.oracle import mirrors
     from noria.client.oracle.mirror_keeper import MirrorKeeper
     from noria.client.oracle.names import find_feed
     from noria.oracle.mirror import verify_mirror
+    from noria.primitives.times import format_duration
 
     limit, existing = amount_option(max_fee, "--max-fee"), None if at is None else address_option(at, "--at")
     key = account_key(sender, private_key_file, keystore, password_file)

@@ -106,7 +106,7 @@ def positive_amount(text: str, option: str) -> int:
 
 def describe_money(money: int, round_price: int, every: int) -> str:
     """Say how long a feed's money lasts."""
-    from noria.client.child.progress import DAY_SECONDS, format_duration
+    from noria.primitives.times import DAY_SECONDS, format_duration
 
     lasts = format_duration(money // max(round_price, 1) * every)
     daily = short_amount(round_price * DAY_SECONDS // every)
@@ -115,8 +115,8 @@ def describe_money(money: int, round_price: int, every: int) -> str:
 
 def money_warning(feed: FeedState) -> str | None:
     """Return a warning if the panel does not serve its feed, or will stop within a day."""
-    from noria.client.child.progress import DAY_SECONDS
     from noria.primitives.addresses import checksum_address
+    from noria.primitives.times import DAY_SECONDS
 
     remedy = f"run `noria oracle fund {checksum_address(feed.address)} AMOUNT`"
     if not feed.definition.uses_panel:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -16,6 +15,7 @@ from noria.cli.formatting import count_of
 from noria.cli.help import examples
 from noria.cli.node_access import JsonOption, NodeOption
 from noria.cli.oracle.session import note, run_on_node, table
+from noria.primitives.times import format_time
 
 if TYPE_CHECKING:
     from noria.client.oracle.verification import Verification
@@ -114,7 +114,7 @@ def _rows(found: Verification) -> Iterator[tuple[str, str]]:
     yield "report", posted.subject
     yield (
         "value",
-        f"{posted.shown}, seen at {time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(report.time))}",
+        f"{posted.shown}, seen at {format_time(report.time)}",
     )
     if posted.source is None:
         yield "signers", f"{len(posted.signers)} of {posted.eligible} named"

@@ -12,12 +12,13 @@ from noria.childchain.hub.periods import window_end
 from noria.childchain.messages import Message
 from noria.client.child.errors import ClaimRefused
 from noria.client.child.forcing import await_entry
-from noria.client.child.progress import Step, format_duration
+from noria.client.child.progress import Step
 from noria.client.child.session import Session
 from noria.market.access import CallReverted
 from noria.market.sending import TransactionReverted
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.times import format_duration
 from noria.primitives.types import Hash32
 
 OPERATOR_FIRST_SECONDS: Final = 8

@@ -91,11 +91,6 @@ def remember_child(child: KnownChild) -> None:
     _write(child)
 
 
-def forget_child(parent: bytes, number: int) -> None:
-    """Remove a child's name and URL, and keep its data."""
-    (child_folder(parent, number) / FILE).unlink(missing_ok=True)
-
-
 def _network_folder(parent: bytes) -> Path:
     return user_data_path("noria", appauthor=False) / "children" / parent[:16].hex()
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import math
 import sys
 import time
 from dataclasses import dataclass
-from typing import Final
 
-DAY_SECONDS: Final = 86_400
-_UNITS: Final = ((DAY_SECONDS, "d"), (3600, "h"), (60, "min"), (1, "s"))
+from noria.primitives.text import mask_unprintable
+from noria.primitives.times import DAY_SECONDS, format_duration
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,16 +27,6 @@ class Step:
         return f"{text}; until about {end} ({format_duration(self.seconds)})"
 
 
-def format_duration(seconds: float) -> str:
-    """Format a duration in its two largest units, such as ``3 h 12 min``."""
-    left, parts = max(math.ceil(seconds), 0), list[tuple[int, str]]()
-    for size, unit in _UNITS:
-        count, left = divmod(left, size)
-        if count or parts:
-            parts.append((count, unit))
-    return " ".join(f"{count} {unit}" for count, unit in parts[:2] if count) or "0 s"
-
-
 def print_step(step: Step) -> None:
     """Print a step on standard error. It may quote an operator, so control characters are replaced."""
-    print("".join(each if each.isprintable() else "?" for each in str(step)), file=sys.stderr, flush=True)
+    print(mask_unprintable(str(step)), file=sys.stderr, flush=True)

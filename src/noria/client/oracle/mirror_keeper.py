@@ -16,17 +16,16 @@ from noria.childchain.rules import MAX_WORK
 from noria.client.child.errors import ChildError
 from noria.client.child.names import KnownChild
 from noria.client.child.payments import MAX_FEE_WEI, sign_payment
-from noria.client.node_errors import CallFailed, NotANode
-from noria.client.node_url import read_quantity
+from noria.client.node_errors import CallFailed
 from noria.client.oracle.mirrors import find_mirror, remember_mirror
 from noria.client.rpc_access import RpcAccess
-from noria.market.access import ChainAccessError
+from noria.market.access import ChainAccessError, NotANode
 from noria.market.sending import with_margin
 from noria.oracle.hub.state import LATEST_SLOT, Round
 from noria.oracle.mirror import MirrorError, deployment, mirror_address, read_mirror, update_call
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address, create_address
-from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.hexes import format_data, parse_data, read_quantity
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 

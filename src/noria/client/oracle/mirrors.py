@@ -15,7 +15,6 @@ from noria.childchain.operator.policy import Policy
 from noria.client.child.errors import ChildError
 from noria.client.child.names import KnownChild, child_folder, known_children
 from noria.client.child.payments import reach_operator
-from noria.client.child.progress import format_duration
 from noria.client.rpc_access import RpcAccess
 from noria.market.access import ChainAccessError
 from noria.oracle.hub.state import Round
@@ -23,6 +22,7 @@ from noria.oracle.mirror import MirrorError, read_mirror
 from noria.oracle.terms import FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.folder_sync import sync_folder
+from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 
 FILE_BYTES_MAX: Final = 1 << 20

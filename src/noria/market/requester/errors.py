@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.primitives.text import mask_unprintable
+
 OPENING_MAY_COME: Final = (
     "the transaction that opens the job is not in a block yet, but it may still come: your next job or "
     "`noria job cancel` will then close the job and refund its budget"
@@ -69,7 +71,7 @@ def closed_port(host: str, port: int | str, reason: str) -> str:
 
 def plain_text(text: str, length: int = 200) -> str:
     """Shorten another machine's text to one line without control characters."""
-    return "".join(each if each.isprintable() else "?" for each in " ".join(text[:length].split()))
+    return mask_unprintable(" ".join(text[:length].split()))
 
 
 def first_of(reasons: set[str]) -> str:

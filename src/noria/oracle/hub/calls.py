@@ -6,11 +6,11 @@ from typing import Any, Final
 
 from eth_abi.abi import encode
 
-from noria.childchain.hub.decoding import decode_values
+from noria.market.abi_decoding import decode_values
 from noria.market.contract_calls import call_data
 from noria.oracle.observation import InvalidReport, Report, SignedObservation, sign_seat
 from noria.oracle.terms import FeedDefinition, SourceTerms
-from noria.primitives.hashes import keccak256
+from noria.primitives.hashes import function_selector
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_ADDRESS, Address, Hash32
 
@@ -29,7 +29,9 @@ def publish_call(terms: SourceTerms, document: bytes) -> bytes:
 
 def open_call(definition: FeedDefinition) -> bytes:
     """Create a feed, unless it exists, and add the transaction's value to its money."""
-    return _selector(f"open(bytes32,string,({'uint256,' * 5}uint256),address[])") + definition.encode()
+    return (
+        function_selector(f"open(bytes32,string,({'uint256,' * 5}uint256),address[])") + definition.encode()
+    )
 
 
 def report_call(feed: Address, report: Report) -> bytes:
@@ -60,7 +62,7 @@ def collect_call(panel: int) -> bytes:
 def ask_call(source: Hash32, args: bytes, callback_gas: int) -> bytes:
     """Send a request. The transaction's value joins the sender's credit, which pays."""
     arguments = encode(("bytes32", "bytes", "uint256"), (source, args, callback_gas))
-    return _selector("ask(bytes32,string,uint256)") + arguments
+    return function_selector("ask(bytes32,string,uint256)") + arguments
 
 
 def answer_call(number: int, report: Report, text: bytes = b"") -> bytes:
@@ -91,7 +93,7 @@ def withdraw_call(miner: Address) -> bytes:
 
 def accuse_call(question: Hash32, time: int, a: SignedObservation, b: SignedObservation) -> bytes:
     """`REPORTER_REGISTRY`: prove that a reporter signed two values."""
-    selector = _selector(f"accuse(bytes32,uint64,{_SIGNED},{_SIGNED})")
+    selector = function_selector(f"accuse(bytes32,uint64,{_SIGNED},{_SIGNED})")
     return selector + question + time.to_bytes(32) + a.encode() + b.encode()
 
 
@@ -123,12 +125,8 @@ def decode_answer_call(data: bytes) -> tuple[int, Report, bytes] | None:
 
 
 def _decode(signature: str, types: str, data: bytes) -> list[Any] | None:
-    values = decode_values(types, data[4:]) if data.startswith(_selector(signature)) else None
+    values = decode_values(types, data[4:]) if data.startswith(function_selector(signature)) else None
     try:
         return values and [values[0], Report.decode(values[1]), *values[2:]]
     except InvalidReport:
         return None
-
-
-def _selector(signature: str) -> bytes:
-    return keccak256(signature.encode())[:4]

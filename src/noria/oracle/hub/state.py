@@ -12,8 +12,6 @@ from noria.primitives.types import Address, Hash32, Wei
 
 LATEST_SLOT: Final = 0
 """The storage slot of a feed's latest round."""
-SETTINGS_SLOT: Final = 1
-"""The storage slot that holds ``max_age << 8 | decimals``."""
 EXPIRY_SECONDS: Final = 75
 """However fast the blocks come, a request stays open for this long, so that its last try can end."""
 

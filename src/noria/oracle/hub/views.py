@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from noria.childchain.hub.decoding import decode_values
 from noria.execution.oracle_parameters import OracleParameters
 from noria.execution.spec_checks import SpecError
 from noria.execution.system_contracts import CONSENSUS, ORACLE_HUB, REPORTER_REGISTRY
+from noria.market.abi_decoding import decode_values
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import UndecodableReturnData, call_data
 from noria.oracle.hub.events import Asked, decode_event, topic_of

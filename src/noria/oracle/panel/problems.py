@@ -7,6 +7,8 @@ from typing import Final
 
 import structlog
 
+from noria.primitives.text import mask_unprintable
+
 SHOWN_SECONDS: Final = 120.0
 CHARACTERS_MAX: Final = 400
 
@@ -24,7 +26,7 @@ class Problems:
         """Record a problem. `kind` must be a constant, while `text` may quote a website."""
         now = self._loop.time()
         if now >= self._kinds.get(kind, (now, ""))[0]:
-            text = "".join(each if each.isprintable() else "?" for each in text[:CHARACTERS_MAX])
+            text = mask_unprintable(text[:CHARACTERS_MAX])
             self._kinds[kind] = (now + SHOWN_SECONDS, text)
             _log.warning("oracle_problem", kind=kind, reason=text)
 

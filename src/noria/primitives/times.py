@@ -1,0 +1,30 @@
+"""Durations and points in time, as text."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Final
+
+DAY_SECONDS: Final = 86_400
+_UNITS: Final = ((DAY_SECONDS, "d"), (3600, "h"), (60, "min"), (1, "s"))
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration in its two largest units, such as ``3 h 12 min``."""
+    left, parts = max(math.ceil(seconds), 0), list[tuple[int, str]]()
+    for size, unit in _UNITS:
+        count, left = divmod(left, size)
+        if count or parts:
+            parts.append((count, unit))
+    return " ".join(f"{count} {unit}" for count, unit in parts[:2] if count) or "0 s"
+
+
+def format_time(seconds: float) -> str:
+    """Format Unix seconds for people, such as ``2025-07-01 14:30:00 UTC``."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
+
+
+def format_iso_time(seconds: float) -> str:
+    """Format Unix seconds as in ISO 8601, such as ``2025-07-01T14:30:00Z``."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
