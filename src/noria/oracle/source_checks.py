@@ -5,6 +5,7 @@ These are heuristics for the source's author. Reporters never apply them.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -20,6 +21,7 @@ from noria.oracle.extract import BAD_ARGUMENTS, PAGES_DISAGREE, NoValue, exact_n
 from noria.oracle.observer import Reading
 from noria.oracle.source import SourceDocument
 from noria.oracle.source_paths import Steps, format_path
+from noria.oracle.source_urls import decode_arguments
 from noria.oracle.source_values import explain_path, number_or_none, show_leaf
 
 ROUNDING_MAX: Final = 0.005
@@ -50,8 +52,10 @@ _CURRENCIES: Final = {
     "ETH": "eth",
 }
 _SECRET: Final = re.compile(
-    r"(^|[-_]|api|access)key$|[-_]token$|secret|password|authorization|cookie|^appid$"
+    r"(^|[-_]|api|access)key$|([-_]|api|access|auth)token$|secret|password|authorization|cookie|^appid$"
 )
+_TOKEN_SECRET: Final = re.compile(r"(?!0x)(?=.*[0-9]).{16,}")
+"""A value of ``token`` that is neither a coin's name nor its Ethereum address."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,19 +213,23 @@ def _difference(one: Fraction, other: Fraction, tolerance: float) -> str | None:
     return "check that both mean the same thing in the same unit"
 
 
-def stale_pages(source: SourceDocument, reading: Reading, now: int) -> list[str]:
-    """Return a warning for each page that comes from an old cache, or that calls its own data old."""
+def stale_pages(source: SourceDocument, reading: Reading, now: int, max_age: float = math.inf) -> list[str]:
+    """Return a warning for each page that counts and comes from an old cache or calls its own data old.
+
+    A feed's `max_age`, in seconds, lowers both limits.
+    """
     found = []
     for number, (rule, page) in enumerate(zip(source.pages, reading.pages, strict=True), 1):
-        if page is None:
+        if page is None or reading.problems[number - 1]:
             continue
         cached = max(page.age, now - page.date if page.date else 0)
-        if cached > CACHED_SECONDS_MAX:
+        stamp = _last_update(page.content, rule.steps)
+        if cached > CACHED_SECONDS_MAX or cached >= max_age:
             found.append(
                 f"page {number} is stale: its headers say that it is {_span(cached)} old; "
                 "add t={time} to the query to bypass caches"
             )
-        elif (stamp := _last_update(page.content, rule.steps)) and now - stamp[0] > CONTENT_SECONDS_MAX:
+        elif stamp and now - stamp[0] > min(CONTENT_SECONDS_MAX, max_age):
             found.append(
                 f"page {number} is stale: its {show_leaf(stamp[1])} is {_span(now - stamp[0])} old, but "
                 "contracts would take the value as new; check that the page is still updated"
@@ -271,10 +279,10 @@ def _unix_seconds(number: Fraction) -> float | None:
 
 
 def _span(seconds: float) -> str:
-    for unit, length in (("days", DAY_SECONDS), ("hours", 3600)):
+    for unit, length in (("days", DAY_SECONDS), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * length:
             return f"{int(seconds // length):,} {unit}"
-    return f"{int(seconds // 60)} minutes"
+    return f"{int(seconds)} s"
 
 
 def _words(text: str) -> set[str]:
@@ -301,12 +309,17 @@ def volatile(text: bytes, again: Reading) -> list[str]:
     ]
 
 
-def exposed_secrets(source: SourceDocument) -> list[str]:
-    """Return a warning for each header or query parameter that seems to hold a secret."""
-    return [
-        f"page {number}: {name} looks like a secret, and anyone can read a published source: remove it, "
-        "or sign the feed yourself with `noria oracle serve`"
+def exposed_secrets(source: SourceDocument, args: bytes = b"") -> list[str]:
+    """Return a warning for each header, query parameter or argument that seems to hold a secret."""
+    places = {
+        f"page {number}:": [*page.headers.items(), *re.findall(r"[?&]([\w-]+)=([^&]*)", page.url)]
         for number, page in enumerate(source.pages, 1)
-        for name in (*page.headers, *re.findall(r"[?&]([\w-]+)=", page.url))
-        if _SECRET.search(name.lower())
+    }
+    places["the argument"] = list(decode_arguments(args).items())
+    return [
+        f"{place} {name} looks like a secret, and anyone can read a published source and its arguments: "
+        "remove it, or sign the feed yourself with `noria oracle serve`"
+        for place, pairs in places.items()
+        for name, value in pairs
+        if _SECRET.search(name.lower()) or (name.lower() == "token" and _TOKEN_SECRET.match(value))
     ]

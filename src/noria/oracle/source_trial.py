@@ -12,7 +12,7 @@ from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.observer import Reading, observe
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.source import SourceDocument
-from noria.oracle.source_checks import explain_error, exposed_secrets, find_mistakes, volatile
+from noria.oracle.source_checks import explain_error, exposed_secrets, find_mistakes, stale_pages, volatile
 
 SECOND_TRY_SECONDS: Final = 1.1
 """Long enough for a clock in the text to change."""
@@ -24,10 +24,11 @@ class SourceFailed(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A reading that has a value, and the doubts about it."""
+    """A reading that has a value, and the doubts about it. `stale` repeats the warnings about old pages."""
 
     reading: Reading
     warnings: list[str]
+    stale: list[str]
 
 
 async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings) -> Trial:
@@ -55,4 +56,6 @@ async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings
             if reading.text is not None:
                 await asyncio.sleep(SECOND_TRY_SECONDS)
                 warnings += volatile(reading.text, await observe(source, args, now, fetcher.fetch, sandbox))
-    return Trial(reading, warnings if settings.trusted else warnings + exposed_secrets(source))
+    if not settings.trusted:
+        warnings += exposed_secrets(source, args)
+    return Trial(reading, warnings, stale_pages(source, reading, now))

@@ -29,6 +29,7 @@ from noria.oracle.source import (
     SourceDocument,
     build_source,
 )
+from noria.oracle.source_checks import exposed_secrets
 from noria.oracle.source_file import write_source
 from noria.oracle.source_paths import Steps, format_path, leaves, parse_path
 from noria.oracle.source_urls import encode_arguments
@@ -73,7 +74,8 @@ def create_source(
     """Complete the choices, try the source and write it."""
     draft = _draft(choices, settings)
     address = urlsplit(choices.urls[0])
-    stem = ["source", *re.findall(r"/([A-Za-z][\w-]{0,40})", address.path)][-1]
+    # Only a short word, because other segments may be keys, and the title goes on the chain.
+    stem = ["source", *re.findall(r"/([A-Za-z][a-z_-]{0,15})(?=[/.]|$)", address.path)][-1]
     output = (output or Path(f"{stem}.json")).expanduser()
     if output.exists():
         raise BadArgument(f"{output} exists already: remove it, or choose another file with --output")
@@ -86,12 +88,16 @@ def create_source(
         trees = asyncio.run(_read_pages(draft.urls(args, int(time.time())), choices.headers, settings))
     except InvalidArguments as error:
         raise BadArgument(f"--arg: {error}") from None
-    source = _complete(choices, trees, f"{stem} from {address.hostname}"[:100])
+    # The title identifies a signer's feed, so two files for one endpoint must not share it.
+    title = output.stem if settings.trusted else f"{output.stem} from {address.hostname}"
+    source = _complete(choices, trees, title[:100])
     trial = trial_of(source, args, settings, expect)
     print("\n".join(describe(source, trial.reading)), flush=True)
     heed(trial.warnings, force=force or choices.asks)
     if trial.warnings and not force and _ask("Write it anyway?", "--force", "no").lower() not in ("y", "yes"):
         raise CommandError("nothing was written: run the command again, or accept the source with --force")
+    if settings.trusted or exposed_secrets(source):
+        output.touch(mode=0o600)
     write_source(source, output)
     words = shlex.join([str(output), *(f"--arg={name}={value}" for name, value in arguments.items())])
     print(f"Wrote {output}. Next: noria oracle {'publish' if choices.is_text else 'serve'} {words}")

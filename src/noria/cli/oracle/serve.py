@@ -109,7 +109,16 @@ def serve(
             )
         if await read_feed(account.access, definition.address) is None:
             await _refuse_second_feed(account, definition)
-            await asyncio.to_thread(check_source, source, args, host, root, force=force, trusted=True)
+            await asyncio.to_thread(
+                check_source,
+                source,
+                args,
+                host,
+                root,
+                force=force,
+                trusted=True,
+                accepts_old_pages=accept_old_pages,
+            )
             await account.open(definition)
         return definition
 

@@ -78,12 +78,14 @@ def check_source(
     force: bool = False,
     trusted: bool = False,
     expect: str | None = None,
+    accepts_old_pages: bool = False,
 ) -> Reading:
     """Try a source and describe the result on standard error. Warnings stop the command unless `force`."""
     trial = trial_of(source, args, fetch_settings(hosts, roots, trusted=trusted), expect)
     for line in describe(source, trial.reading):
         note(line)
-    heed(trial.warnings, force=force)
+    accepted = trial.stale if accepts_old_pages else []
+    heed([warning for warning in trial.warnings if warning not in accepted], force=force)
     return trial.reading
 
 

@@ -23,7 +23,7 @@ from noria.oracle.terms import FeedDefinition
 RETRY_SECONDS: Final = 5
 REMINDER_SECONDS: Final = 60
 _URL_TAIL: Final = re.compile(r"(?<![:/])/(?![/0-9]\W|/)\S+|\?\S+")
-"""A redirect's path or query can repeat an API key, which must stay out of the log."""
+"""An error can quote a URL whose path or query holds an API key, which must stay out of the log."""
 
 
 class FeedSigner:
@@ -84,9 +84,7 @@ class FeedSigner:
         reading = await observe(self._source, self._args, now, self._fetch, self._sandbox)
         if reading.number is None:
             raise NoFreshValue(_URL_TAIL.sub("…", reading.detail))
-        if not self._accepts_old_pages:
-            if stale := stale_pages(self._source, reading, now):
-                raise NoFreshValue(stale[0])
-            if any(page and page.age >= self._feed.terms.max_age for page in reading.pages):
-                raise NoFreshValue("a page is stale: a cache has held it beyond the feed's maximum age")
+        stale = stale_pages(self._source, reading, now, self._feed.terms.max_age)
+        if stale and not self._accepts_old_pages:
+            raise NoFreshValue(stale[0])
         return reading.number

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -115,7 +116,12 @@ class Fetcher:
             problem = f"the page did not arrive within {self._timeout_seconds:g} s: try again, or use another"
             raise FetchError("timeout", f"{target.host}: {problem}") from None
         except (FetchError, _core.HttpError) as error:
-            raise FetchError(error.args[0], f"{target.host}: {error.args[1]}") from None
+            rule, problem = error.args
+            if rule == "redirect" and self._settings.trusted:
+                # The new path and query usually repeat the old ones, with a private API's key.
+                origin = re.search(r"moved to (https?://[\w.:-]+/)", problem)
+                problem = f"the page has moved to {origin[1] if origin else '/'}…: use its new address"
+            raise FetchError(rule, f"{target.host}: {problem}") from None
         finally:
             self._unfinished[priority] -= 1
         return Page(url, got.status, got.date, got.certificate, got.content, got.evidence, got.age_seconds)
