@@ -124,14 +124,11 @@ class Tap:
 class EnclaveWorld:
     """A chain and its miners. Replace `host` to make them hostile; `forward` is the honest behaviour."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, has_fork: bool = True) -> None:
         self.folder, self.runtime = folder, python_runtime()
-        spec = replace(
-            market_spec(),
-            programs=(self.runtime.program_id,),
-            forks=FORKS_AT_GENESIS,
-            simulated_enclaves=True,
-        )
+        spec = replace(market_spec(), programs=(self.runtime.program_id,))
+        if has_fork:
+            spec = replace(spec, forks=FORKS_AT_GENESIS, simulated_enclaves=True)
         self.market = Market.start(folder / "chain", spec)
         self.market.network.extend(slot=int(time.time() - GENESIS_SECONDS) // spec.parameters.slot_seconds)
         self.access = Access(self.market)
@@ -143,7 +140,8 @@ class EnclaveWorld:
         call = register_call(
             **{name: getattr(offered, name) for name in names}, ask_price=PRICE + 1, peer="4"
         )
-        self.market.network.send_data(UNBONDED, ATTESTATION_REGISTRY, call, gas=5_000_000)
+        if has_fork:
+            self.market.network.send_data(UNBONDED, ATTESTATION_REGISTRY, call, gas=5_000_000)
         self.protocol = work_protocol(self.access.genesis_root)
         self.network = MemoryNetwork([], [self.protocol], delay=(0, 0))
         self.transport = self.network.connect(Tap.peer_id)
@@ -239,8 +237,8 @@ class EnclaveWorld:
 
 
 @contextmanager
-def enclave_world(folder: Path, miners: tuple[int, ...]) -> Iterator[EnclaveWorld]:
-    world = EnclaveWorld(folder)
+def enclave_world(folder: Path, miners: tuple[int, ...], *, has_fork: bool = True) -> Iterator[EnclaveWorld]:
+    world = EnclaveWorld(folder, has_fork)
     thread = threading.Thread(target=world.loop.run_forever, daemon=True)
     thread.start()
     with pytest.MonkeyPatch.context() as patch:
