@@ -23,6 +23,7 @@ from noria.oracle.source import SourceDocument
 from noria.oracle.source_paths import Steps, format_path
 from noria.oracle.source_urls import decode_arguments
 from noria.oracle.source_values import explain_path, number_or_none, show_leaf
+from noria.primitives.times import DAY_SECONDS
 
 ROUNDING_MAX: Final = 0.005
 DISAGREEMENT_MAX: Final = 0.02
@@ -30,7 +31,6 @@ SURPRISE_MAX: Final = 0.1
 """How far a value may be from the one that the user expects."""
 CACHED_SECONDS_MAX: Final = 300
 CONTENT_SECONDS_MAX: Final = 3600
-DAY_SECONDS: Final = 86_400
 
 _TIME_WORDS: Final = frozenset(
     {"time", "timestamp", "ts", "date", "datetime", "updated", "refreshed", "asof"}
