@@ -22,7 +22,7 @@ pub struct Head {
     pub is_reusable: bool,
 }
 
-/// What follows a head (RFC 9112, section 6.3).
+/// What follows a head (RFC 9112, "Message Body Length").
 pub enum Framing {
     AnotherHead,
     Length(u64),
