@@ -267,7 +267,7 @@ class FullNode:
             if config.oracle:
                 from noria.node.oracle.service import start_reporter
 
-                self.oracle = await start_reporter(self._signers, self, account, sender)
+                self.oracle = await start_reporter(self._signers, self, account, sender, programs)
         if miner is not None:
             self._begin_mining(miner, self._signers)
             self._tasks.spawn(self._guard_key())

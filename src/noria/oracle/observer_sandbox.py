@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Final, Self
 
 from noria.work.folders import compiled_folder
-from noria.work.runtimes import RuntimeProblem, ensure_installed, installed
+from noria.work.ids import ProgramId
+from noria.work.runtimes import RuntimeProblem, ensure_installed, installed, pinned
 from noria.work.workers import (
     CacheFailure,
     InvalidProgram,
@@ -51,11 +54,16 @@ class FunctionSandbox:
         The number of records that run at once.
     install
         Install a missing runtime. This blocks the event loop, so only commands should ask for it.
+    programs
+        A node's pinned programs. A runtime that came from peers is among them, but is not installed.
     """
 
-    def __init__(self, workers: int = 1, *, install: bool = False) -> None:
+    def __init__(
+        self, workers: int = 1, *, install: bool = False, programs: Mapping[ProgramId, Path] | None = None
+    ) -> None:
         self._install = install
-        self._program: ProgramSource | None = None
+        python = pinned("python").program_id
+        self._program = ProgramSource(python, programs[python]) if programs and python in programs else None
         self._pool = WorkerPool(
             workers, cache=compiled_folder(), queue_limit=QUEUE_UNITS, wall_seconds=WALL_SECONDS
         )
@@ -70,10 +78,6 @@ class FunctionSandbox:
             return await asyncio.wrap_future(unit)
         except _FAULTS as error:
             raise SandboxUnavailable(f"this machine cannot run the source's function: {error}") from None
-
-    async def warm(self) -> None:
-        """Load the runtime ahead of the first round, or raise `SandboxUnavailable`."""
-        await self.run(b"", 1)
 
     def close(self) -> None:
         """Stop the workers."""

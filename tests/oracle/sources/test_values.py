@@ -16,6 +16,7 @@ from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox, Sandbo
 from noria.oracle.source_checks import explain_error
 from noria.oracle.terms import FUEL_MAX
 from noria.work import values
+from noria.work.runtimes import installed
 from tests.cases import CASES
 from tests.oracle.sources.making import NOW, TEXT, json_values, mutations, observed, with_function, with_paths
 
@@ -139,6 +140,15 @@ def test_bad_arguments_fetch_nothing(sandbox):
     assert reading.error == b"the arguments do not fit the source"
     assert asyncio.run(replay(reading.record, source, b"\xff", NOW, sandbox)) == reading
     assert_the_sandbox_agrees(source, reading, sandbox)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("sandbox")
+def test_a_reporter_uses_a_runtime_that_came_from_peers(tmp_path, monkeypatch):
+    runtime = installed()
+    with FunctionSandbox(programs={runtime.program_id: runtime.path}) as own:
+        monkeypatch.setenv("NORIA_CACHE", str(tmp_path))
+        assert observed(with_function("f = len"), 1, sandbox=own).number == 10**8
 
 
 def test_a_fault_of_this_machine_is_not_an_error_of_the_source(tmp_path, monkeypatch):

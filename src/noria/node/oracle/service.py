@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from noria.market.sending import TransactionSender
@@ -20,13 +22,18 @@ from noria.oracle.panel.reporter import Reporter
 from noria.oracle.source import SourceDocument
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
+from noria.work.ids import ProgramId
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
 
 
 async def start_reporter(
-    stack: AsyncExitStack, node: FullNode, account: PrivateKey, sender: TransactionSender
+    stack: AsyncExitStack,
+    node: FullNode,
+    account: PrivateKey,
+    sender: TransactionSender,
+    programs: Mapping[ProgramId, Path],
 ) -> Reporter:
     """Start a node's reporter in the background. Closing `stack` stops it.
 
@@ -48,7 +55,7 @@ async def start_reporter(
     )
     await stack.enter_async_context(fetcher)
     # The functions of feeds never queue behind those of requests.
-    sandboxes = {priority: FunctionSandbox() for priority in Priority}
+    sandboxes = {priority: FunctionSandbox(programs=programs) for priority in Priority}
     for sandbox in sandboxes.values():
         stack.push_async_callback(asyncio.to_thread, sandbox.close)
 
