@@ -14,10 +14,11 @@ from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32
 BLOCKS_DEPTH: Final = 12
 OUTBOX_DEPTH: Final = 48
 
-_EMPTY_ROOTS: Final = tuple(
+EMPTY_ROOTS: Final = tuple(
     accumulate(range(OUTBOX_DEPTH), lambda node, _: keccak256(node + node), initial=ZERO_HASH)
 )
-EMPTY_OUTBOX_ROOT: Final = _EMPTY_ROOTS[OUTBOX_DEPTH]
+"""The root of the empty tree of each depth."""
+EMPTY_OUTBOX_ROOT: Final = EMPTY_ROOTS[OUTBOX_DEPTH]
 
 BATCH_ABI: Final = (
     "(uint256,uint256,uint256,uint256,bytes32,bytes32,bytes32,uint256,bytes32,"
@@ -184,7 +185,7 @@ class MerkleTree:
 
     def _node(self, height: int, position: int, count: int) -> Hash32:
         if position << height >= count:
-            return _EMPTY_ROOTS[height]
+            return EMPTY_ROOTS[height]
         if position < count >> height:
             return self._levels[height][position]
         left = self._node(height - 1, 2 * position, count)

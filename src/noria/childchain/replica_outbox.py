@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import functools
 import sqlite3
 from typing import Final
 
-import msgspec
 from msgspec.json import decode, encode
 
 from noria._core import Engine
 from noria.childchain.hub.events import SENT_TOPIC, decode_message
-from noria.childchain.messages import OUTBOX_DEPTH, MerkleTree, Message
+from noria.childchain.messages import EMPTY_ROOTS, OUTBOX_DEPTH, Message
 from noria.childchain.rules import MAX_WORK
 from noria.execution.system_contracts import GATEWAY
-from noria.market.access import EventLog
+from noria.market.access_json import LogJson, decode_log
 from noria.primitives.hashes import keccak256
-from noria.primitives.hexes import parse_data
 from noria.primitives.types import Address, Hash32
 
 _SCHEMA: Final = """
@@ -28,27 +25,10 @@ CREATE TABLE IF NOT EXISTS nodes (
 """
 
 
-class _Log(msgspec.Struct):
-    topics: list[str]
-    data: str
-    blockNumber: str
-    transactionHash: str
-
-
 def block_messages(engine: Engine, block_hash: bytes) -> list[Message]:
     """Return the messages that a stored block sends, in order."""
-    logs = (
-        EventLog(
-            GATEWAY,
-            tuple(Hash32(parse_data(topic)) for topic in log.topics),
-            parse_data(log.data),
-            int(log.blockNumber, 16),
-            Hash32(parse_data(log.transactionHash)),
-        )
-        for log in decode(
-            engine.logs_json([block_hash], [GATEWAY], [[SENT_TOPIC]], MAX_WORK), type=list[_Log]
-        )
-    )
+    found = engine.logs_json([block_hash], [GATEWAY], [[SENT_TOPIC]], MAX_WORK)
+    logs = map(decode_log, decode(found, type=list[LogJson]))
     return [message for message in map(decode_message, logs) if message is not None]
 
 
@@ -99,14 +79,9 @@ class Outbox:
 
     def _node(self, level: int, position: int, count: int) -> Hash32:
         if position << level >= count:
-            return _empty_root(level)
+            return EMPTY_ROOTS[level]
         if (position + 1) << level > count:
             left, right = (self._node(level - 1, 2 * position + side, count) for side in (0, 1))
             return keccak256(left + right)
         query = "SELECT hash FROM nodes WHERE level = ? AND position = ?"
         return Hash32(self._database.execute(query, (level, position)).fetchone()[0])
-
-
-@functools.cache
-def _empty_root(depth: int) -> Hash32:
-    return MerkleTree(depth).root()
