@@ -10,6 +10,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
+from noria.cli.server_options import AllowedHostOption, CorsOption, HostOption, LogLevelOption
 
 if TYPE_CHECKING:
     from noria.execution.events import HeadEvent
@@ -31,7 +32,7 @@ def dev(
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="Port for HTTP and WebSocket; 0 picks a free port.")
     ] = 8545,
-    host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
+    host: HostOption = "127.0.0.1",
     block_time: Annotated[
         float | None,
         typer.Option(
@@ -72,15 +73,9 @@ def dev(
             "--simulated-enclaves", help="Accept quotes of simulated enclaves instead of real ones."
         ),
     ] = False,
-    cors_origin: Annotated[
-        list[str] | None,
-        typer.Option(help="Allowed CORS origin, or * for any. May be repeated.", metavar="ORIGIN"),
-    ] = None,
-    allowed_host: Annotated[
-        list[str] | None,
-        typer.Option(help="Host name to accept in addition to local ones. May be repeated.", metavar="NAME"),
-    ] = None,
-    log_level: Annotated[str, typer.Option(help="Log level: debug, info, warning or error.")] = "info",
+    cors_origin: CorsOption = None,
+    allowed_host: AllowedHostOption = None,
+    log_level: LogLevelOption = "info",
     quiet: Annotated[
         bool, typer.Option("--quiet", "-q", help="Print only errors and the listening address.")
     ] = False,

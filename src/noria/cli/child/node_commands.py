@@ -8,13 +8,9 @@ import typer
 
 from noria.cli.child.node_options import (
     HOST,
-    AllowedHostOption,
     BondOption,
     CommitSecondsOption,
-    CorsOption,
     DataDirOption,
-    HostOption,
-    LogLevelOption,
     OwnerOption,
     PortOption,
     PriceOption,
@@ -25,6 +21,7 @@ from noria.cli.child.options import ChildArgument, KeyFileOption, ParentOption, 
 from noria.cli.help import examples
 from noria.cli.node_access import JsonOption
 from noria.cli.secrets import KeystoreOption, PasswordFileOption
+from noria.cli.server_options import AllowedHostOption, CorsOption, HostOption, LogLevelOption
 
 app = typer.Typer()
 

@@ -20,19 +20,9 @@ PortOption = Annotated[
         show_default=f"the previous one, else the first free one from {FIRST_PORT}",
     ),
 ]
-HostOption = Annotated[str, typer.Option(help="Address to listen on.")]
-CorsOption = Annotated[
-    list[str] | None,
-    typer.Option(help="Allowed CORS origin, or * for any. May be repeated.", metavar="ORIGIN"),
-]
-AllowedHostOption = Annotated[
-    list[str] | None,
-    typer.Option(help="Host name to accept in addition to local ones. May be repeated.", metavar="NAME"),
-]
 DataDirOption = Annotated[
     Path | None, typer.Option(help="Folder for the child's chain.", show_default="in your data folder")
 ]
-LogLevelOption = Annotated[str, typer.Option(help="Log level: debug, info, warning or error.")]
 BondOption = Annotated[
     str | None,
     typer.Option(
