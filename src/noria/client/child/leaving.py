@@ -120,7 +120,7 @@ class _Leaving:
 
     def _own_challenge(self) -> Wait | None:
         session, history = self._session, self._session.history
-        for challenge in history.open_challenges(history.open_challenge_count()):
+        for challenge in history.each_open_challenge():
             if challenge.challenger == session.key.address:
                 ends = session.end_of(answer_end(history.terms, challenge))
                 reason = "its deposit returns when the operator's time for a proof is over"
