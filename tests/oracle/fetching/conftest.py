@@ -2,6 +2,7 @@
 
 import pytest
 
+from noria.oracle.fetching import rates
 from tests.oracle.https import HttpsServer
 
 
@@ -16,3 +17,13 @@ def site(tmp_path):
 async def fetcher(site):
     async with site.fetcher() as fetcher:
         yield fetcher
+
+
+@pytest.fixture
+def one_second(monkeypatch):
+    """The current second never ends, and no fetch waits for the next."""
+    monkeypatch.setattr(rates, "WINDOW_SECONDS", 10**6)
+    wait = rates.RateLimit.wait
+    monkeypatch.setattr(
+        rates.RateLimit, "wait", lambda self, keys, priority, _: wait(self, keys, priority, 0)
+    )

@@ -15,16 +15,6 @@ from tests.virtual_time import run_virtually
 FEED, REQUEST = Priority
 
 
-@pytest.fixture
-def one_second(monkeypatch):
-    """The current second never ends, and no fetch waits for the next."""
-    monkeypatch.setattr(rates, "WINDOW_SECONDS", 10**6)
-    wait = rates.RateLimit.wait
-    monkeypatch.setattr(
-        rates.RateLimit, "wait", lambda self, keys, priority, _: wait(self, keys, priority, 0)
-    )
-
-
 @pytest.mark.parametrize("host", ["api.test", "otherapi.test"])
 async def test_a_server_gets_four_requests_under_all_its_names(site, one_second, host):
     async with site.fetcher(rate=4) as fetcher:
