@@ -83,6 +83,14 @@ def test_new_writes_no_doubtful_source(oracle, monkeypatch, words, answers, code
     assert not list(Path().glob("*.json"))
 
 
+def test_new_and_try_fail_on_a_stale_page(oracle, site):
+    site.clock = lambda: 1_000_000_000
+    new = ("new", URL, *PAIR, "--path", "$.data.last")
+    outcomes = [oracle(*new), oracle(*new, "--force"), oracle("try", "price.json", *PAIR)]
+    assert [each.returncode for each in outcomes] == [1, 0, 1]
+    assert all("page 1 is stale" in each.stderr for each in outcomes)
+
+
 def test_options_map_a_host_and_name_its_root(oracle, monkeypatch, site):
     for name in site.environment:
         monkeypatch.delenv(name)
