@@ -10,6 +10,7 @@ from typing import Final, Self
 
 from noria.execution.parameters import BASIS_POINTS
 from noria.execution.system_contracts import ORACLE_FEED, ORACLE_HUB
+from noria.primitives.addresses import create2_address
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32
 
@@ -157,8 +158,7 @@ class FeedDefinition:
     @property
     def address(self) -> Address:
         """The feed's address, which is the same on every main chain."""
-        code_hash = keccak256(feed_init_code(self.terms.max_age))
-        return Address(keccak256(b"\xff" + ORACLE_HUB + self.salt + code_hash)[12:])
+        return create2_address(ORACLE_HUB, self.salt, feed_init_code(self.terms.max_age))
 
     @property
     def question(self) -> Hash32:
