@@ -8,12 +8,18 @@ from typing import Annotated, Final, Self, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from noria.oracle.observation import InvalidReport, SignedObservation, error_value, is_number, text_value
+from noria.oracle.observation import (
+    OBSERVATION_BYTES,
+    InvalidReport,
+    SignedObservation,
+    error_value,
+    is_number,
+    text_value,
+)
 from noria.oracle.panel.protocol import REQUEST_BYTES_MAX
 from noria.oracle.terms import TEXT_BYTES_MAX
 from noria.primitives.types import Hash32
 
-SIGNED_BYTES: Final = 128
 TIME_MAX: Final = 2**63 - 1
 
 RoundKey: TypeAlias = tuple[Hash32, int]
@@ -40,10 +46,10 @@ class Statement:
     @classmethod
     def decode(cls, data: bytes) -> Self:
         """Decode a statement without checking its signature, or raise `MalformedOracleMessage`."""
-        if not SIGNED_BYTES <= len(data) <= SIGNED_BYTES + TEXT_BYTES_MAX:
+        if not OBSERVATION_BYTES <= len(data) <= OBSERVATION_BYTES + TEXT_BYTES_MAX:
             raise MalformedOracleMessage(f"an observation cannot have {len(data)} bytes")
         try:
-            signed, text = SignedObservation.decode(data[:SIGNED_BYTES]), data[SIGNED_BYTES:]
+            signed, text = SignedObservation.decode(data[:OBSERVATION_BYTES]), data[OBSERVATION_BYTES:]
         except InvalidReport as error:
             raise MalformedOracleMessage(str(error)) from None
         value = signed.value

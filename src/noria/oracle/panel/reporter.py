@@ -11,6 +11,7 @@ import structlog
 
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.market.access import ChainAccessError, EventLog, ParentAccess
+from noria.market.contract_events import address_topic
 from noria.market.sending import TransactionSender
 from noria.network.transport import TransportProtocol
 from noria.oracle.hub.events import Reported, decode_event, topic_of
@@ -31,7 +32,6 @@ from noria.oracle.panel.witness import Observe, Witness
 from noria.primitives.addresses import checksum_address
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import Hash32
 
 POLL_SECONDS: Final = 1.0
 """Longest time in which a new head of the same height goes unnoticed."""
@@ -177,7 +177,7 @@ class Reporter:
         if not state.feeds or self.seat.signer is None or self.seat.signer.address not in state.signers:
             return
         questions, last = {feed.address: feed.question for feed in state.feeds}, state.head.number
-        topics = [[topic_of(Reported)], [Hash32(feed.rjust(32, b"\0")) for feed in questions]]
+        topics = [[topic_of(Reported)], [address_topic(feed) for feed in questions]]
         logs = await self._access.logs([ORACLE_HUB], topics, max(0, last - REPORT_BLOCKS), last)
         for log in logs:
             if log not in self._kept and isinstance(event := decode_event(log), Reported):
