@@ -157,4 +157,4 @@ def executor(**settings: Any) -> Executor:
 
 
 def loop_of(made: Executor) -> asyncio.AbstractEventLoop:
-    return made._job_thread._loop
+    return made._job_thread._threads.loop

@@ -8,15 +8,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import queue
 import threading
 import time
 import warnings
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from noria.client.chain_setup import (
     Connected,
@@ -28,6 +27,7 @@ from noria.client.chain_setup import (
     local_execution_for,
 )
 from noria.client.executor_settings import JobThreadSettings
+from noria.client.job_loop import JobLoop
 from noria.client.job_recovery import close_orphaned_jobs
 from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble
 from noria.client.network_access import watch_finality
@@ -48,15 +48,12 @@ from noria.market.requester.units import WorkUnit
 from noria.market.requester.verified_result import VerifiedResult
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks, cancel_all
-from noria.primitives.interpreter_exit import started_executor
+from noria.primitives.background import BackgroundTasks
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
 from noria.work.sealing import JobKey
 
 __all__ = ["BudgetRunsOut", "JobThread", "JobWaits", "MachineTrouble", "NetworkTrouble", "open_job_threads"]
-
-T = TypeVar("T")
 
 QUEUE_UNITS_MAX: Final = 10_000
 QUEUE_BYTES_MAX: Final = 512 << 20
@@ -67,7 +64,6 @@ CLOSE_SECONDS: Final = 60.0
 """Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 1.0
-JOIN_SECONDS: Final = 5.0
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -110,16 +106,10 @@ class JobThread:
         self._final: JobView | None = None
         self.job_key = None if settings.rule is None else JobKey.generate()
         self.estimates = FuelEstimates()
-        self._results: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self.wallet = settings.wallet or open_wallet()
-        self._loop = asyncio.new_event_loop()
-        self._loop.set_default_executor(started_executor())
-        self._thread = threading.Thread(target=self._serve, name="noria-job", daemon=True)
-        self._finisher = threading.Thread(target=self._finish_all, name="noria-results", daemon=True)
-        self._thread.start()
-        self._finisher.start()
+        self._threads = JobLoop()
         try:
-            self._connected: Connected = self._ask(
+            self._connected: Connected = self._threads.ask(
                 connect(settings.node, self._warn_network), CONNECT_SECONDS
             )
             self.facts = self._connected.access.facts
@@ -133,7 +123,7 @@ class JobThread:
         access = self._connected.access
         return obtain_runtime(
             # The download has its own time limit.
-            lambda path, progress: self._ask(download_program(access, program, path, progress), None),
+            lambda path, progress: self._threads.ask(download_program(access, program, path, progress), None),
             is_needed=self.settings.choice.sample > 0,
         )
 
@@ -173,19 +163,19 @@ class JobThread:
             return unit.on_start()
 
         def on_result(result: VerifiedResult) -> None:
-            self._results.put(lambda: self._ended(unit, lambda: unit.on_result(result)))
+            self._threads.deliver(lambda: self._ended(unit, lambda: unit.on_result(result)))
 
         def on_error(error: Exception) -> None:
             dequeue()
-            self._results.put(lambda: self._ended(unit, lambda: unit.on_error(error)))
+            self._threads.deliver(lambda: self._ended(unit, lambda: unit.on_error(error)))
 
         def on_retry(result: VerifiedResult) -> None:
-            self._results.put(lambda: unit.on_retry(result))
+            self._threads.deliver(lambda: unit.on_retry(result))
 
         queued = unit.with_callbacks(
             on_result=on_result, on_error=on_error, on_start=on_start, on_retry=on_retry
         )
-        is_internal = threading.current_thread() in (self._thread, self._finisher)
+        is_internal = self._threads.is_current
         with self._room:
             while not (self._is_closed or is_internal or is_bounded or self._has_room(size)):
                 self._room.wait()
@@ -194,7 +184,7 @@ class JobThread:
             self._waiting_units += 1
             self._waiting_bytes += size
             self._live[unit] = _Submission(queued, owner)
-        self._loop.call_soon_threadsafe(self._add, queued)
+        self._threads.loop.call_soon_threadsafe(self._add, queued)
 
     def _has_room(self, size: int) -> bool:
         units = self._waiting_units
@@ -212,7 +202,7 @@ class JobThread:
         """Cancel a unit, even if it is running."""
         # No lock: the lookup is atomic, and a finaliser may call this while its thread holds the lock.
         if (submission := self._live.get(unit)) is not None:
-            self._soon(lambda: self._stop(submission.queued))
+            self._threads.soon(lambda: self._stop(submission.queued))
 
     def _stop(self, unit: WorkUnit) -> None:
         if self._runner is not None:
@@ -223,7 +213,7 @@ class JobThread:
 
     def _add(self, unit: WorkUnit) -> None:
         if self._running is None:
-            self._running = self._loop.create_task(self._run())
+            self._running = self._threads.loop.create_task(self._run())
         if self._runner is None:
             self._early.append(unit)
         else:
@@ -326,7 +316,7 @@ class JobThread:
 
     def _warn(self, message: str, kind: type[UserWarning]) -> None:
         """Issue a warning from the result thread."""
-        self._results.put(lambda: warnings.warn(message, kind, stacklevel=1))
+        self._threads.deliver(lambda: warnings.warn(message, kind, stacklevel=1))
 
     def _warn_network(self, message: str) -> None:
         self._warn(message, NetworkTrouble)
@@ -353,18 +343,18 @@ class JobThread:
         prices = [int(assignment.price) for assignment in self.view().places]
         if prices:
             return round(sum(prices) / len(prices))
-        return self._ask(self._connected.floor_price(), CONNECT_SECONDS) + self.royalty()
+        return self._threads.ask(self._connected.floor_price(), CONNECT_SECONDS) + self.royalty()
 
     def royalty(self) -> int:
         """Return the program's royalty for new jobs in wei per fuel."""
-        return self._ask(self._connected.royalty(self.program.id), CONNECT_SECONDS)
+        return self._threads.ask(self._connected.royalty(self.program.id), CONNECT_SECONDS)
 
     def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget."""
         runner = self._runner
         if runner is None:
             raise JobError("the job is not open yet: submit the first call, then try again")
-        self._ask(runner.top_up(amount), TOP_UP_SECONDS)
+        self._threads.ask(runner.top_up(amount), TOP_UP_SECONDS)
 
     # ------------------------------------------------------------ closing
 
@@ -390,7 +380,7 @@ class JobThread:
                     owner.stop()
                 else:
                     owner.cancel()
-        if was_closed and not self._thread.is_alive():
+        if was_closed and not self._threads.is_running:
             return
         if not wait:
             threading.Thread(target=self._end, args=(stop_running,), name="noria-close", daemon=True).start()
@@ -406,10 +396,10 @@ class JobThread:
                     break
                 self._none_left.wait(left)
         with self._ending:
-            if not self._thread.is_alive():
+            if not self._threads.is_running:
                 return
             try:
-                self._ask(self._shut_down(hurry), HURRY_SECONDS if hurry else CLOSE_SECONDS)
+                self._threads.ask(self._shut_down(hurry), HURRY_SECONDS if hurry else CLOSE_SECONDS)
             except TimeoutError:
                 LOGGER.warning("job %s did not close in time; the next job will close it", self.view().job)
             finally:
@@ -435,6 +425,10 @@ class JobThread:
         if self._journal is not None:
             self._journal.close()
 
+    def _end_threads(self) -> None:
+        _OPEN.discard(self)
+        self._threads.close()
+
     def summary(self) -> list[str]:
         """Return printable lines about the work done and its cost; empty if there were no units."""
         view = self.view()
@@ -455,50 +449,6 @@ class JobThread:
             *shortfalls(view),
             *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
         ]
-
-    # ------------------------------------------------------------ threads
-
-    def _serve(self) -> None:
-        asyncio.set_event_loop(self._loop)
-        try:
-            self._loop.run_forever()
-        finally:
-            cancel_all(self._loop)
-            self._loop.close()
-
-    def _finish_all(self) -> None:
-        while (finish := self._results.get()) is not None:
-            try:
-                finish()
-            except BaseException:
-                # A user's callback must not kill this thread.
-                LOGGER.critical("a callback of a call failed", exc_info=True)
-            del finish
-
-    def _soon(self, call: Callable[[], object]) -> None:
-        try:
-            self._loop.call_soon_threadsafe(call)
-        except RuntimeError:
-            # The loop has stopped, so the call is no longer needed.
-            return
-
-    def _ask(self, work: Coroutine[Any, Any, T], timeout_seconds: float | None) -> T:
-        """Run a coroutine on the loop and wait for its result."""
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result(timeout_seconds)
-        except BaseException:
-            future.cancel()
-            raise
-
-    def _end_threads(self) -> None:
-        _OPEN.discard(self)
-        self._soon(self._loop.stop)
-        if threading.current_thread() is not self._thread:
-            self._thread.join(JOIN_SECONDS)
-        self._results.put(None)
-        if threading.current_thread() is not self._finisher:
-            self._finisher.join(JOIN_SECONDS)
 
 
 _OPEN: Final[set[JobThread]] = set()
