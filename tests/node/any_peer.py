@@ -62,8 +62,9 @@ from noria.work.ids import program_id
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 from tests.chain.harness import PARAMETERS, Node, address
-from tests.market.miner.world import DOMAIN, MINER, RULES, WEIGHT, FakeChain
-from tests.market.miner.world import ROOT as MARKET_ROOT
+from tests.market.miner.fake_chain import DOMAIN, MINER, RULES, FakeChain
+from tests.market.miner.fake_chain import ROOT as MARKET_ROOT
+from tests.market.miner.world import WEIGHT
 from tests.network.memory import MemoryNetwork, MemoryTransport
 from tests.node.forge import BLOCKS, LACKING, STOLEN, Forge, spoiled
 from tests.node.networked import TOPICS, Networked, NetworkedNode

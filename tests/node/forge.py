@@ -56,7 +56,7 @@ from noria.primitives import rlp
 from noria.primitives.types import Address, BlsSignature, Hash32
 from noria.work.ids import blob_id, program_id
 from tests.chain.harness import PARAMETERS, PROGRAM, FakeKey, address, with_payload_header
-from tests.market.miner.world import DOMAIN, SESSION
+from tests.market.miner.fake_chain import DOMAIN, SESSION
 from tests.node.networked import TOPICS
 from tests.work.modules import ECHO, large
 

@@ -28,7 +28,8 @@ from noria.primitives.keys import recover_address
 from noria.work.ids import program_id
 from noria.work.sealing import JobKey
 from tests.attestation.mock_pccs import MockPccs
-from tests.market.miner.world import MINER, ROOT, STRANGER, declined
+from tests.market.miner.fake_chain import MINER, ROOT
+from tests.market.miner.world import STRANGER, declined
 from tests.node.enclaves import BLOCK, crash, simulated_enclave, until
 from tests.work.modules import ECHO, place
 

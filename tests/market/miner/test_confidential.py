@@ -15,7 +15,8 @@ from noria.market.miner.confidential import KEYS_MAX
 from noria.market.typed_data import details_hash, terms_hash
 from noria.work.ids import ProgramId
 from noria.work.sealing import JobKey, run_signer
-from tests.market.miner.world import FUEL, MINER, ROOT, Miner, Requester, declined
+from tests.market.miner.fake_chain import MINER, ROOT
+from tests.market.miner.world import FUEL, Miner, Requester, declined
 from tests.node.enclaves import crash, simulated_enclave
 from tests.work.modules import turns
 

@@ -10,7 +10,8 @@ from noria.market.messages import Allow
 from noria.market.miner.assignment import UNRELEASED_MAX
 from noria.market.typed_data import sign_voucher
 from noria.work.ids import ProgramId
-from tests.market.miner.world import BOSS, DOMAIN, PRICE, STRANGER, Miner, Requester, declined
+from tests.market.miner.fake_chain import BOSS, DOMAIN, PRICE
+from tests.market.miner.world import STRANGER, Miner, Requester, declined
 from tests.work.modules import turns
 
 ENOUGH = 10**13

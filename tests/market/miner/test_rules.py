@@ -36,7 +36,8 @@ from noria.work.batches import BATCH_RECEIPTS_MAX, build_batch
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id
 from noria.work.receipts import Receipt, Status
 from noria.work.workers import ProgramSource, UnitFuture
-from tests.market.miner.world import MINER, ROOT, WEIGHT
+from tests.market.miner.fake_chain import MINER, ROOT
+from tests.market.miner.world import WEIGHT
 
 # ---------------------------------------------------------------- batching
 

@@ -26,7 +26,8 @@ from noria.primitives.types import Address, Hash32
 from noria.work.batches import verify_draw
 from noria.work.ids import ProgramId
 from noria.work.workers import WorkerPool
-from tests.market.miner.world import MINER, PRICE, ROOT, RULES, STRANGER, Miner, Requester, a_miner, declined
+from tests.market.miner.fake_chain import MINER, PRICE, ROOT, RULES
+from tests.market.miner.world import STRANGER, Miner, Requester, a_miner, declined
 
 ENOUGH = 10**13
 

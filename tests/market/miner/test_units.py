@@ -15,7 +15,8 @@ from noria.market.typed_data import result_commitment
 from noria.work.ids import ProgramId, blob_id, program_id
 from noria.work.receipts import Status
 from noria.work.workers import WorkerPool
-from tests.market.miner.world import MINER, PRICE, ROOT, Miner, Requester, a_miner, declined
+from tests.market.miner.fake_chain import MINER, PRICE, ROOT
+from tests.market.miner.world import Miner, Requester, a_miner, declined
 from tests.work.modules import ECHO, READ, TRAP, command, const, turns, write
 
 ENOUGH = 10**13

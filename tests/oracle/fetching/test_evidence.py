@@ -24,7 +24,8 @@ from noria.primitives.hashes import keccak256
 from noria.work.enclave_connection import EnclaveConnection, EnclaveRefused
 from noria.work.worker_channel import FETCH, RELAY, Frame
 from tests.cases import CASES
-from tests.market.miner.world import MINER, ROOT, STRANGER
+from tests.market.miner.fake_chain import MINER, ROOT
+from tests.market.miner.world import STRANGER
 from tests.node.enclaves import crash, simulated_enclave
 from tests.oracle.fetching.offline import OK, PRICE, broken
 from tests.oracle.https import PATIENCE, Raw, Reply
