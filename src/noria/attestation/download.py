@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import re
 import ssl
-import threading
 import time
 import urllib.request
-from concurrent.futures import Future
 from dataclasses import dataclass
 from email.message import Message
 from http.client import HTTPException
@@ -20,6 +18,7 @@ import msgspec
 from noria._core import NoriaError
 from noria.attestation.collateral import Collateral, first_pem
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, Origin, read_origin
+from noria.primitives.daemon_calls import call_in_daemon
 
 INTEL_PCS: Final = "https://api.trustedservices.intel.com"
 INTEL_ROOT_CRL: Final = "https://certificates.trustedservices.intel.com/IntelSGXRootCA.der"
@@ -62,16 +61,9 @@ def download_collateral(quote: bytes, url: str, *, early: bool = False, timeout_
     """
     origin = read_origin(quote)
     service = _Service(service_address(url), time.monotonic() + timeout_seconds)
-    outcome: Future[bytes] = Future()
-
-    def download() -> None:
-        try:
-            outcome.set_result(service.collateral(origin, "early" if early else "standard"))
-        except Exception as error:
-            outcome.set_exception(error)
-
+    update = "early" if early else "standard"
     # Socket timeouts cover neither name resolution nor headers that arrive byte by byte.
-    threading.Thread(target=download, name="collateral", daemon=True).start()
+    outcome = call_in_daemon(lambda: service.collateral(origin, update), "collateral")
     try:
         return outcome.result(timeout_seconds)
     except OSError as error:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from typing import Final
 
@@ -14,6 +12,7 @@ from noria.attestation.outdated import outdated_components
 from noria.attestation.quotes import ACCEPTED_STATUSES, FRESH_SECONDS, Claims, InvalidQuote, verify_quote
 from noria.node.enclave.backoff import Backoff
 from noria.node.enclave.hosts import EnclaveHost
+from noria.primitives.daemon_calls import call_in_daemon
 
 REFRESH_SECONDS: Final = 86_400
 RETRY_SECONDS: Final = (5.0, 1_800.0)
@@ -75,16 +74,7 @@ class CollateralCache:
 
     async def _fetch(self, quote: bytes, *, early: bool) -> bytes:
         """Download in a daemon thread, so that a silent server cannot delay the node's exit."""
-        future: Future[bytes] = Future()
-        future.set_running_or_notify_cancel()
-
-        def download() -> None:
-            try:
-                future.set_result(self._host.collateral(quote, early=early))
-            except Exception as error:
-                future.set_exception(error)
-
-        threading.Thread(target=download, name="noria-collateral", daemon=True).start()
+        future = call_in_daemon(lambda: self._host.collateral(quote, early=early), "noria-collateral")
         return await asyncio.wrap_future(future)
 
 
