@@ -97,7 +97,6 @@ class EnclaveSupervisor:
         self._collateral = CollateralCache(host, clock)
         self._tasks = BackgroundTasks("enclave")
         self._worker: Worker | None = None
-        self._attestation: Attestation | None = None
         self._verified: VerifiedEnclave | None = None
         self._admitting = asyncio.Lock()
         self._probe_key, self._probe = JobKey.generate(), (b"", b"")
@@ -132,12 +131,12 @@ class EnclaveSupervisor:
     @property
     def signer(self) -> bytes | None:
         """The signer of the running enclave; None until it has an attestation."""
-        return None if self._attestation is None or self.port is None else self._attestation.signer
+        return None if self.verified is None else self.verified.attestation.signer
 
     @property
     def verified(self) -> VerifiedEnclave | None:
         """The running enclave's attestation, with the values that its quote names."""
-        return None if self.signer is None else self._verified
+        return None if self.port is None else self._verified
 
     @property
     def waiting(self) -> str:
@@ -154,10 +153,10 @@ class EnclaveSupervisor:
 
     def attestation(self) -> Attestation:
         """Return the current attestation, or raise `Declined` (``busy``)."""
-        if self._attestation is None or self.port is None:
+        if self.verified is None:
             # `waiting` may contain paths and URLs, which are not for peers.
             raise Declined("busy", "this miner's enclave is not ready: try again later")
-        return self._attestation
+        return self.verified.attestation
 
     def require_block(self, number: int) -> None:
         """Replace the quote as soon as possible if it names a block before `number`."""
@@ -194,8 +193,8 @@ class EnclaveSupervisor:
         try:
             await asyncio.to_thread(self.pool.admit, PROBE_JOB, program, self._probe[1])
         except EnclaveRefused as error:
-            if error.reason == "key-invalid" and self._attestation is offered:
-                self._attestation, self._is_seal_key_lost = None, True
+            if error.reason == "key-invalid" and self._verified and self._verified.attestation is offered:
+                self._verified, self._is_seal_key_lost = None, True
                 self._set_problem("another user of this machine has requested quotes from the worker")
 
     # ------------------------------------------------------------ supervision
@@ -225,7 +224,7 @@ class EnclaveSupervisor:
                     await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
                     next(task for task in both if task.done()).result()
                 finally:
-                    self._worker = self._attestation = None
+                    self._worker = self._verified = None
                     await tasks.stop()
 
     async def _keep_attested(self) -> None:
@@ -273,7 +272,7 @@ class EnclaveSupervisor:
         try:
             claims = self._collateral.verify(quoted.quote, collateral)
         except InvalidQuote as error:
-            self._attestation = None
+            self._verified = None
             self._collateral.expire()
             return f"the quote is not valid: {error}"
         expected = report_data(self.genesis_root, self._miner, quoted.signer, quoted.seal_key, block.hash)
@@ -288,8 +287,8 @@ class EnclaveSupervisor:
             collateral,
             self._key.sign(endorsement_digest(quoted.quote)),
         )
-        if attestation != self._attestation:
-            self.claims, self._attestation = claims, attestation
+        if self._verified is None or attestation != self._verified.attestation:
+            self.claims = claims
             self._verified = VerifiedEnclave(self._miner, attestation, block.hash, int(self._clock()), claims)
             _log.info(
                 "enclave_attested",
