@@ -11,8 +11,8 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from noria.primitives.text import mask_unprintable
+from noria.primitives.types import SIGNATURE_BYTES
 from noria.work import worker_channel as messages
-from noria.work.sealing import SIGNATURE_BYTES
 from noria.work.worker_channel import Channel, ChannelClosed, Frame, MalformedFrame
 from noria.work.worker_handle import Loading, Outcome, UnitOrder, WorkerLost, outcome_of
 

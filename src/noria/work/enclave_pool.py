@@ -37,10 +37,8 @@ ADMIT_SECONDS: Final = 20.0
 
 @dataclass(frozen=True, slots=True)
 class EnclaveQuote:
-    """An unverified quote, with the miner, chain and public keys that its report data should name."""
+    """An unverified quote, with the public keys that its report data should name."""
 
-    miner: Address
-    genesis_root: Hash32
     signer: Address
     seal_key: bytes
     quote: bytes
@@ -80,7 +78,7 @@ class EnclavePool:
         answer = self._ask(request, QUOTE_SECONDS)
         if (len(answer.first), len(answer.second)) != (ADDRESS_BYTES, KEY_BYTES):
             raise MachineFailure("the enclave sent a quote without its keys; restart it")
-        return EnclaveQuote(miner, genesis_root, Address(answer.first), answer.second, answer.third)
+        return EnclaveQuote(Address(answer.first), answer.second, answer.third)
 
     def admit(self, job: int, program: bytes, wrapped_key: bytes) -> None:
         """Pass a wrapped job key to the enclave and wait until it has accepted it."""

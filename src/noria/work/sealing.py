@@ -26,7 +26,6 @@ __all__ = ["JobKey", "SealBroken", "rounded_fuel", "run_digest", "run_signer", "
 KEY_BYTES: Final = 32
 WRAPPED_KEY_BYTES: Final = 80
 CLOSING_PART_BYTES: Final = 36
-SIGNATURE_BYTES: Final = 65
 DATA_BYTES_MAX: Final = 62 << 20
 """The most data in a part or an output. Sealed, it still fits in a blob."""
 LOG_BYTES_MAX: Final = 60 << 10
