@@ -57,7 +57,7 @@ def test_a_rejected_machine_learns_what_to_update(verify):
 
 
 @pytest.mark.parametrize(
-    "name", ["empty quote", "last byte missing", "forged MRENCLAVE", "forged QE identity"]
+    "name", ["empty quote", "last byte missing", *(name for name in verdicts() if name.startswith("forged"))]
 )
 def test_a_forgery_has_a_specific_error(verify, tmp_path, name):
     outcome = verify(*saved(tmp_path, inputs()[name]), "--json")
