@@ -102,4 +102,4 @@ def fill_template(template: str, arguments: Mapping[str, str], time: int) -> str
 
 def _climbs(url: str) -> bool:
     # Some servers decode a path before they resolve its dots.
-    return not {".", ".."}.isdisjoint(re.split(r"[/\\;]", unquote(url.partition("?")[0])))
+    return not {".", ".."}.isdisjoint(re.split(r"[/\\;]", unquote(re.split("[?#]", url)[0])))

@@ -176,6 +176,12 @@ def test_bad_arguments(args, words):
         with_paths("$", tail="{a}{b}/x?{a}").urls(args, NOW)
 
 
+@pytest.mark.parametrize("end", ["", "?x", "#x", "#x?y", ";x"])
+def test_an_argument_cannot_climb_at_the_end_of_the_path(end):
+    with pytest.raises(InvalidArguments, match="another page"):
+        with_paths("$", tail="a/{a}" + end).urls(b"a=..", NOW)
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("source", [SOURCE, with_function("def f(pages):\n    return 'é'\n")])
 def test_the_name_survives_an_editor(tmp_path, source, encoding):
