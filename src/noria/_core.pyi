@@ -618,6 +618,12 @@ def inspect(module: bytes) -> dict[str, Any]:
     ``imports`` and ``exports`` as pairs of names, ``memory_pages`` ``(initial, maximum | None) | None``, ``tables``,
     ``start``, ``exceptions``, ``simd``, ``relaxed_simd``, ``initial_beyond_limit``. Raise `InvalidProgram`."""
 
+def host_imports(module: bytes) -> list[str]:
+    """Return the names that a module imports from ``noria``, without validating the module."""
+
+def gemm_kernel() -> str:
+    """Name the code that multiplies matrices on this processor: ``avx2``, ``neon`` or the much slower ``plain``."""
+
 def take_snapshot(
     module: bytes,
     files: Mapping[str, bytes],
@@ -627,6 +633,9 @@ def take_snapshot(
     constructors: int | None = None,
     words: Sequence[tuple[int, int, int]] = (),
     padded: Sequence[tuple[int, int]] = (),
+    constants: Sequence[tuple[str, int, int, Sequence[int]]] = (),
+    data: Sequence[tuple[int, bytes, bytes]] = (),
+    hosted: Sequence[tuple[str, str, int]] = (),
 ) -> bytes:
     """Run a reactor module and return a command module that resumes from its state.
 
@@ -650,6 +659,13 @@ def take_snapshot(
         Memory patches (address, old, new), applied after the turns.
     padded
         Pairs (index of a function without results, extra bytes of stack that it uses).
+    constants
+        Code patches (function name, old, new, occurrences). The occurrences of ``i32.const old`` in the original
+        function are counted from 1.
+    data
+        Memory patches (address, old, new), applied before the reactor starts.
+    hosted
+        Matrix kernels that call the host: (function name, ``gemm_f64`` or ``gemm_f32``, smallest m·n·k).
 
     Raises
     ------

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use noria_enclave::run::OpenUnit;
 use noria_enclave::sealing::SealedUnit;
-use noria_sandbox::snapshot::{self, Recipe, Word};
+use noria_sandbox::gemm::Kernel;
+use noria_sandbox::snapshot::{self, Constant, Data, Hosted, Recipe, Word};
 use noria_sandbox::wasi::Files;
 use noria_sandbox::{EngineKind, FUEL_MAX, INSTRUMENTER_VERSION, MemoryLimits, TableLimits};
 use pyo3::exceptions::PyValueError;
@@ -144,11 +145,24 @@ fn inspect<'py>(py: Python<'py>, module: PyBackedBytes) -> PyResult<Bound<'py, P
     Ok(fields)
 }
 
+#[pyfunction]
+fn host_imports(module: &[u8]) -> Vec<&str> {
+    noria_sandbox::host_imports(module)
+}
+
+#[pyfunction]
+fn gemm_kernel() -> &'static str {
+    Kernel::Vector.name()
+}
+
 /// Functions to leave out, as ranges of indices.
 type Ranges = Vec<(u32, u32)>;
 
 #[pyfunction]
-#[pyo3(signature = (module, files, turns, entry, cut = Vec::new(), constructors = None, words = Vec::new(), padded = Vec::new()))]
+#[pyo3(signature = (
+    module, files, turns, entry, cut = Vec::new(), constructors = None, words = Vec::new(), padded = Vec::new(),
+    constants = Vec::new(), data = Vec::new(), hosted = Vec::new(),
+))]
 #[expect(clippy::too_many_arguments, reason = "keyword arguments of a Python function")]
 fn take_snapshot<'py>(
     py: Python<'py>,
@@ -160,12 +174,33 @@ fn take_snapshot<'py>(
     constructors: Option<u32>,
     words: Vec<(u32, u32, u32)>,
     padded: Vec<(u32, u32)>,
+    constants: Vec<(String, i32, i32, Vec<usize>)>,
+    data: Vec<(u32, Vec<u8>, Vec<u8>)>,
+    hosted: Vec<(String, String, u32)>,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let files = file_system(Some(files))?;
     let turns: Vec<&str> = turns.iter().map(String::as_str).collect();
     let cut: Vec<_> = cut.into_iter().map(|(first, end)| first..end).collect();
     let words: Vec<_> = words.into_iter().map(|(address, from, to)| Word { address, from, to }).collect();
-    let recipe = Recipe { cut: &cut, constructors, padded: &padded, words: &words, files, turns: &turns, entry };
+    let constants: Vec<_> = constants
+        .into_iter()
+        .map(|(function, from, to, occurrences)| Constant { function, from, to, occurrences })
+        .collect();
+    let data: Vec<_> = data.into_iter().map(|(address, from, to)| Data { address, from, to }).collect();
+    let hosted: Vec<_> =
+        hosted.into_iter().map(|(function, host, threshold)| Hosted { function, host, threshold }).collect();
+    let recipe = Recipe {
+        cut: &cut,
+        constructors,
+        padded: &padded,
+        constants: &constants,
+        hosted: &hosted,
+        data: &data,
+        words: &words,
+        files,
+        turns: &turns,
+        entry,
+    };
     let taken = py.detach(|| snapshot::take(&module, &recipe)).map_err(errors::snapshot)?;
     Ok(convert::bytes(py, taken))
 }
@@ -178,5 +213,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Sandbox>()?;
     module.add_function(wrap_pyfunction!(instrument, module)?)?;
     module.add_function(wrap_pyfunction!(inspect, module)?)?;
+    module.add_function(wrap_pyfunction!(host_imports, module)?)?;
+    module.add_function(wrap_pyfunction!(gemm_kernel, module)?)?;
     module.add_function(wrap_pyfunction!(take_snapshot, module)?)
 }

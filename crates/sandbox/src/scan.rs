@@ -14,9 +14,10 @@ use crate::profile::{
     ELEMENTS_MAX, EXPORTS_MAX, FUNCTIONS_MAX, GLOBALS_MAX, IMPORTS_MAX, MEMORY_MAX_PAGES, MODULE_MAX, PARAMETERS_MAX,
     ProfileError, RESULTS_MAX, TABLE_MAX, TABLES_MAX, TYPES_MAX, features, limit,
 };
+use crate::wasi::functions::{NORIA, WASI};
 
 /// Host modules whose functions can be imported.
-const HOST_MODULES: [&str; 2] = ["wasi_snapshot_preview1", "noria"];
+const HOST_MODULES: [&str; 2] = [WASI, NORIA];
 
 /// A retained section: its id and its byte range in the original module.
 pub(crate) struct Section {

@@ -68,6 +68,9 @@ fn recipe<'a>(turns: &'a [&'a str], entry: &'a str) -> Recipe<'a> {
     let file: Arc<[u8]> = Arc::from(&b"contents"[..]);
     let files = Files::new([("file".to_owned(), file)]).expect("a valid path");
     Recipe {
+        constants: &[],
+        hosted: &[],
+        data: &[],
         cut: &[UNWANTED],
         constructors: Some(CONSTRUCTORS),
         padded: &[],

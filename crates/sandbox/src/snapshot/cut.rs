@@ -1,17 +1,20 @@
-//! Strips selected functions, names, debug sections and unused non-host imports from a module.
+//! Strips selected functions, names, debug sections and unused non-host imports from a module, and applies the
+//! recipe's changes to its code.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wasm_encoder::reencode::{self, Reencode, utils};
 use wasm_encoder::{
-    BlockType, CodeSection, ExportKind, ExportSection, Function, FunctionSection, Instruction, Module, TypeSection,
+    BlockType, CodeSection, EntityType, ExportKind, ExportSection, Function, FunctionSection, Instruction, Module,
+    TypeSection,
 };
 use wasmparser::{FunctionBody, Operator, Parser, Payload, TypeRef, ValType};
 
+use super::patch::{self, Patch};
 use super::{Recipe, SnapshotError, global_export};
 use crate::profile::features;
 use crate::wasi::Function as HostFunction;
+use crate::wasi::functions::NORIA;
 
 type Encoded<T> = Result<T, reencode::Error<SnapshotError>>;
 
@@ -20,11 +23,12 @@ const STACK_POINTER: u32 = 0;
 
 /// The module without the functions that the recipe cuts, with its mutable globals exported.
 pub(super) fn cut(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
-    let survey = survey(module, recipe.cut, recipe.constructors)?;
+    let survey = survey(module, recipe)?;
     if !recipe.padded.is_empty() && !survey.globals.contains(&STACK_POINTER) {
         return Err(SnapshotError::Unfit("its first global is not a stack pointer".into()));
     }
-    let mut cutter = Cutter { next_body: survey.imports.len() as u32, survey, padded: recipe.padded, types: 0 };
+    let patches = patch::resolve(module, recipe)?;
+    let mut cutter = Cutter { next_body: survey.imports.len() as u32, survey, recipe, patches, types: 0 };
     let mut out = Module::new();
     cutter.parse_core_module(&mut out, Parser::new(0), module)?;
     Ok(out.finish())
@@ -38,14 +42,12 @@ struct Survey {
     new_indices: Vec<Option<u32>>,
     /// Index of the trapping stub that replaces removed functions in tables.
     trap: u32,
-    /// The function whose calls to removed functions are dropped.
-    constructors: Option<u32>,
     /// Mutable globals.
     globals: Vec<u32>,
 }
 
-fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Result<Survey, SnapshotError> {
-    let is_cut = |index: u32| ranges.iter().any(|range| range.contains(&index));
+fn survey(module: &[u8], recipe: &Recipe<'_>) -> Result<Survey, SnapshotError> {
+    let is_cut = |index: u32| recipe.cut.iter().any(|range| range.contains(&index));
     let mut known = Vec::new();
     let mut globals = Vec::new();
     let mut used = BTreeSet::new();
@@ -86,7 +88,7 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
                 for needed in needs(&body)? {
                     if !is_cut(needed) {
                         used.insert(needed);
-                    } else if constructors != Some(index) {
+                    } else if recipe.constructors != Some(index) {
                         return Err(SnapshotError::Needed { user: index, needed });
                     }
                 }
@@ -98,6 +100,10 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
     let mut new_indices = Vec::with_capacity(next as usize);
     let mut imports = Vec::with_capacity(known.len());
     for index in 0..next {
+        // The imports for hosted functions follow the original ones.
+        if index as usize == known.len() {
+            count += recipe.hosted.len() as u32;
+        }
         let import = known.get(index as usize).copied();
         if import == Some(false) && used.contains(&index) {
             return Err(SnapshotError::Unfit(format!("it calls import {index}, which the host does not provide")));
@@ -109,7 +115,7 @@ fn survey(module: &[u8], ranges: &[Range<u32>], constructors: Option<u32>) -> Re
         new_indices.push(stays.then_some(count));
         count += u32::from(stays);
     }
-    Ok(Survey { imports, new_indices, trap: count, constructors, globals })
+    Ok(Survey { imports, new_indices, trap: count, globals })
 }
 
 /// The functions that a body calls or references.
@@ -139,7 +145,8 @@ fn needs(body: &FunctionBody<'_>) -> Result<BTreeSet<u32>, SnapshotError> {
 
 struct Cutter<'a> {
     survey: Survey,
-    padded: &'a [(u32, u32)],
+    recipe: &'a Recipe<'a>,
+    patches: BTreeMap<u32, Patch<'a>>,
     next_body: u32,
     types: u32,
 }
@@ -200,6 +207,10 @@ impl Reencode for Cutter<'_> {
         utils::parse_type_section(self, types, section)?;
         self.types = types.len();
         types.ty().function([], []);
+        if !self.recipe.hosted.is_empty() {
+            use wasm_encoder::ValType::{I32, I64};
+            types.ty().function([I32, I32, I32, I64, I32, I32, I32, I32], [I32]);
+        }
         Ok(())
     }
 
@@ -213,6 +224,9 @@ impl Reencode for Cutter<'_> {
             if stays {
                 self.parse_import(imports, import?)?;
             }
+        }
+        for hosted in self.recipe.hosted {
+            imports.import(NORIA, &hosted.host, EntityType::Function(self.types + 1));
         }
         Ok(())
     }
@@ -267,17 +281,22 @@ impl Reencode for Cutter<'_> {
         if self.survey.new_indices[index as usize].is_none() {
             return Ok(());
         }
-        if let Some((_, bytes)) = self.padded.iter().find(|(function, _)| *function == index) {
+        if let Some((_, bytes)) = self.recipe.padded.iter().find(|(function, _)| *function == index) {
             let padded = self.padded_body(&body, *bytes)?;
             code.function(&padded);
             return Ok(());
         }
-        if self.survey.constructors != Some(index) {
+        let patch = self.patches.remove(&index);
+        if patch.is_none() && self.recipe.constructors != Some(index) {
             return utils::parse_function_body(self, code, body);
         }
         let mut function = self.new_function_with_parsed_locals(&body)?;
-        for operator in body.get_operators_reader()? {
-            let operator = operator?;
+        let mut operators = body.get_operators_reader()?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        if let Some(patch) = patch {
+            patch.replace_constants(&mut operators).map_err(reencode::Error::UserError)?;
+            patch.write_prologue(&mut function, self.survey.imports.iter().filter(|stays| **stays).count() as u32);
+        }
+        for operator in operators {
             // Constructors have no parameters or results. If one does, the module fails validation later.
             let gone = matches!(operator, Operator::Call { function_index }
                 if self.survey.new_indices.get(function_index as usize) == Some(&None));

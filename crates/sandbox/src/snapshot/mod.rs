@@ -16,6 +16,7 @@
 //! A recipe can first [cut](Recipe::cut) unneeded functions, which speeds up the compilation of a large module.
 
 mod cut;
+mod patch;
 mod run;
 mod write;
 
@@ -27,6 +28,8 @@ use wasm_encoder::reencode;
 use crate::engine::MachineError;
 use crate::wasi::Files;
 
+pub use patch::{Constant, Hosted};
+
 /// Instructions for taking a snapshot.
 pub struct Recipe<'a> {
     /// Functions to remove, by index in the original module. Remaining code must not call or reference them. A trapping
@@ -37,6 +40,12 @@ pub struct Recipe<'a> {
     /// Pairs of a function index and the extra bytes of in-memory stack that it reserves. Without them, C code that
     /// measures recursion depth on that stack misses functions that use only locals.
     pub padded: &'a [(u32, u32)],
+    /// Replacements of constants in the code.
+    pub constants: &'a [Constant],
+    /// Matrix kernels that call the host.
+    pub hosted: &'a [Hosted],
+    /// Memory patches applied before the reactor starts.
+    pub data: &'a [Data],
     /// Memory patches applied after the last turn, for settings that the reactor does not expose.
     pub words: &'a [Word],
     /// Files that the reactor can read. It must close them all before the snapshot is taken.
@@ -56,6 +65,17 @@ pub struct Word {
     pub from: u32,
     /// The new value.
     pub to: u32,
+}
+
+/// A patch to a reactor's initial memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Data {
+    /// Address of the first byte.
+    pub address: u32,
+    /// The expected bytes. A mismatch means that the recipe is for another module.
+    pub from: Vec<u8>,
+    /// As many new bytes.
+    pub to: Vec<u8>,
 }
 
 /// An error while taking a snapshot.
@@ -110,6 +130,7 @@ impl From<reencode::Error<SnapshotError>> for SnapshotError {
 /// # Errors
 /// [`SnapshotError`] if the module is not a suitable reactor, the recipe does not match it, or a turn fails.
 pub fn take(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
+    crate::float_mode::check()?;
     let reactor = cut::cut(module, recipe)?;
     let state = run::run(&reactor, recipe)?;
     write::write(&reactor, &state)

@@ -6,7 +6,7 @@ use std::thread;
 use noria_crypto::B256;
 use wasmtime::{Caller, Engine, Error, Linker, Memory, Module, Store, TypedFunc, Val};
 
-use super::{Recipe, SnapshotError, Word, global_export};
+use super::{Data, Recipe, SnapshotError, Word, global_export};
 use crate::engine::{MachineError, THREAD_STACK, define_imports, snapshot_settings};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
@@ -65,6 +65,9 @@ fn run_here(engine: &Engine, module: &Module, recipe: &Recipe<'_>) -> Result<Ima
     let alloc: TypedFunc<i32, i32> = instance.get_typed_func(&mut store, "host_alloc").map_err(unfit)?;
     let turn: TypedFunc<(i32, i32), i32> = instance.get_typed_func(&mut store, "turn").map_err(unfit)?;
 
+    for data in recipe.data {
+        replace(data, memory.data_mut(&mut store))?;
+    }
     initialize.call(&mut store, ()).map_err(|error| failed(0, &error.to_string(), &mut store))?;
     for (number, text) in recipe.turns.iter().enumerate() {
         let (pointer, length) = place(text, number, &alloc, memory, &mut store)?;
@@ -97,6 +100,20 @@ fn run_here(engine: &Engine, module: &Module, recipe: &Recipe<'_>) -> Result<Ima
 
 fn global_export_prefix() -> String {
     global_export(0).trim_end_matches('0').to_owned()
+}
+
+fn replace(Data { address, from, to }: &Data, memory: &mut [u8]) -> Result<(), SnapshotError> {
+    let at = *address as usize;
+    let reason = match memory.get_mut(at..at + from.len()) {
+        _ if from.len() != to.len() => format!("the recipe replaces {} bytes at {at} with {}", from.len(), to.len()),
+        None => format!("it has no memory at {at}"),
+        Some(found) if found != from => format!("its bytes at {at} are {found:02x?}, the recipe expects {from:02x?}"),
+        Some(found) => {
+            found.copy_from_slice(to);
+            return Ok(());
+        }
+    };
+    Err(SnapshotError::Unfit(reason))
 }
 
 fn change(word: Word, memory: Memory, store: &mut Store<State>) -> Result<(), SnapshotError> {

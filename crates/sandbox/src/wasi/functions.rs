@@ -14,11 +14,14 @@ pub const HOST_PARAMETERS_MAX: usize = 9;
 
 /// The module from which WASI preview 1 is imported.
 pub const WASI: &str = "wasi_snapshot_preview1";
+/// The module from which Noria's own functions are imported.
+pub const NORIA: &str = "noria";
 
 /// Passes the table of host functions to the macro `$with`, as rows of `Variant "module" "name" (parameters) ->
 /// result;`.
 ///
-/// To add a host function, add a row here and a match arm in [`super::Host::call`].
+/// To add a host function, add a row here and a match arm in [`super::Host::call`]. Earlier releases refuse to load a
+/// program that imports it, so a chain may accept such programs only from a hard fork.
 macro_rules! host_functions {
     ($with:ident $($context:tt)*) => {
         $with! { $($context)*
@@ -68,6 +71,8 @@ macro_rules! host_functions {
             SockRecv "wasi_snapshot_preview1" "sock_recv" (i32, i32, i32, i32, i32, i32) -> i32;
             SockSend "wasi_snapshot_preview1" "sock_send" (i32, i32, i32, i32, i32) -> i32;
             SockShutdown "wasi_snapshot_preview1" "sock_shutdown" (i32, i32) -> i32;
+            GemmF64 "noria" "gemm_f64" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
+            GemmF32 "noria" "gemm_f32" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
         }
     };
 }
@@ -150,7 +155,11 @@ mod tests {
             assert_eq!(Function::find(function.module(), function.name()), Some(*function));
             assert!(function.parameters().len() <= HOST_PARAMETERS_MAX);
         }
-        assert_eq!(Function::ALL.len(), 46, "preview 1 has 46 functions");
+        assert_eq!(
+            Function::ALL.iter().filter(|function| function.module() == WASI).count(),
+            46,
+            "preview 1 has 46 functions"
+        );
         assert_eq!(Function::find(WASI, "path_openat"), None);
         assert_eq!(Function::find("env", "fd_write"), None);
     }

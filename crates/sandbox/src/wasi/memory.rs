@@ -19,6 +19,10 @@ impl<'a> GuestMemory<'a> {
         self.bytes.len()
     }
 
+    pub(super) fn all_mut(&mut self) -> &mut [u8] {
+        self.bytes
+    }
+
     /// Borrows `length` bytes at `pointer`.
     ///
     /// # Errors

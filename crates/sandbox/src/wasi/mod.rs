@@ -15,6 +15,8 @@
 //! | sleeping | `poll_oneoff` completes clock subscriptions immediately, without advancing the clocks |
 //! | other functions | have their preview 1 signature and return `ENOSYS` |
 //!
+//! The module `noria` adds [matrix products](crate::gemm).
+//!
 //! The host charges for a call before running it ([`price`]). It does not trust guest pointers and lengths: it checks
 //! bounds, limits counts and never allocates a size chosen by the guest.
 //!
@@ -34,6 +36,7 @@ use std::sync::Arc;
 
 use noria_crypto::B256;
 
+use crate::gemm::{Element, Kernel, Product};
 use descriptors::Descriptors;
 pub use errno::Errno;
 pub use files::{Files, FilesError};
@@ -93,6 +96,7 @@ pub struct Host {
     output: Vec<u8>,
     log: Vec<u8>,
     random: blake3::OutputReader,
+    kernel: Kernel,
 }
 
 impl Host {
@@ -106,7 +110,14 @@ impl Host {
             output: Vec::new(),
             log: Vec::new(),
             random: blake3::Hasher::new_keyed(&seed.0).finalize_xof(),
+            kernel: Kernel::Vector,
         }
+    }
+
+    /// Selects the code that multiplies matrices.
+    #[must_use]
+    pub fn with_kernel(self, kernel: Kernel) -> Self {
+        Self { kernel, ..self }
     }
 
     /// The output and the log written so far.
@@ -198,6 +209,9 @@ impl Host {
             Function::PathFilestatGet => self.path_filestat_get(int[0], int[2], int[3], int[4], memory, meter),
             Function::PathReadlink => self.path_readlink(int[0], int[1], int[2], memory, meter),
 
+            Function::GemmF64 => gemm::<f64>(self.kernel, arguments, memory, meter),
+            Function::GemmF32 => gemm::<f32>(self.kernel, arguments, memory, meter),
+
             Function::FdAdvise
             | Function::FdAllocate
             | Function::FdFdstatSetRights
@@ -219,6 +233,20 @@ impl Host {
             | Function::SockShutdown => Err(Errno::NOSYS.into()),
         }
     }
+}
+
+/// `gemm_f64` and `gemm_f32`. Invalid arguments end the program, because BLAS ignores a kernel's result.
+fn gemm<T: Element>(
+    kernel: Kernel,
+    arguments: &[u64; HOST_PARAMETERS_MAX],
+    memory: &mut GuestMemory<'_>,
+    meter: &mut Meter,
+) -> HostResult {
+    let product =
+        Product::<T>::new(memory.all_mut(), std::array::from_fn(|index| arguments[index])).ok_or(Stop::Exit(1))?;
+    meter.charge(price::gemm(product.sizes(), size_of::<T>() as u64))?;
+    product.compute(kernel);
+    Ok(())
 }
 
 /// `args_get` and `environ_get`: writes the zero-terminated strings at `at` and their addresses at `pointers`.

@@ -22,6 +22,12 @@ pub fn copy(length: u64) -> u64 {
     1 + length / 8
 }
 
+/// The price of a matrix product whose operands fit a memory: reading `a` and `b`, updating `c`, and the multiply-adds.
+#[must_use]
+pub fn gemm([m, n, k]: [u64; 3], element_bytes: u64) -> u64 {
+    2 * (m * k + k * n) + 16 * m * n + m * n * k * element_bytes / 8
+}
+
 /// Tracks used fuel against a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meter {
