@@ -1,0 +1,115 @@
+"""Run batches of joblib's tasks on one executor."""
+
+from __future__ import annotations
+
+import builtins
+import itertools
+import sys
+from collections.abc import Sequence
+from concurrent.futures import InvalidStateError
+from contextlib import suppress
+from types import FunctionType
+from typing import Any, Final
+
+from noria.client.chunks import CALL_SOME, Arguments, ChunkFuture, ChunkSizer
+from noria.client.local_executor import LocalExecutor
+from noria.client.network_executor import Executor
+from noria.client.network_futures import AnyNetworkFuture
+from noria.client.sklearn_tasks import Task, portable
+from noria.execution.parameters import DEVNET
+from noria.work.archive import ArchiveTooLarge
+from noria.work.guest.kinds import UnencodableValue
+
+_NUMBERS: Final = itertools.count()
+TASK_PATHS: Final = {
+    "arguments[1][0][1][0]": "function",
+    "arguments[1][0][1][1]": "arguments",
+    "arguments[1][0][1][2]": "arguments",
+}
+"""Where the parts of a single task are in a unit's arguments."""
+
+
+class BlockEnded(RuntimeError):
+    """A `joblib.Parallel` was used after the end of its ``parallel_config`` block."""
+
+
+def _run_task(_number: int, task: Task) -> Any:
+    function, positional, named = task
+    return function(*positional, **named)
+
+
+RUN_TASK: Final = FunctionType(
+    _run_task.__code__, {"__name__": "noria_tasks", "__builtins__": builtins}, "run_task"
+)
+"""Runs one task. Its number makes the input unique: equal units would draw equal random numbers."""
+
+
+def batch_sizer() -> ChunkSizer:
+    """Return a sizer whose batches stay within the presets' lowest fuel limit for weight."""
+    return ChunkSizer(DEVNET.unit_fuel_max)
+
+
+class BatchRunner:
+    """Sends the batches of one ``parallel_config`` block. `close` leaves a borrowed executor open."""
+
+    def __init__(self, executor: Executor | LocalExecutor, *, is_borrowed: bool = False) -> None:
+        self.executor = executor
+        self._is_borrowed = is_borrowed
+        self._is_closed = False
+        self._pending: set[ChunkFuture] = set()
+
+    def check_open(self) -> None:
+        """Raise `BlockEnded` after `close`."""
+        if self._is_closed:
+            raise BlockEnded("the parallel_config block has ended: run Parallel and read its results inside")
+
+    def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
+        """Start a batch. It becomes several units if it is too large or too long for one."""
+
+        def start_unit(calls: list[Arguments], /, **_: bool) -> Any:
+            self.check_open()
+            sent = [(number, portable(task)) for number, task in calls]
+            while True:
+                try:
+                    return self.executor.submit(_caller(calls[0][1]), RUN_TASK, sent, sizer.unit_fuel)
+                except (ArchiveTooLarge, UnencodableValue) as error:
+                    if len(sent) == 1:
+                        raise _in_task_terms(error) from None
+                    del sent[len(sent) // 2 :]
+
+        def note(calls: int, unit: AnyNetworkFuture) -> None:
+            # A unit that never ran has no fuel. An unwritable stream must not lose a result.
+            with suppress(InvalidStateError, OSError, ValueError):
+                sizer.note(max(1, calls), unit.fuel, 0)
+                print(unit.log, end="", file=sys.stderr)
+
+        future = ChunkFuture([(next(_NUMBERS), task) for task in tasks], start_unit, note)
+        self._pending.add(future)
+        future.add_done_callback(lambda _: self._pending.discard(future))
+        if self._is_closed:
+            future.stop()
+        return future
+
+    def close(self) -> None:
+        """Stop the unfinished batches and close the job, in a hurry if Ctrl-C is being handled."""
+        self._is_closed = True
+        for future in self._pending.copy():
+            future.stop()
+        if not self._is_borrowed:
+            self.executor.__exit__(*sys.exc_info())
+
+
+def _caller(task: Task) -> FunctionType:
+    """Return `CALL_SOME` under the name of the task's function, for errors and receipts."""
+    caller = FunctionType(CALL_SOME.__code__, CALL_SOME.__globals__, CALL_SOME.__name__)
+    caller.__qualname__ = getattr(task[0], "__name__", type(task[0]).__name__)
+    return caller
+
+
+def _in_task_terms(error: ValueError) -> ValueError:
+    """Make an error name the task's own argument, not its position in the batch."""
+    for path, name in TASK_PATHS.items():
+        if isinstance(error, UnencodableValue):
+            error.path = error.path.replace(path, name)
+        error.args = tuple(str(text).replace(path, name) for text in error.args)
+    return error

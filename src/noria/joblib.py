@@ -1,0 +1,210 @@
+"""A joblib backend that runs tasks on miners. Importing this module registers it.
+
+::
+
+    import joblib
+    import noria.joblib
+
+    with joblib.parallel_config(backend="noria", budget="5 NOR"):
+        search = GridSearchCV(model, grid).fit(X, y)
+
+The block takes the settings of `Executor`, or ``local=True`` and those of `LocalExecutor`, or an open
+``executor``. See `docs/science.md`.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
+from typing import Any, Final
+
+from noria.client.chunks import Chunk, ChunkFuture
+from noria.client.local_executor import LocalExecutor
+from noria.client.network_executor import Executor
+from noria.client.sklearn_tasks import stays_here
+from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
+
+try:
+    from joblib import parallel as joblib_parallel
+except ModuleNotFoundError:
+    raise ModuleNotFoundError("noria.joblib needs joblib: pip install joblib", name="joblib") from None
+if not hasattr(joblib_parallel.ParallelBackendBase, "submit"):
+    raise ImportError("noria.joblib needs joblib 1.5 or later: pip install --upgrade joblib")
+
+__all__ = ["BlockEnded", "InvalidSetting", "NoriaBackend"]
+
+NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters)
+LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters)
+SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "executor"}
+USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
+
+
+class InvalidSetting(TypeError):
+    """A setting of the backend is unknown, or given in the wrong place."""
+
+
+class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
+    """The backend of a ``parallel_config`` block, or of one `joblib.Parallel` in it.
+
+    All share the block's executor. Each `Parallel` has its own backend, so that it can fail or be abandoned
+    while others continue.
+    """
+
+    supports_retrieve_callback = True
+    default_n_jobs = -1
+
+    def __init__(self, runner: BatchRunner, parallel: object = None, level: int | None = None) -> None:
+        super().__init__(nesting_level=level)
+        self.parallel = parallel
+        self._runner = runner
+        self._sizer = batch_sizer()
+        self._pending: set[ChunkFuture] = set()
+        self._is_aborted = False
+        self._thread: ThreadPool | None = None
+        self._callbacks = ThreadPoolExecutor(1)
+
+    @property
+    def executor(self) -> Executor | LocalExecutor:
+        """The block's executor, for `stats`, `top_up` and `job`."""
+        return self._runner.executor
+
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
+        """Return the number of concurrent tasks. With 1, joblib bypasses the backend."""
+        if n_jobs == 0:
+            raise ValueError("n_jobs must not be 0: leave it out to use all miners")
+        return n_jobs if n_jobs is not None and n_jobs > 0 else max(2, self.executor._max_workers)
+
+    def configure(
+        self,
+        n_jobs: int = 1,
+        parallel: object = None,
+        prefer: str | None = None,
+        require: str | None = None,
+        **settings: object,
+    ) -> int:
+        """Prepare for a `Parallel`, or hand it to threads if it asks for them."""
+        if misplaced := SETTINGS.intersection(settings):
+            raise InvalidSetting(f"Parallel does not take {min(misplaced)}: set it for the block, `{USAGE}`")
+        if prefer == "threads" or require == "sharedmem":
+            threads = joblib_parallel.ThreadingBackend(nesting_level=self.nesting_level)
+            raise joblib_parallel.FallbackToBackend(threads)
+        if parallel is not self.parallel:
+            raise joblib_parallel.FallbackToBackend(NoriaBackend(self._runner, parallel, self.nesting_level))
+        return self.effective_n_jobs(n_jobs)
+
+    def start_call(self) -> None:
+        """Forget the previous call of a reused `Parallel`, whose tasks may have been different."""
+        self._sizer, self._is_aborted = batch_sizer(), False
+        self._callbacks = ThreadPoolExecutor(1, "noria-joblib")
+
+    def stop_call(self) -> None:
+        """End the thread for callbacks."""
+        self._callbacks.shutdown(wait=False)
+
+    def compute_batch_size(self) -> int:
+        """Size batches by fuel. joblib's own timing would count the wait for miners as work."""
+        return self._sizer.size()
+
+    def submit(self, func: Any, callback: Callable[[Future[Chunk]], object]) -> Future[Chunk]:
+        """Start a batch. Errors go into the future, because joblib also calls this from callbacks."""
+        future = self._run_here(func) if all(map(stays_here, func.items)) else self._send(func)
+        future.add_done_callback(functools.partial(self._report, callback))
+        return future
+
+    def _report(self, callback: Callable[[Future[Chunk]], object], future: Future[Chunk]) -> None:
+        # The callback needs a lock that joblib holds while `submit` waits for room in the executor's queue.
+        # On one of the executor's threads, it would keep that queue from ever draining.
+        try:
+            self._callbacks.submit(callback, future)
+        except RuntimeError:
+            # The call is over, or the interpreter is exiting.
+            callback(future)
+
+    def _send(self, batch: Any) -> ChunkFuture:
+        future = self._runner.start(batch.items, self._sizer)
+        self._pending.add(future)
+        future.add_done_callback(lambda _: self._pending.discard(future))
+        if self._is_aborted:
+            future.stop()
+        return future
+
+    def _run_here(self, batch: Callable[[], list[Any]]) -> Future[Chunk]:
+        # Unlike a `ThreadPoolExecutor`, this pool lets the interpreter exit in the middle of a fit.
+        thread = self._thread = self._thread or ThreadPool(1)
+        future: Future[Chunk] = Future()
+        thread.apply_async(lambda: (batch(), None), (), {}, future.set_result, future.set_exception)
+        return future
+
+    def retrieve_result_callback(self, out: Future[Chunk]) -> list[Any]:
+        """Return a batch's results, or raise its first error."""
+        if out.cancelled():
+            self._runner.check_open()
+        results, error = out.result()
+        if error is not None:
+            raise error
+        return results
+
+    def abort_everything(self, ensure_ready: bool = True) -> None:
+        """Stop the tasks of this `Parallel`. The job stays open for the rest of the block."""
+        self._is_aborted = True
+        for future in self._pending.copy():
+            future.stop()
+        self.terminate()
+
+    def terminate(self) -> None:
+        """End the thread for local tasks."""
+        thread, self._thread = self._thread, None
+        if thread is not None:
+            thread.terminate()
+
+    def get_nested_backend(self) -> tuple[object, None]:
+        """Run a task's own parallel loops in sequence."""
+        return joblib_parallel.SequentialBackend(nesting_level=self.nesting_level + 1), None
+
+
+def _backend(*, nesting_level: int | None = None, **settings: Any) -> NoriaBackend:
+    # Only `Parallel(backend="noria")` passes a level. It must not open a job beside the block's budget.
+    if nesting_level is None:
+        return NoriaBackend(_runner(**settings))
+    active, _ = joblib_parallel.get_active_backend()
+    if not isinstance(active, NoriaBackend):
+        raise InvalidSetting(f"the backend needs a block that holds its budget: put Parallel in `{USAGE}`")
+    return active
+
+
+def _runner(*, local: bool = False, executor: object = None, **settings: Any) -> BatchRunner:
+    if executor is not None:
+        if not isinstance(executor, Executor | LocalExecutor):
+            raise InvalidSetting(f"executor must be an Executor or a LocalExecutor, not {executor!r:.60}")
+        if local or settings:
+            raise InvalidSetting(f"an executor has its own settings: remove {min(settings, default='local')}")
+        return BatchRunner(executor, is_borrowed=True)
+    known = SETTINGS if local else NETWORK_SETTINGS | {"local", "executor"}
+    if unknown := settings.keys() - known:
+        raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {', '.join(sorted(known))}")
+    if local:
+        return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
+    return BatchRunner(Executor(**settings))
+
+
+def _closing(unregister: Callable[[Any], None]) -> Callable[[Any], None]:
+    """Extend the end of a block, of which joblib tells no backend, so that it closes the block's job.
+
+    A finaliser would come too late: a traceback or a variable can keep the backend alive for ever.
+    """
+
+    @functools.wraps(unregister)
+    def end_block(config: Any) -> None:
+        unregister(config)
+        backend = config.parallel_config["backend"]
+        if isinstance(backend, NoriaBackend) and backend is not config.old_parallel_config["backend"]:
+            backend._runner.close()
+
+    return end_block
+
+
+joblib_parallel.parallel_config.unregister = _closing(joblib_parallel.parallel_config.unregister)
+joblib_parallel.register_parallel_backend("noria", _backend)
