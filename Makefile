@@ -46,7 +46,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo quick test check lint format bench conformance contracts enclave lock clean peers runtime soak
+.PHONY: help build tools demo quick test check lint format bench conformance contracts enclave lock clean peers runtime science soak
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -54,6 +54,9 @@ help: ## Show this list
 build: $(STAMPS)/extension runtime ## Build Noria and install it as .venv/bin/noria
 
 tools: $(STAMPS)/dev ## Add the test and lint tools, Vyper, web3.py and Zig to .venv
+
+science: build ## Install the python-science runtime (several minutes and 4 GB of memory)
+	@$(BIN)/noria runtime install python-science
 
 demo: build ## Pay four miners to render a picture, and verify a block that this work earns
 	@$(BIN)/python -m examples.demo.demo --dir build/demo-network --output build/noria.png
@@ -66,7 +69,7 @@ test-%: build tools peers ## Run the tests of one Python package or Rust crate, 
 	@$(if $(wildcard crates/$*),$(CARGO) test --release --locked --manifest-path crates/$*/Cargo.toml)
 	@$(if $(wildcard tests/$*),$(PYTEST) tests/$*)
 
-test: build tools peers ## Run all Rust and Python tests
+test: build tools peers science ## Run all Rust and Python tests
 	$(call say,Rust tests)
 	@$(CARGO) test --release --workspace --locked
 	$(call say,Python tests)
@@ -93,12 +96,12 @@ format: tools ## Format Python and Rust sources in place
 	@$(BIN)/ruff format -q .
 	@$(CARGO) fmt --all
 
-bench: build tools peers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
+bench: build tools peers science $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
 	@for file in $$(grep -l '^if __name__ ==' benchmarks/*.py); do \
 		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools $(STAMPS)/aave ## Run Aave's oracle on a feed, the full Ethereum suites, and ten times as many random programs
+conformance: build tools science $(STAMPS)/aave ## Run Aave's oracle on a feed, the full Ethereum suites, and ten times as many random programs
 	$(call say,AaveOracle on a feed and on its mirror)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_aave.py
 	@test -d "$(NORIA_FIXTURES)/ethereum-tests" || { echo "no test data: put a checkout of ethereum/tests at" \
@@ -117,10 +120,12 @@ conformance: build tools $(STAMPS)/aave ## Run Aave's oracle on a feed, the full
 	$(call say,Witnesses$(comma) tries and RLP)
 	@$(PYTEST) -m 'conformance or not conformance' --ignore tests/conformance/test_aave.py \
 		tests/conformance tests/primitives/test_rlp_suite.py
+	$(call say,python-science: a second build)
+	@$(BIN)/noria runtime verify python-science --rebuild
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 
-soak: build tools peers ## Run five times as many random cases, then long network scenarios
+soak: build tools peers science ## Run five times as many random cases, then long network scenarios
 	@NORIA_CASES=5 $(PYTEST) --timeout 1800
 	@$(BIN)/python -m pytest -q -n0 -s -m soak
 

@@ -18,6 +18,7 @@ from hypothesis.internal.conjecture import providers
 from noria._core import Engine
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec import ChainSpec, dev_spec
+from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 
 GENESIS_TIMESTAMP = 1_700_000_000
 REPOSITORY = Path(__file__).resolve().parent.parent
@@ -40,6 +41,12 @@ settings.load_profile("noria")
 if settings().derandomize:
     # Hypothesis also draws constants from the modules that are loaded, which depend on the earlier tests.
     pytest.MonkeyPatch().setattr(providers, "_get_local_constants", providers.Constants)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if "science" in getattr(item, "fixturenames", ()) or item.get_closest_marker("science"):
+        item.add_marker("science")
+        item.add_marker("slow")
 
 
 def pytest_collection_finish() -> None:
@@ -96,6 +103,17 @@ def engine(engine_path: Path, spec: ChainSpec) -> Iterator[Engine]:
     engine = Engine(str(engine_path), spec.engine_json(), sync=False)
     yield engine
     engine.close()
+
+
+@pytest.fixture(scope="session")
+def science() -> Runtime:
+    """The python-science runtime in the user's cache. Only CI insists that it is installed."""
+    try:
+        return installed(SCIENCE)
+    except RuntimeProblem as problem:
+        if os.environ.get("CI"):
+            raise
+        pytest.skip(str(problem))
 
 
 @pytest.fixture(scope="session")

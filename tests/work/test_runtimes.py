@@ -20,9 +20,11 @@ from noria.work.folders import compiled_folder
 from noria.work.ids import program_id
 from noria.work.runtimes import (
     NAMES,
+    SCIENCE,
     DownloadFailed,
     FolderUnusable,
     InstallBusy,
+    InsufficientMemory,
     InsufficientSpace,
     RuntimeDamaged,
     RuntimeMissing,
@@ -34,7 +36,9 @@ from noria.work.runtimes import (
     install,
     install_or_warn,
     installed,
+    memory,
     pinned,
+    rebuild,
 )
 from noria.work.runtimes import local as installing
 from noria.work.runtimes.catalogue import guest_hash
@@ -72,8 +76,8 @@ def small(monkeypatch: pytest.MonkeyPatch) -> RuntimePin:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_what_is_pinned_was_made_of_these_sources(name: str) -> None:
-    assert pinned(name).guest == guest_hash(), (
-        f"sources of noria.work.guest were changed: run `python -m noria.work.runtimes.pin {name}`"
+    assert pinned(name).guest == guest_hash(name), (
+        f"the guest sources were changed: run `python -m noria.work.runtimes.pin {name}`"
     )
 
 
@@ -130,7 +134,7 @@ def test_a_full_disk_leaves_nothing(
         raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(InsufficientSpace, match="free 500 MB, or set NORIA_CACHE"):
+    with pytest.raises(InsufficientSpace, match="free 1 GB, or set NORIA_CACHE"):
         install()
     assert [path.name for path in folder.iterdir()] == ["python.lock"]
 
@@ -151,6 +155,48 @@ def test_what_a_killed_installation_left_is_removed(small: RuntimePin, folder: P
     (folder / ".python-77.part").write_bytes(b"x")
     runtime = install()
     assert sorted(path.name for path in folder.iterdir()) == [runtime.path.name, "python.lock"]
+
+
+def test_an_installation_spares_the_files_of_the_other_runtime(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def build(pin: RuntimePin, temporary: Path, *_: object) -> bytes:
+        if pin.name == SCIENCE:
+            install("python")
+        assert temporary.exists()
+        return ECHO
+
+    monkeypatch.setattr(installing, "pinned", lambda name: replace(SMALL, name=name))
+    monkeypatch.setattr(installing, "fetch_and_build", build)
+    assert install(SCIENCE).path != installed("python").path
+
+
+def test_the_science_runtime_is_not_built_unasked(folder: Path) -> None:
+    with pytest.raises(RuntimeMissing, match=r"run: noria runtime install python-science$"):
+        ensure_installed(SCIENCE)
+    assert not folder.exists()
+
+
+@pytest.mark.parametrize("command", [install, rebuild])
+def test_too_little_memory_is_reported_before_the_first_stage(command, tmp_path, monkeypatch) -> None:
+    (tmp_path / "limit").write_text("2000000000\n")
+    monkeypatch.setattr(memory, "CONTAINER_LIMIT", tmp_path / "limit")
+    with pytest.raises(InsufficientMemory, match=r"needs 4 GB of memory, but this machine has 2\.0 GB"):
+        command(SCIENCE, progress=lambda stage, part: pytest.fail(stage))
+
+
+def test_an_interrupt_does_not_wait_for_the_snapshot(folder, tmp_path, monkeypatch) -> None:
+    def interrupt(stage: str, part: float) -> None:
+        raise KeyboardInterrupt
+
+    ended = threading.Event()
+    monkeypatch.setattr(installing, "build", lambda *_: ended.wait())
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            install(progress=interrupt, wheel=tmp_path)
+    finally:
+        ended.set()
+    assert [path.name for path in folder.iterdir()] == ["python.lock"]
 
 
 def test_a_second_installation_waits_for_the_first(small: RuntimePin, folder: Path) -> None:

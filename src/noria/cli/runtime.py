@@ -49,6 +49,7 @@ def list_runtimes(
                 "program_id": f"0x{pin.program_id.hex()}",
                 "source": f"{pin.package} {pin.version}",
                 "summary": pin.summary,
+                "packages": ", ".join(f"{package} {version}" for package, version in pin.packages.items()),
                 "licence": pin.licence,
                 "path": path,
             }
@@ -60,20 +61,27 @@ def list_runtimes(
         return
     for row in rows:
         print(f"{row['name']}: {row['state']}")
-        for key in ("summary", "program_id", "source", "licence", "path"):
+        for key in ("summary", "packages", "program_id", "source", "licence", "path"):
             if row[key]:
                 print(f"  {key.replace('_', ' ')}: {row[key]}")
 
 
-@app.command("install", epilog=examples("noria runtime install", "noria runtime install --wheel FILE.whl"))
+@app.command(
+    "install",
+    epilog=examples(
+        "noria runtime install",
+        "noria runtime install python-science",
+        "noria runtime install --wheel FILE.whl",
+    ),
+)
 def install_runtime(
-    name: Annotated[str, typer.Argument(help="Runtime name.")] = "python",
+    name: Annotated[str, typer.Argument(help="python or python-science.")] = "python",
     wheel: WheelOption = None,
 ) -> None:
     """Download and install a runtime.
 
     Fetches the package, builds the snapshot, checks its program id and compiles it. Completed steps are
-    skipped.
+    skipped. python-science takes several minutes and needs 4 GB of memory.
     """
     from noria.work.runtimes import install, stderr_progress
 
@@ -85,7 +93,7 @@ def install_runtime(
 
 @app.command("verify", epilog=examples("noria runtime verify", "noria runtime verify --rebuild"))
 def verify_runtime(
-    name: Annotated[str, typer.Argument(help="Runtime name.")] = "python",
+    name: Annotated[str, typer.Argument(help="python or python-science.")] = "python",
     rebuild_it: Annotated[
         bool, typer.Option("--rebuild", help="Also rebuild the snapshot from the package and compare ids.")
     ] = False,

@@ -4,11 +4,12 @@ A runtime is a snapshot of an initialised interpreter: a WebAssembly module whos
 Each machine builds it from a published package and gets the same bytes.
 """
 
-from noria.work.runtimes.catalogue import NAMES, RuntimePin, pinned
+from noria.work.runtimes.catalogue import NAMES, SCIENCE, RuntimePin, pinned
 from noria.work.runtimes.errors import (
     DownloadFailed,
     FolderUnusable,
     InstallBusy,
+    InsufficientMemory,
     InsufficientSpace,
     RuntimeDamaged,
     RuntimeMissing,
@@ -22,9 +23,11 @@ from noria.work.runtimes.progress import Progress, stderr_progress
 
 __all__ = [
     "NAMES",
+    "SCIENCE",
     "DownloadFailed",
     "FolderUnusable",
     "InstallBusy",
+    "InsufficientMemory",
     "InsufficientSpace",
     "Progress",
     "Runtime",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
@@ -13,7 +14,8 @@ from noria.primitives.types import Hash32
 from noria.work.ids import ProgramId
 from noria.work.runtimes.errors import UnknownRuntime
 
-NAMES: Final = ("python",)
+SCIENCE: Final = "python-science"
+NAMES: Final = ("python", SCIENCE)
 """The runtime names. ``NAME.toml`` in this folder describes each runtime."""
 
 
@@ -49,6 +51,18 @@ class RuntimePin:
         Functions whose stack frames are enlarged, as (function index, bytes).
     words
         Memory words to patch in the finished snapshot, as (address, old, new).
+    constants
+        Changes to ``i32.const`` instructions, as (function name, old, new, occurrences counted from 1).
+    data
+        Changes to the initial memory, as (address, old, new).
+    hosted
+        Functions that call the host for large operands, as (function name, host function, threshold).
+    preload
+        The packages' modules to import before the snapshot.
+    packages
+        The versions of the main packages, by import name.
+    memory_bytes
+        The memory that a machine needs to build or compile the runtime, or 0 if any machine has enough.
     """
 
     name: str
@@ -69,6 +83,12 @@ class RuntimePin:
     constructors: int
     words: tuple[tuple[int, int, int], ...]
     padded: tuple[tuple[int, int], ...]
+    constants: tuple[tuple[str, int, int, tuple[int, ...]], ...]
+    data: tuple[tuple[int, bytes, bytes], ...]
+    hosted: tuple[tuple[str, str, int], ...]
+    preload: tuple[str, ...]
+    packages: Mapping[str, str]
+    memory_bytes: int
 
 
 @cache
@@ -83,6 +103,7 @@ def pinned(name: str) -> RuntimePin:
     if name not in NAMES:
         raise UnknownRuntime(f"no runtime is called {name[:40]!r}; choose from: {', '.join(NAMES)}")
     entry = tomllib.loads(files(__package__).joinpath(f"{name}.toml").read_text("utf-8"))
+    recipe = entry["snapshot"]
     return RuntimePin(
         name=name,
         summary=entry["summary"],
@@ -90,24 +111,33 @@ def pinned(name: str) -> RuntimePin:
         program_id=ProgramId(Hash32(bytes.fromhex(entry["program_id"].removeprefix("0x")))),
         guest=Hash32(bytes.fromhex(entry["guest"].removeprefix("0x"))),
         **entry["source"],
-        cut=tuple((first, end) for first, end in entry["snapshot"]["cut"]),
-        constructors=entry["snapshot"]["constructors"],
-        padded=tuple((function, size) for function, size in entry["snapshot"]["padded"]),
-        words=tuple((address, old, new) for address, old, new in entry["snapshot"]["words"]),
+        cut=tuple((first, end) for first, end in recipe["cut"]),
+        constructors=recipe["constructors"],
+        padded=tuple((function, size) for function, size in recipe["padded"]),
+        words=tuple((address, old, new) for address, old, new in recipe["words"]),
+        constants=tuple(
+            (function, old, new, tuple(which)) for function, old, new, which in recipe.get("constants", ())
+        ),
+        data=tuple((at, bytes.fromhex(old), bytes.fromhex(new)) for at, old, new in recipe.get("data", ())),
+        hosted=tuple((function, host, least) for function, host, least in recipe.get("hosted", ())),
+        preload=tuple(recipe.get("preload", ())),
+        packages=entry.get("packages", {}),
+        memory_bytes=entry.get("memory_bytes", 0),
     )
 
 
 @cache
-def guest_sources() -> dict[str, bytes]:
-    """Return Noria's sources in a runtime, sorted by file name."""
-    folder = files("noria.work.guest")
+def guest_sources(package: str) -> dict[str, bytes]:
+    """Return the sources of a guest package in `noria.work`, sorted by file name."""
+    folder = files("noria.work").joinpath(package)
     names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".py"))
     return {name: folder.joinpath(name).read_bytes() for name in names}
 
 
-def guest_hash() -> Hash32:
+def guest_hash(runtime: str = "python") -> Hash32:
     """Hash Noria's sources in the snapshot. A change to any of them changes the program id."""
     parts = [b"noria/guest/1"]
-    for name, text in guest_sources().items():
-        parts += [name.encode(), text]
+    for package in ("guest", "science_guest") if runtime == SCIENCE else ("guest",):
+        for name, text in guest_sources(package).items():
+            parts += [name.encode(), text]
     return blake3(b"".join(len(part).to_bytes(8, "big") + part for part in parts))

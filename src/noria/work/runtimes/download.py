@@ -61,7 +61,7 @@ def download(pin: RuntimePin, folder: Path) -> Path:
     if done.returncode == 0 and wheel.is_file():
         return wheel
     if "No space left" in done.stderr or "Disk quota" in done.stderr:
-        raise InsufficientSpace(f"no space left to fetch {pin.wheel}; free 500 MB")
+        raise InsufficientSpace(f"no space left to fetch {pin.wheel}; free 1 GB")
     raise DownloadFailed(
         f"pip cannot fetch {package}: {_reason(done.stderr)}; check the network and pip's settings, "
         f"or {remedy}"

@@ -45,6 +45,10 @@ class InsufficientSpace(RuntimeProblem):
     """The disk is full, or the user's disk quota is exhausted."""
 
 
+class InsufficientMemory(RuntimeProblem):
+    """This machine has too little memory to build or compile the runtime."""
+
+
 class FolderUnusable(RuntimeProblem):
     """The runtimes folder cannot be created, read or written."""
 
@@ -53,7 +57,7 @@ def os_failure(folder: Path, error: OSError) -> RuntimeProblem:
     """Convert an `OSError` to the matching `RuntimeProblem`."""
     if error.errno in _DISK_FULL:
         return InsufficientSpace(
-            f"no space left in {folder} ({error.strerror}); free 500 MB, or set NORIA_CACHE to another folder"
+            f"no space left in {folder} ({error.strerror}); free 1 GB, or set NORIA_CACHE to another folder"
         )
     return FolderUnusable(
         f"{error.filename or folder} cannot be used: {error.strerror or error}; "

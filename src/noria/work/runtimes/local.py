@@ -9,15 +9,16 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from noria._core import CacheFailure, MachineFailure, Sandbox
 from noria.work.folders import compiled_folder, runtimes_folder
 from noria.work.ids import ProgramId, program_id
-from noria.work.runtimes.catalogue import RuntimePin, guest_hash, pinned
+from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.errors import (
     FolderUnusable,
@@ -28,8 +29,11 @@ from noria.work.runtimes.errors import (
     SnapshotDiffers,
     os_failure,
 )
+from noria.work.runtimes.memory import require_memory
 from noria.work.runtimes.progress import Progress, stderr_progress
 from noria.work.runtimes.snapshot import build
+
+T = TypeVar("T")
 
 LOCK_SECONDS: Final = 3600.0
 """How long to wait for another process that installs the same runtime."""
@@ -92,12 +96,15 @@ def ensure_installed(name: str = "python") -> Runtime:
 
     An installation shows its progress on standard error and blocks, possibly for minutes, so call this
     function outside any event loop. With an intact runtime it prints nothing and takes no lock.
+    It never installs `SCIENCE`, whose build is too costly to start unasked.
 
     Raises
     ------
     RuntimeProblem, CacheFailure, MachineFailure
-        If `install` fails.
+        If `install` fails, or `SCIENCE` is missing or damaged.
     """
+    if name == SCIENCE:
+        return installed(name)
     try:
         return installed(name)
     except RuntimeMissing:
@@ -156,8 +163,8 @@ def install(
             try:
                 runtime = installed(name, folder)
             except (RuntimeMissing, RuntimeDamaged):
-                data = build_verified(pin, folder, report, wheel)
-                runtime = Runtime(name, pin.program_id, store(pin, folder, data))
+                path = store(pin, folder, build_verified(pin, folder, report, wheel))
+                runtime = Runtime(name, pin.program_id, path)
             compile_(runtime, report)
     except OSError as error:
         raise os_failure(folder, error) from error
@@ -210,6 +217,11 @@ def module_path(pin: RuntimePin, folder: Path) -> Path:
     return folder / f"{pin.name}-{pin.program_id.hex()[:16]}.wasm"
 
 
+def _temporary_prefix(pin: RuntimePin) -> str:
+    # No runtime's prefix may start with another's, because an installation deletes all files with its own.
+    return f".{pin.name.replace('-', '_')}-"
+
+
 def _damaged(pin: RuntimePin, path: Path) -> str:
     return f"{path} is not the pinned runtime {pin.name}; run: noria runtime install {pin.name}"
 
@@ -238,17 +250,17 @@ def locked(pin: RuntimePin, folder: Path, report: Progress) -> Iterator[None]:
 
 def build_verified(pin: RuntimePin, folder: Path, report: Progress, wheel: Path | None) -> bytes:
     """Build the snapshot and check its program id."""
-    for left in folder.glob(f".{pin.name}-*"):
+    for left in folder.glob(f"{_temporary_prefix(pin)}*"):
         # We hold the lock, so these files belong to an installation that was killed.
         remove(left)
-    with tempfile.TemporaryDirectory(prefix=f".{pin.name}-", dir=folder) as temporary:
+    with tempfile.TemporaryDirectory(prefix=_temporary_prefix(pin), dir=folder) as temporary:
         data = fetch_and_build(pin, Path(temporary), report, wheel)
     found = program_id(data)
     if found != pin.program_id:
         why = (
             ""
-            if guest_hash() == pin.guest
-            else " (the sources of noria.work.guest were changed since it was pinned)"
+            if guest_hash(pin.name) == pin.guest
+            else " (its guest sources were changed since it was pinned)"
         )
         raise SnapshotDiffers(
             f"the snapshot of {pin.name} is program 0x{found.hex()}, expected 0x{pin.program_id.hex()}{why}"
@@ -258,17 +270,17 @@ def build_verified(pin: RuntimePin, folder: Path, report: Progress, wheel: Path 
 
 def fetch_and_build(pin: RuntimePin, temporary: Path, report: Progress, wheel: Path | None) -> bytes:
     """Download the package unless `wheel` is given, and take the snapshot."""
+    require_memory(pin)
     if wheel is None:
         report(f"fetching {pin.package} {pin.version}", -1.0)
         wheel = download(pin, temporary)
-    report("taking the snapshot", -1.0)
-    return build(pin, wheel)
+    return interruptibly(lambda: build(pin, wheel), lambda: report("taking the snapshot", -1.0))
 
 
 def store(pin: RuntimePin, folder: Path, data: bytes) -> Path:
     """Write the module atomically."""
     path = module_path(pin, folder)
-    part = folder / f".{pin.name}-{os.getpid()}.part"
+    part = folder / f"{_temporary_prefix(pin)}{os.getpid()}.part"
     try:
         with part.open("xb") as file:
             os.fchmod(file.fileno(), 0o600)
@@ -289,27 +301,35 @@ def compile_(runtime: Runtime, report: Progress) -> None:
     if sandbox.load_cached(runtime.program_id) is not None:
         report("compiling", 1.0)
         return
-    module = runtime.path.read_bytes()
-    failures: list[BaseException] = []
+    require_memory(pinned(runtime.name))
 
-    def work() -> None:
-        try:
-            sandbox.load(module)
-        except BaseException as error:
-            failures.append(error)
-
-    thread = threading.Thread(target=work, name="compile", daemon=True)
-    thread.start()
-    while thread.is_alive():
-        thread.join(0.1)
+    def show() -> None:
         stage, done, total = sandbox.progress()
         if stage == "compiling" and total:
             report("compiling", done / total)
         elif stage != "idle":
             report(stage, -1.0)
-    if failures:
-        raise failures[0]
+
+    interruptibly(lambda: sandbox.load(runtime.path.read_bytes()), show)
     report("compiling", 1.0)
+
+
+def interruptibly(work: Callable[[], T], show: Callable[[], None]) -> T:
+    """Run a long native call in another thread, so that this one can show progress and receive Ctrl-C."""
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work())
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    thread = threading.Thread(target=run, name="runtime", daemon=True)
+    thread.start()
+    while thread.is_alive():
+        show()
+        thread.join(0.1)
+    return outcome.result()
 
 
 def remove(path: Path) -> None:

@@ -10,26 +10,32 @@ from __future__ import annotations
 import re
 import sys
 import tempfile
+from dataclasses import replace
 from importlib.resources import files
 from pathlib import Path
 
+from noria.work.folders import runtimes_folder
 from noria.work.ids import program_id
 from noria.work.runtimes.catalogue import guest_hash, pinned
-from noria.work.runtimes.local import fetch_and_build
+from noria.work.runtimes.local import fetch_and_build, locked, store
+from noria.work.runtimes.progress import stderr_progress
 
 
 def main() -> None:
-    """Take the snapshot and write its ids to the runtime's TOML file."""
+    """Take the snapshot, store it in the user's cache, and write its ids to the runtime's TOML file."""
     name = sys.argv[1]
     wheel = Path(sys.argv[2]) if len(sys.argv) > 2 else None
-    with tempfile.TemporaryDirectory() as temporary:
-        data = fetch_and_build(pinned(name), Path(temporary), lambda stage, part: print(stage), wheel)
+    with tempfile.TemporaryDirectory() as temporary, stderr_progress() as progress:
+        data = fetch_and_build(pinned(name), Path(temporary), progress, wheel)
+        pin = replace(pinned(name), program_id=program_id(data))
+        with locked(pin, runtimes_folder(), progress):
+            store(pin, runtimes_folder(), data)
     path = Path(str(files(__package__).joinpath(f"{name}.toml")))
     text = path.read_text("utf-8")
-    for key, value in (("program_id", program_id(data)), ("guest", guest_hash())):
+    for key, value in (("program_id", pin.program_id), ("guest", guest_hash(name))):
         text = re.sub(rf'(?m)^{key} = "[^"]*"$', f'{key} = "0x{value.hex()}"', text)
     path.write_text(text, "utf-8")
-    print(f"{len(data)} bytes, program 0x{program_id(data).hex()}")
+    print(f"{len(data)} bytes, program 0x{pin.program_id.hex()}")
 
 
 if __name__ == "__main__":

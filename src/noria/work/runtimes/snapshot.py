@@ -8,13 +8,17 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import InvalidProgram, take_snapshot
-from noria.work.runtimes.catalogue import RuntimePin, guest_sources
+from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_sources
 from noria.work.runtimes.errors import SnapshotDiffers, WrongPackage
 
 START: Final = "import sys\nsys.path.insert(0, '/noria')\nimport noria_guest.start\nnoria_guest.start.start()"
 """The code that runs before the snapshot."""
 ENTRY: Final = "import os, noria_guest.harness\nos._exit(noria_guest.harness.main())"
 """The code that each unit runs. It skips interpreter shutdown, because the instance is discarded."""
+SCIENCE_START: Final = (
+    "import sys\nsys.path.insert(0, '/noria')\nimport noria_science.start\nnoria_science.start.start({!r})"
+)
+SCIENCE_ENTRY: Final = "import os, noria_science.harness\nos._exit(noria_science.harness.main())"
 MEMBER_MAX: Final = 256 << 20
 """Maximum size of a file in the wheel, in bytes."""
 
@@ -48,9 +52,15 @@ def build(pin: RuntimePin, wheel: Path) -> bytes:
 def snapshot(pin: RuntimePin, module: bytes, library: bytes) -> bytes:
     """Initialise the interpreter and snapshot it at the point where units start."""
     files = {pin.library_path: library}
-    files |= {f"noria/noria_guest/{name}": text for name, text in guest_sources().items()}
+    files |= {f"noria/noria_guest/{name}": text for name, text in guest_sources("guest").items()}
+    start, entry = START, ENTRY
+    if pin.name == SCIENCE:
+        sources = guest_sources("science_guest")
+        files |= {f"noria/noria_science/{name}": text for name, text in sources.items()}
+        start, entry = SCIENCE_START.format(pin.preload), SCIENCE_ENTRY
+    changes = (pin.cut, pin.constructors, pin.words, pin.padded, pin.constants, pin.data, pin.hosted)
     try:
-        return take_snapshot(module, files, [START], ENTRY, pin.cut, pin.constructors, pin.words, pin.padded)
+        return take_snapshot(module, files, [start], entry, *changes)
     except InvalidProgram as error:
         raise SnapshotDiffers(f"the snapshot of {pin.name} cannot be taken: {error.args[-1]}") from error
 

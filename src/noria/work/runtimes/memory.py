@@ -1,0 +1,26 @@
+"""Check that this machine has the memory to build a runtime, before the kernel would kill the build."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from noria.work.runtimes.catalogue import RuntimePin
+from noria.work.runtimes.errors import InsufficientMemory
+
+CONTAINER_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
+
+
+def require_memory(pin: RuntimePin) -> None:
+    """Raise `InsufficientMemory` if the machine or its container is too small for the runtime."""
+    total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    with suppress(OSError, ValueError):
+        total = min(total, int(CONTAINER_LIMIT.read_text()))
+    # The kernel reserves part of a machine's nominal memory.
+    if total < 0.95 * pin.memory_bytes:
+        raise InsufficientMemory(
+            f"building {pin.name} needs {pin.memory_bytes / 1e9:g} GB of memory, but this machine has "
+            f"{total / 1e9:.1f} GB; use a larger machine or raise the container's limit"
+        )
