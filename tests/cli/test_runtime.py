@@ -20,7 +20,10 @@ def test_the_list_shows_each_runtime(nowhere: dict[str, str]) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("python: not installed\n")
     rows = json.loads(noria("runtime", "list", "--json", environment=nowhere).stdout)
-    assert [(row["name"], row["state"], row["path"]) for row in rows] == [("python", "not installed", None)]
+    assert [(row["name"], row["state"], row["path"]) for row in rows] == [
+        (name, "not installed", None) for name in ("python", "python-science")
+    ]
+    assert "  packages: numpy 2." in done.stdout
     assert rows[0]["program_id"] == f"0x{pinned('python').program_id.hex()}"
 
 

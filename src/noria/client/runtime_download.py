@@ -1,4 +1,4 @@
-"""Fetch a Python runtime from miners, so that a requester needs no package index."""
+"""Fetch the Python runtime from miners, so that a requester needs no package index."""
 
 from __future__ import annotations
 
@@ -24,7 +24,6 @@ from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Address
 from noria.work.ids import ProgramId
 from noria.work.runtimes import (
-    SCIENCE,
     DownloadFailed,
     Progress,
     Runtime,
@@ -41,7 +40,7 @@ SOURCES_MAX: Final = 8
 IDLE_SECONDS: Final = 15.0
 """Time without a piece after which the next miner continues the download."""
 DOWNLOAD_SECONDS: Final = 600.0
-STAGE: Final = "fetching the runtime from the network's miners (first use only)"
+STAGE: Final = "fetching the python runtime from the network's miners (first use only)"
 CONSEQUENCE: Final = "this machine cannot re-execute units to check miners"
 
 
@@ -49,9 +48,7 @@ class NoSource(DownloadFailed):
     """No miner accepts a connection from this machine."""
 
 
-def obtain_runtime(
-    download: Callable[[Path, Progress], None], *, is_needed: bool, name: str = RUNTIME
-) -> Runtime | None:
+def obtain_runtime(download: Callable[[Path, Progress], None], *, is_needed: bool) -> Runtime | None:
     """Return the installed runtime, else the miners' copy, else one built from the package index.
 
     If all fail, warn and return None. This function blocks, so do not call it on an event loop.
@@ -63,28 +60,19 @@ def obtain_runtime(
     is_needed
         Whether the job re-executes a sample. If not, unreachable miners do not cause a slow build, which
         would only delay the job's failure.
-    name
-        The runtime.
-
-    Raises
-    ------
-    RuntimeProblem
-        If miners withhold `SCIENCE`, which Noria does not build unasked.
     """
     with suppress(RuntimeProblem):
-        return installed(name)
+        return installed(RUNTIME)
     try:
         with stderr_progress() as progress:
-            return install_copy(name, download, progress)
+            return install_copy(RUNTIME, download, progress)
     except RuntimeProblem as error:
         if isinstance(error, NoSource) and not is_needed:
-            print(f"warning: without the {name} runtime, {CONSEQUENCE}: {error}", file=sys.stderr, flush=True)
+            print(f"warning: without the python runtime, {CONSEQUENCE}: {error}", file=sys.stderr, flush=True)
             return None
-        print(f"warning: the miners did not provide the {name} runtime: {error}", file=sys.stderr, flush=True)
+        print(f"warning: the miners did not provide the python runtime: {error}", file=sys.stderr, flush=True)
     # Miners must not be able to switch off the checks by withholding the runtime.
-    if name == SCIENCE:
-        return installed(name)
-    return install_or_warn(CONSEQUENCE, name)
+    return install_or_warn(CONSEQUENCE, RUNTIME)
 
 
 async def download_program(access: ChainAccess, program: ProgramId, path: Path, progress: Progress) -> None:

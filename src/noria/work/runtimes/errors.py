@@ -46,7 +46,7 @@ class InsufficientSpace(RuntimeProblem):
 
 
 class InsufficientMemory(RuntimeProblem):
-    """This machine has too little memory to build or compile the runtime."""
+    """The machine has too little memory to build or compile the runtime."""
 
 
 class FolderUnusable(RuntimeProblem):

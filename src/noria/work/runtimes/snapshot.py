@@ -15,10 +15,18 @@ START: Final = "import sys\nsys.path.insert(0, '/noria')\nimport noria_guest.sta
 """The code that runs before the snapshot."""
 ENTRY: Final = "import os, noria_guest.harness\nos._exit(noria_guest.harness.main())"
 """The code that each unit runs. It skips interpreter shutdown, because the instance is discarded."""
-SCIENCE_START: Final = (
-    "import sys\nsys.path.insert(0, '/noria')\nimport noria_science.start\nnoria_science.start.start({!r})"
-)
-SCIENCE_ENTRY: Final = "import os, noria_science.harness\nos._exit(noria_science.harness.main())"
+SCIENCE_START: Final = """
+import sys
+sys.path.insert(0, '/noria')
+import noria_guest.harness, noria_guest.start, noria_work
+noria_work.guest = noria_guest
+for name in [name for name in sys.modules if name.startswith('noria_guest')]:
+    sys.modules[name.replace('noria_guest', 'noria_work.guest')] = sys.modules[name]
+from noria_work.science_guest.start import run_unit, start
+start({preload!r})
+"""
+"""Archives name the shared modules `noria_guest`. Their second name lets `science_guest` import `..guest`."""
+SCIENCE_ENTRY: Final = "run_unit()"
 MEMBER_MAX: Final = 256 << 20
 """Maximum size of a file in the wheel, in bytes."""
 
@@ -56,8 +64,9 @@ def snapshot(pin: RuntimePin, module: bytes, library: bytes) -> bytes:
     start, entry = START, ENTRY
     if pin.name == SCIENCE:
         sources = guest_sources("science_guest")
-        files |= {f"noria/noria_science/{name}": text for name, text in sources.items()}
-        start, entry = SCIENCE_START.format(pin.preload), SCIENCE_ENTRY
+        files |= {f"noria/noria_work/science_guest/{name}": text for name, text in sources.items()}
+        files["noria/noria_work/__init__.py"] = b""
+        start, entry = SCIENCE_START.format(preload=pin.preload), SCIENCE_ENTRY
     changes = (pin.cut, pin.constructors, pin.words, pin.padded, pin.constants, pin.data, pin.hosted)
     try:
         return take_snapshot(module, files, [start], entry, *changes)
