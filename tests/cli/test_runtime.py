@@ -23,7 +23,7 @@ def test_the_list_shows_each_runtime(nowhere: dict[str, str]) -> None:
     assert [(row["name"], row["state"], row["path"]) for row in rows] == [
         (name, "not installed", None) for name in ("python", "python-science")
     ]
-    assert "  packages: numpy 2." in done.stdout
+    assert "  packages: numpy==2." in done.stdout
     assert rows[0]["program_id"] == f"0x{pinned('python').program_id.hex()}"
 
 

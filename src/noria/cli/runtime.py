@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sys
+import textwrap
 import time
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -33,7 +34,7 @@ def list_runtimes(
     """List the runtimes, their sources and their installation state."""
     from noria.work.runtimes import NAMES, RuntimeDamaged, RuntimeMissing, installed, pinned
 
-    rows = []
+    rows: list[dict[str, Any]] = []
     for name in NAMES:
         pin = pinned(name)
         try:
@@ -49,7 +50,7 @@ def list_runtimes(
                 "program_id": f"0x{pin.program_id.hex()}",
                 "source": f"{pin.package} {pin.version}",
                 "summary": pin.summary,
-                "packages": ", ".join(f"{package} {version}" for package, version in pin.packages.items()),
+                "packages": pin.packages,
                 "licence": pin.licence,
                 "path": path,
             }
@@ -61,9 +62,11 @@ def list_runtimes(
         return
     for row in rows:
         print(f"{row['name']}: {row['state']}")
-        for key in ("summary", "packages", "program_id", "source", "licence", "path"):
+        for key in ("summary", "program_id", "source", "licence", "path"):
             if row[key]:
                 print(f"  {key.replace('_', ' ')}: {row[key]}")
+        if packages := ", ".join(f"{package}=={version}" for package, version in row["packages"].items()):
+            print(textwrap.fill(packages, 100, initial_indent="  packages: ", subsequent_indent="    "))
 
 
 @app.command(

@@ -60,7 +60,7 @@ class RuntimePin:
     preload
         The packages' modules to import before the snapshot.
     packages
-        The versions of the main packages, by import name.
+        The versions of the included packages, by import name.
     memory_bytes
         The memory that a machine needs to build or compile the runtime, or 0 if any machine has enough.
     """

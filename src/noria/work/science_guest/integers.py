@@ -90,7 +90,8 @@ def widen_random() -> None:
 
     methods = {name: widening(narrowing(getattr(state, name), counts)) for name, counts in DISCRETE.items()}
     methods |= {name: widening_ranges(getattr(state, name)) for name in ("choice", "permutation")}
-    for name, method in {**methods, "randint": randint}.items():
+    methods["randint"] = randint
+    for name, method in methods.items():
         set_method(state, name, method)
         for module in (np.random, np.random.mtrand):
             setattr(module, name, getattr(np.random.mtrand._rand, name))
