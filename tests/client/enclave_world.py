@@ -179,7 +179,7 @@ class EnclaveWorld:
         )
         stack.callback(uploads.close)
         work = WorkArchive(folder / "work", durable=False)
-        signer = ReceiptSigner(root, key, b"secret", WeightRules(UNIT_FUEL_MAX, 256 << 10))
+        signer = ReceiptSigner(root, key, b"secret", lambda _: WeightRules(UNIT_FUEL_MAX, 256 << 10))
         service = MinerService(
             self.access,
             MinerContracts(self.access, TransactionSender(self.access, key)),

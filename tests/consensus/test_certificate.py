@@ -8,8 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.chain.work_archive import PARTS_MAX
 from noria.consensus.certificate import (
     CERTIFICATE_BYTES_MAX,
+    CHUNKS_MAX,
     Certificate,
     CertificateError,
     CertificateMissing,
@@ -30,10 +32,12 @@ from noria.consensus.certificate import (
     selected_position,
     selected_receipt,
 )
-from noria.consensus.parameters import DEVNET
+from noria.consensus.large_inputs import CHUNK_BYTES_MAX, check_chunks, split_input
+from noria.consensus.parameters import DEVNET, LARGE_INPUT_BYTES_MAX
 from noria.consensus.state import CreditEntry, MinerRecord
 from noria.consensus.validity import CertificateRefuted, check_result
 from noria.consensus.weight import SnapshotRow
+from noria.consensus.wire import FieldTooLong
 from noria.primitives import rlp
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import Hash32
@@ -309,6 +313,7 @@ def test_every_error_is_a_certificate_error_of_one_line() -> None:
 
 # ---------------------------------------------------------------- codec
 
+CHUNKED = replace(certificate_at(BATCH, 0), chunks=(blob_id(b"a"), blob_id(b"b")))
 certificates = st.none() | st.builds(
     certificate_at,
     st.lists(st.integers(1, 2**40), min_size=1, max_size=40).map(lambda f: unit_batch(MINER, f)),
@@ -323,11 +328,7 @@ def test_what_is_written_is_read(certificate: Certificate | None) -> None:
     assert decode_certificate(data) == certificate
 
 
-@given(
-    bytes_like(
-        [encode_certificate(each) for each in (None, certificate_at(BATCH, 0), certificate_at(BATCH, 60))]
-    )
-)
+@given(bytes_like([encode_certificate(each) for each in (None, CHUNKED, certificate_at(BATCH, 60))]))
 def test_any_bytes_are_a_certificate_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_certificate, encode_certificate)
 
@@ -344,7 +345,7 @@ def test_any_bytes_as_its_proof_are_one_or_a_named_rejection(proof: bytes) -> No
 
 def test_the_longest_certificate_fits() -> None:
     batch = unit_batch(MINER, [1] * 4096)
-    certificate = replace(certificate_at(batch, 0), fuel_limit=2**64 - 1)
+    certificate = replace(certificate_at(batch, 0), fuel_limit=2**64 - 1, chunks=(blob_id(b""),) * CHUNKS_MAX)
     data = encode_certificate(certificate)
     assert len(data) <= CERTIFICATE_BYTES_MAX < len(data) + 40
     assert decode_certificate(data) == certificate
@@ -359,5 +360,34 @@ def test_the_hash_covers_each_part() -> None:
         certificate_hash(replace(right, program=program_id(b"other"))),
         certificate_hash(replace(right, input_id=blob_id(b"other"))),
         certificate_hash(replace(right, fuel_limit=6)),
+        certificate_hash(CHUNKED),
     }
-    assert len(hashes) == 6
+    assert len(hashes) == 7
+
+
+@pytest.mark.parametrize("size", [0, 31, 33, 32 * (CHUNKS_MAX + 1)])
+def test_the_list_of_chunks_has_one_encoding(size: int) -> None:
+    with pytest.raises(FieldTooLong, match="chunks"):
+        decode_certificate(rlp.encode([PROOFS[0], CHUNKED.program, CHUNKED.input_id, b"1", bytes(size)]))
+
+
+@pytest.mark.parametrize(
+    ("sizes", "reason"),
+    [
+        ([CHUNK_BYTES_MAX], "not 262144"),
+        ([CHUNK_BYTES_MAX] * 32 + [1], "not 8388609"),
+        ([CHUNK_BYTES_MAX + 1], "longer than"),
+        ([CHUNK_BYTES_MAX, 0, 1], "empty"),
+    ],
+)
+def test_the_sizes_of_a_large_input_and_its_chunks_are_bounded(sizes: list[int], reason: str) -> None:
+    certificate = replace(CHUNKED, input_id=blob_id(bytes(sum(sizes))))
+    with pytest.raises(WrongInput, match=reason):
+        check_chunks(DEVNET, certificate, [bytes(size) for size in sizes])
+
+
+@pytest.mark.parametrize("size", [DEVNET.input_bytes_max + 1, LARGE_INPUT_BYTES_MAX])
+def test_a_large_input_fits_a_certificate_however_it_is_divided(size: int) -> None:
+    chunks = split_input([bytes(1)] * (PARTS_MAX - 1) + [bytes(size - PARTS_MAX + 1)])
+    assert len(chunks) <= CHUNKS_MAX
+    check_chunks(DEVNET, replace(CHUNKED, input_id=blob_id(bytes(size))), chunks)

@@ -318,7 +318,7 @@ class NodeUnderTest(NetworkedNode):
         self.uploads = UploadStore(
             folder, quota_bytes=4 << 20, pinned={echo: module}, program_bytes_max=1 << 20, durable=False
         )
-        signing = ReceiptSigner(MARKET_ROOT, MINER, b"secret", WEIGHT)
+        signing = ReceiptSigner(MARKET_ROOT, MINER, b"secret", lambda _: WEIGHT)
         work = WorkArchive(folder / "work", durable=False)
         access: Any = self.market
         pool: Any = FakePool()

@@ -28,7 +28,7 @@ from noria.market.miner import assignment, assignment_table, interval_set, journ
 from noria.market.miner import service as miner_service
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
-from noria.node import block_lookup, gossip, peer_heads, range_sync, sync
+from noria.node import block_lookup, gossip, input_transfer, peer_heads, range_sync, sync
 from noria.node.market_access import LOGS_MAX
 from noria.oracle.hub.views import REQUESTS_SEARCHED
 from noria.oracle.panel import inbox, links, posting, rounds, witness
@@ -79,6 +79,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "ConsensusChain._tasks": lambda owner, target: (
         2 * import_queue.BLOCKS_MAX + import_queue.IN_FLIGHT_BLOCKS_MAX + block_lookup.MISSING_MAX + 8
     ),
+    "BlockIntake.arriving": lambda owner, target: blocks_since_final(target),
     "BlockIntake._invalid": of(block_intake, "INVALID_MAX"),
     "BlockIntake._seen": of(block_intake, "INVALID_MAX"),
     "BlockIntake._seen[]": of(block_intake, "PROPOSALS_IMPORTED_MAX"),
@@ -143,6 +144,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "PeerHeads._gone": of(peer_heads, "GONE_MAX"),
     "PeerHeads._peers": lambda owner, target: connected_lately(target),
     "PeerClocks._clocks": connections_and(1),
+    "InputTransfer._senders": of(input_transfer, "SENDERS_MAX", more=LIMITS.connections),
     "BlockLookup._missing": of(block_lookup, "MISSING_MAX"),
     "Sync._tasks": lambda owner, target: (
         3

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from noria.execution.parameters import ChainParameters
 from noria.network.peers import PeerEventKind, PeerId
@@ -29,8 +30,9 @@ class Networked(Network):
         seed: int = 1,
         loss: float = 0.0,
         parameters: ChainParameters = PARAMETERS,
+        **options: Any,
     ) -> None:
-        super().__init__(folder, miners, scheme=FAKE, signer=FakeKey, parameters=parameters)
+        super().__init__(folder, miners, scheme=FAKE, signer=FakeKey, parameters=parameters, **options)
         self.speakers: list[NetworkedNode] = []
         self.memory = MemoryNetwork(
             topic_specs(TOPICS, PARAMETERS), protocol_specs(TOPICS, PARAMETERS), seed=seed, loss=loss

@@ -16,6 +16,7 @@ from noria.chain.payload_body import check_body
 from noria.chain.system_call import slot_start
 from noria.consensus.blocks import Block
 from noria.consensus.certificate import WrongInput, check_input
+from noria.consensus.large_inputs import check_chunks
 from noria.consensus.validity import (
     Accepted,
     BlockState,
@@ -27,6 +28,7 @@ from noria.consensus.validity import (
     PayloadRejected,
     Postponed,
     Rejected,
+    WrongCertificate,
     check_before_forwarding,
     check_contents,
     outcome_of,
@@ -81,8 +83,10 @@ class BlockImporter:
 
         return await self.thread(outcome_of, checks)
 
-    async def run(self, received: ReceivedBlock) -> KnownBlock:
+    async def run(self, received: ReceivedBlock, chunks: tuple[bytes, ...] = ()) -> KnownBlock:
         """Run the checks that follow `check`, execute the payload and store the block.
+
+        ``chunks`` must match the ids in the certificate. By default, they come from the store.
 
         Raises
         ------
@@ -95,17 +99,24 @@ class BlockImporter:
         view = self._tree.view(block.header.parent_root)
         if view is None:
             raise ParentMissing(f"parent 0x{block.header.parent_root.hex()} is no longer known")
+        if received.chunk_ids:
+            chunks = chunks or await self.thread(self._store.chunks, received.chunk_ids)
+            try:
+                await self.thread(check_chunks, self._rules.parameters, block.certificate, chunks)
+            except WrongInput as error:
+                raise WrongCertificate(f"{type(error).__name__}: {error}") from error
         state, start = await self.thread(self._contents, block, view)
         try:
             await self._execution.execute(block.payload, start.calls())
         except (_core.InvalidBlock, _core.InvalidEncoding, _core.InvalidTransaction) as error:
             raise _rejection(error) from error
-        return await self.store_block(block, state, BlockBody(received.data, received.input))
+        return await self.store_block(block, state, BlockBody(received.data, received.input, chunks))
 
     async def run_segment(self, segment: Sequence[ReceivedBlock], time_milliseconds: int) -> list[KnownBlock]:
         """Validate and store consecutive blocks in one thread, stopping at the first that fails.
 
-        The head does not change. To learn why a block failed, pass it to `check` and `run`.
+        The head does not change. To learn why a block failed, pass it to `check` and `run`. A block with a
+        large input also ends the segment.
 
         Raises
         ------
@@ -139,7 +150,7 @@ class BlockImporter:
         """Validate a block and store its payload in the engine. Return `None` if it cannot be imported."""
         block = received.block
         view = self._tree.view(block.header.parent_root)
-        if view is None or received.root in self._tree:
+        if view is None or received.root in self._tree or received.chunk_ids:
             return None
         try:
             check_before_forwarding(self._rules, block, view, time_milliseconds)
@@ -171,9 +182,9 @@ class BlockImporter:
 
     def _check_input(self, received: ReceivedBlock) -> None:
         certificate = received.block.certificate
-        if certificate is None:
+        if certificate is None or certificate.chunks:
             if received.input is not None:
-                raise WrongInputSent("the block has an input but no certificate")
+                raise WrongInputSent("the block has an input but no certificate that takes one")
             return
         if received.input is None:
             raise InputMissing(f"input {certificate.input_id.hex()} was not sent with the block")

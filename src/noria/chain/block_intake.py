@@ -2,13 +2,16 @@
 
 The checks before forwarding run concurrently and without the chain's lock. A block that passes them is
 imported under the lock. A block with a missing dependency waits in the import queue.
+
+The node fetches a large input between these two steps, and forwards that block only after the import, when it
+can serve the input itself.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
@@ -21,7 +24,15 @@ from noria.chain.import_queue import ImportQueue, InFlightBlocks, Missing, Recei
 from noria.chain.slot_clock import SlotClock
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.blocks import Block
-from noria.consensus.validity import Accepted, ChainRules, InvalidBlock, NotYet, Postponed, Rejected
+from noria.consensus.validity import (
+    Accepted,
+    ChainRules,
+    InputMissing,
+    InvalidBlock,
+    NotYet,
+    Postponed,
+    Rejected,
+)
 from noria.primitives.types import Address, Hash32
 
 INVALID_MAX: Final = 4096
@@ -45,6 +56,7 @@ class IntakeChain(Protocol):
     importer: BlockImporter
     lock: asyncio.Lock
     request_missing_block: Callable[[Hash32, str], None]
+    fetch_chunks: Callable[[ReceivedBlock], Awaitable[tuple[bytes, ...]]]
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a background task that is cancelled when the chain stops."""
@@ -67,6 +79,14 @@ class _Pending:
     done: asyncio.Future[ValidationOutcome]
 
 
+@dataclass(frozen=True, slots=True)
+class ArrivingBlock:
+    """A block that waits for its large input: its slot, and the future result of its import."""
+
+    slot: int
+    done: asyncio.Future[ValidationOutcome]
+
+
 class BlockIntake:
     """Tracks received blocks until they are imported or dropped. Belongs to the chain's event loop.
 
@@ -79,11 +99,14 @@ class BlockIntake:
     ----------
     queue
         The blocks that cannot be validated yet. Only this class changes it.
+    arriving
+        The blocks with a large input, from the start of its download to the end of the import.
     """
 
     def __init__(self, chain: IntakeChain) -> None:
         self._chain = chain
         self.queue = ImportQueue()
+        self.arriving: dict[Hash32, ArrivingBlock] = {}
         self._in_flight = InFlightBlocks()
         self._pending: dict[Hash32, _Pending] = {}
         self._invalid: OrderedDict[Hash32, str] = OrderedDict()
@@ -149,6 +172,9 @@ class BlockIntake:
                 found = await self._validate(received)
             if found is None:
                 return
+            if isinstance(found, Accepted) and received.chunk_ids:
+                outcome = await self._fetch_and_import(received)
+                return
             outcome = found
             if isinstance(outcome, Accepted):
                 self._report_validated(received, outcome)
@@ -185,6 +211,8 @@ class BlockIntake:
         if isinstance(outcome, Rejected):
             return self._reject(received, outcome)
         self._chain.notify_forwardable(received.block)
+        if received.is_from_range:
+            return outcome
         key = (received.block.header.proposer, received.block.header.slot)
         seen = self._seen.setdefault(key, set())
         if root not in seen and received.source:
@@ -196,11 +224,28 @@ class BlockIntake:
             self._seen.popitem(last=False)
         return outcome
 
-    async def _import(self, received: ReceivedBlock) -> ValidationOutcome:
+    async def _fetch_and_import(self, received: ReceivedBlock) -> ValidationOutcome:
+        done = self._pending[received.key].done
+        self.arriving[received.root] = ArrivingBlock(received.block.header.slot, done)
+        try:
+            # Downloads have their own limits. Withheld inputs must not use up the room of other blocks.
+            self._in_flight.end(received)
+            try:
+                chunks = await self._chain.fetch_chunks(received)
+            finally:
+                self._in_flight.begin(received)
+            async with self._chain.lock:
+                return await self._import(received, chunks)
+        except InputMissing as error:
+            return Ignored(str(error))
+        finally:
+            self.arriving.pop(received.root, None)
+
+    async def _import(self, received: ReceivedBlock, chunks: tuple[bytes, ...] = ()) -> ValidationOutcome:
         if received.root in self._chain.tree:
             return AlreadyKnown()
         try:
-            known = await self._chain.importer.run(received)
+            known = await self._chain.importer.run(received, chunks)
         except InvalidBlock as error:
             return self._reject(received, Rejected(type(error).__name__, str(error), error.remember))
         except NotYet as error:

@@ -15,9 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.consensus.validity import InputMissing
 from noria.consensus.votes import Checkpoint
 from noria.primitives.databases import BUSY_SECONDS, open_database, run_script, transaction
 from noria.primitives.types import Hash32
+from noria.work.ids import BlobId, blob_id
 
 SCHEMA: Final = 1
 PRUNED_SCHEMA: Final = 2
@@ -45,6 +47,17 @@ CREATE TABLE bodies (root BLOB PRIMARY KEY, block BLOB NOT NULL, input BLOB);
 CREATE TABLE finals (epoch INTEGER PRIMARY KEY, root BLOB NOT NULL);
 CREATE TABLE verdicts (receipt BLOB PRIMARY KEY, is_right INTEGER NOT NULL, slot INTEGER NOT NULL);
 """
+_CHUNK_TABLES: Final = (
+    "CREATE TABLE IF NOT EXISTS chunks (id BLOB PRIMARY KEY, data BLOB NOT NULL)",
+    "CREATE TABLE IF NOT EXISTS chunk_uses (root BLOB, id BLOB, PRIMARY KEY (root, id)) WITHOUT ROWID",
+    "CREATE INDEX IF NOT EXISTS by_chunk ON chunk_uses (id)",
+    """CREATE TRIGGER IF NOT EXISTS release_chunks AFTER DELETE ON bodies
+    BEGIN DELETE FROM chunk_uses WHERE root = old.root; END""",
+    """CREATE TRIGGER IF NOT EXISTS delete_unused_chunk AFTER DELETE ON chunk_uses
+    WHEN NOT EXISTS (SELECT 1 FROM chunk_uses WHERE id = old.id)
+    BEGIN DELETE FROM chunks WHERE id = old.id; END""",
+)
+"""Blocks share the chunks of large inputs, and a chunk goes with its last block. Old files gain them too."""
 
 
 class BlockStoreError(Exception):
@@ -79,10 +92,14 @@ class StoredBlock:
 
 @dataclass(frozen=True, slots=True)
 class BlockBody:
-    """An encoded block, and the input of its certificate's unit if it has a certificate."""
+    """An encoded block, and the input of its certificate's unit if it has a certificate.
+
+    A large input is in `chunks` instead. `BlockStore.body` omits them: read them with `BlockStore.chunks`.
+    """
 
     block: bytes
     input: bytes | None
+    chunks: tuple[bytes, ...] = ()
 
 
 class BlockStore:
@@ -149,8 +166,10 @@ class BlockStore:
                     "INSERT INTO meta VALUES (?, ?)",
                     [("schema", SCHEMA.to_bytes(4, "big")), ("genesis", genesis_root)],
                 )
-                return
         self._check(genesis_root)
+        with self._transaction() as db:
+            for statement in _CHUNK_TABLES:
+                db.execute(statement)
 
     def _check(self, genesis_root: Hash32) -> None:
         found = dict(self._db.execute("SELECT name, value FROM meta"))
@@ -190,6 +209,15 @@ class BlockStore:
                 db.execute(
                     "INSERT OR IGNORE INTO bodies VALUES (?, ?, ?)", (block.root, body.block, body.input)
                 )
+                for chunk in body.chunks:
+                    name = blob_id(chunk)
+                    db.execute("INSERT OR IGNORE INTO chunk_uses VALUES (?, ?)", (block.root, name))
+                    # The update repairs a damaged copy.
+                    db.execute(
+                        "INSERT INTO chunks VALUES (?, ?)"
+                        " ON CONFLICT (id) DO UPDATE SET data = excluded.data WHERE data != excluded.data",
+                        (name, chunk),
+                    )
 
     def finalise(self, checkpoint: Checkpoint, final: Sequence[Hash32], dropped: Iterable[Hash32]) -> None:
         """Record a final checkpoint, mark its chain as final and delete the conflicting blocks."""
@@ -350,6 +378,21 @@ class BlockStore:
         with self._lock:
             row = self._db.execute("SELECT block, input FROM bodies WHERE root = ?", (root,)).fetchone()
         return None if row is None else BlockBody(*row)
+
+    def chunk(self, name: BlobId) -> bytes | None:
+        """Return a chunk of a large input, or `None` if it is missing or damaged."""
+        with self._lock:
+            row = self._db.execute("SELECT data FROM chunks WHERE id = ?", (name,)).fetchone()
+        return row[0] if row is not None and blob_id(row[0]) == name else None
+
+    def chunks(self, ids: Iterable[BlobId]) -> tuple[bytes, ...]:
+        """Return the chunks of a large input, or raise `InputMissing`."""
+        found = []
+        for name in ids:
+            if (chunk := self.chunk(name)) is None:
+                raise InputMissing(f"chunk {name.hex()} of the certificate's input is missing or damaged")
+            found.append(chunk)
+        return tuple(found)
 
     def verdict(self, receipt: Hash32) -> bool | None:
         """Return whether re-execution confirmed a receipt, or `None` if no verdict is stored."""

@@ -7,7 +7,7 @@ import heapq
 import itertools
 import random
 from collections import Counter, OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, Protocol
@@ -19,9 +19,9 @@ from noria.chain.unit_runner import UnitRunner
 from noria.chain.verify_budget import VerifyBudget
 from noria.consensus.certificate import Certificate
 from noria.consensus.parameters import ChainParameters
-from noria.consensus.validity import CertificateRefuted, check_result
+from noria.consensus.validity import CertificateRefuted, InputMissing, check_result
 from noria.primitives.types import Hash32
-from noria.work.ids import blob_id
+from noria.work.ids import BlobId, blob_id
 from noria.work.workers import InvalidProgram, Outcome, PoolClosed, ProgramMissing, QueueFull
 
 WAITING_MAX: Final = 1024
@@ -73,6 +73,10 @@ class VerdictStore(Protocol):
         """Store the verdict on a receipt from a block of ``slot``."""
         ...
 
+    def chunks(self, ids: Iterable[BlobId]) -> tuple[bytes, ...]:
+        """Return the chunks of a large input, or raise `InputMissing`."""
+        ...
+
 
 @dataclass(order=True, slots=True)
 class _Check:
@@ -92,7 +96,8 @@ class CertificateChecker:
     runner
         Runs a unit on the first or the second engine.
     verdicts
-        Stores the verdict of each check.
+        Stores the verdict of each check, and the large inputs. These stay on disk until their check runs, so
+        they cannot displace other checks.
     parameters
         Supplies ``VERIFY_SHARE``. Alarms have a second budget of the same size.
     on_checked
@@ -144,12 +149,12 @@ class CertificateChecker:
         if certificate is None:
             self._set(root, CheckState.EMPTY)
             return
-        assert input is not None
+        assert input is not None or certificate.chunks
         remembered = self._verdicts.verdict(receipt_id(certificate))
         if remembered is not None:
             self._finish(root, CheckState.RIGHT if remembered else CheckState.REFUTED)
             return
-        check = _Check((-_BLOCK, next(self._count)), root, certificate, input, slot)
+        check = _Check((-_BLOCK, next(self._count)), root, certificate, input or b"", slot)
         if self._budget(_BLOCK).drawn(certificate.proof.receipt.fuel, self._now()):
             self._enqueue(check)
         else:
@@ -211,9 +216,12 @@ class CertificateChecker:
         certificate = check.certificate
         receipt = certificate.proof.receipt
         try:
+            data = check.input
+            if certificate.chunks:
+                data = b"".join(await asyncio.to_thread(self._verdicts.chunks, certificate.chunks))
             outcome = await self._runner.run(
                 certificate.program,
-                check.input,
+                data,
                 certificate.fuel_limit,
                 priority=_POOL_PRIORITY[check.urgency],
             )
@@ -227,12 +235,12 @@ class CertificateChecker:
             self._on_suspect(check.root)
             begun = self._now()
             try:
-                again = await self._runner.confirm(certificate.program, check.input, certificate.fuel_limit)
+                again = await self._runner.confirm(certificate.program, data, certificate.fuel_limit)
             finally:
                 # Report no fuel: the second engine's speed must not affect the estimate for the first.
                 self._budget(check.urgency).spent(0, self._now() - begun, self._now())
         except (
-            MachineFailure, CacheFailure, ProgramMissing, InvalidProgram, QueueFull, PoolClosed,
+            MachineFailure, CacheFailure, ProgramMissing, InvalidProgram, QueueFull, PoolClosed, InputMissing,
         ) as error:  # fmt: skip
             _log.error("certificate_not_checked", block=check.root.hex(), error=str(error))
             return CheckState.UNDECIDED

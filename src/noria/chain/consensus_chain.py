@@ -9,7 +9,7 @@ The chain belongs to one event loop. It imports one block or segment at a time a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar
@@ -19,7 +19,7 @@ import structlog
 from noria._core import Header as PayloadHeader
 from noria.chain.batch_verification import BatchVerifier, SignatureCache
 from noria.chain.block_import import BlockImporter
-from noria.chain.block_intake import BlockIntake
+from noria.chain.block_intake import ArrivingBlock, BlockIntake
 from noria.chain.block_store import BlockBody, BlockStore
 from noria.chain.block_tree import BlockTree, KnownBlock
 from noria.chain.certificate_checker import CertificateChecker, CheckState, receipt_id
@@ -126,6 +126,8 @@ class ConsensusChain:
         Deletes old states and blocks; `None` if the node keeps all of them.
     request_missing_block
         Called with the root of a missing block and a peer that may have it.
+    fetch_chunks
+        Returns a block's large input, or raises `InputMissing`. By default, it reads only the store.
     """
 
     def __init__(
@@ -147,6 +149,7 @@ class ConsensusChain:
         self.suspect: set[Hash32] = set()
         self.head = tree.genesis
         self.request_missing_block: Callable[[Hash32, str], None] = lambda root, source: None
+        self.fetch_chunks: Callable[[ReceivedBlock], Awaitable[tuple[bytes, ...]]] = self._stored_chunks
         self.listeners: list[Listener] = []
         options: dict[str, Any] = {} if draw is None else {"draw": draw}
         self.checker = CertificateChecker(
@@ -259,6 +262,10 @@ class ConsensusChain:
         """Return whether a block is stored or queued."""
         return root in self.tree or self._intake.queue.has(root) or self.store.block(root) is not None
 
+    def arriving(self, root: Hash32) -> ArrivingBlock | None:
+        """Look up a block that waits for its large input."""
+        return self._intake.arriving.get(root)
+
     def block_by_root(self, root: Hash32) -> BlockBody | None:
         """Return a stored block's encoding and input. Reads the disk."""
         return self.store.body(root)
@@ -356,6 +363,9 @@ class ConsensusChain:
         self._imported(block, known, input)
         await self.update_head()
         self._intake.on_imported(known)
+
+    async def _stored_chunks(self, received: ReceivedBlock) -> tuple[bytes, ...]:
+        return await self.importer.thread(self.store.chunks, received.chunk_ids)
 
     def _imported(self, block: Block, known: KnownBlock, input: bytes | None) -> None:
         for listener in self.listeners:

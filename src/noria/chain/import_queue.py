@@ -17,6 +17,7 @@ from typing import Final
 from noria.consensus.blocks import Block
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
+from noria.work.ids import BlobId
 
 BLOCKS_MAX: Final = 512
 BYTES_MAX: Final = 64 << 20
@@ -54,6 +55,8 @@ class ReceivedBlock:
         The certificate input that accompanied the block, if any.
     source
         The sender's peer id; empty for a local block.
+    is_from_range
+        Whether range sync imports the block as part of a peer's chain, so that gossip's limits do not apply.
     """
 
     block: Block
@@ -61,6 +64,12 @@ class ReceivedBlock:
     data: bytes
     input: bytes | None
     source: str
+    is_from_range: bool = False
+
+    @property
+    def chunk_ids(self) -> tuple[BlobId, ...]:
+        """The chunks that the node must hold before it imports the block."""
+        return self.block.certificate.chunks if self.block.certificate else ()
 
     @property
     def key(self) -> Hash32:

@@ -6,6 +6,7 @@ slasher detects.
 
 from __future__ import annotations
 
+import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, Protocol
@@ -254,9 +255,11 @@ class OperationPool:
         if unheard is not None:
             return Ignored(unheard)
         known, view = chain.tree.get(alarm.block_root), chain.tree.view(chain.head.root)
-        if known is None or view is None or known.certificate is None:
+        # An alarm can overtake a large input, and gossip delivers it only once.
+        block = known.node if known and known.certificate else chain.arriving(alarm.block_root)
+        if block is None or view is None:
             return Ignored("the block is unknown, pruned or has no certificate")
-        epoch = epoch_of(chain.rules.parameters, known.node.slot)
+        epoch = epoch_of(chain.rules.parameters, block.slot)
         try:
             snapshot = await chain.importer.thread(snapshot_of, view, epoch)
             await chain.importer.thread(
@@ -285,6 +288,9 @@ class OperationPool:
         if state is not CheckState.REFUTED:
             self._alarm_record = record_alarm(self._alarm_record, alarm)
             chain.checker.prioritise(alarm.block_root)
+        if (arriving := chain.arriving(alarm.block_root)) is not None:
+            # Peers would drop an alarm that precedes its block.
+            await asyncio.shield(arriving.done)
         return Accepted()
 
     @property
@@ -292,7 +298,7 @@ class OperationPool:
         return epoch_of(self._chain.rules.parameters, self._chain.slot)
 
     def _is_pending(self, root: Hash32) -> bool:
-        return self._chain.checker.state(root) in PENDING
+        return self._chain.checker.state(root) in PENDING or self._chain.arriving(root) is not None
 
     def _raise_alarm(self, root: Hash32) -> None:
         if self.alarm_signer is None:
@@ -315,6 +321,9 @@ class OperationPool:
 
     def imported(self, block: Block, known: KnownBlock) -> None:
         """Check the block's votes against their signers' earlier votes."""
+        if known.root in self._alarm_record.outstanding.values():
+            # The checker learns of the block after the listeners.
+            asyncio.get_running_loop().call_soon(self._chain.checker.prioritise, known.root)
         view = self._chain.tree.view(known.root)
         if view is None:
             return

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import structlog
@@ -22,8 +22,9 @@ from noria.chain.slashing_protection import SlashingProtection, SlashingProtecti
 from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
 from noria.consensus.blocks import Block, encode_block, make_block, signed
-from noria.consensus.certificate import Certificate, CertificateError, selected_receipt
+from noria.consensus.certificate import Certificate, CertificateError, WrongInput, selected_receipt
 from noria.consensus.finality import Tally, enter_epoch
+from noria.consensus.large_inputs import check_chunks, split_input
 from noria.consensus.lottery import after_block, draw, eta_for, vrf_message, wins
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
@@ -45,6 +46,7 @@ from noria.consensus.voting import (
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
 from noria.primitives.types import Address, BlsSignature, Hash32
+from noria.work.ids import blob_id
 
 BUILD_SHARE: Final = 0.3
 """Fraction of a slot during which the miner adds transactions to its block."""
@@ -91,6 +93,7 @@ class _Plan:
     evidence: tuple[Evidence, ...]
     start: SlotStart
     view: BlockView
+    chunks: tuple[bytes, ...] = ()
 
 
 def first_unsigned(chain: ConsensusChain) -> tuple[int, int]:
@@ -325,7 +328,7 @@ class ValidatorDuties:
             return None
         block, state = await chain.importer.thread(self._signed, plan, built.rlp())
         await chain.execution.store(built)
-        body = BlockBody(encode_block(block), plan.input)
+        body = BlockBody(encode_block(block), plan.input, plan.chunks)
         known = await chain.importer.store_block(block, state, body, durable=True)
         self._operations.forwardable(block)
         await chain.adopt(block, known, plan.input)
@@ -346,7 +349,7 @@ class ValidatorDuties:
         proof = self._key.sign(vrf_message(rules.genesis_root, eta, slot))
         if not wins(parameters, proof, row.weight, snapshot.total_weight):
             return None
-        certificate, data = self._certificate(view, row, proof)
+        certificate, data, chunks = self._certificate(view, row, proof, slot)
         before = view.block
         entered = enter_epoch(
             parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch
@@ -371,20 +374,29 @@ class ValidatorDuties:
             finality=finality_with(rules, view, slot, votes),
             guilty=guilty,
         )
-        return _Plan(slot, proof, certificate, data, votes, evidence, start, view)
+        return _Plan(slot, proof, certificate, data, votes, evidence, start, view, chunks)
 
     def _certificate(
-        self, view: BlockView, row: SnapshotRow, proof: BlsSignature
-    ) -> tuple[Certificate | None, bytes | None]:
+        self, view: BlockView, row: SnapshotRow, proof: BlsSignature, slot: int
+    ) -> tuple[Certificate | None, bytes | None, tuple[bytes, ...]]:
+        """Return the certificate, and its input either whole or in chunks."""
         named = selected_receipt(view.state, row, draw(proof, row.weight))
         if named is None:
-            return None, None
+            return None, None, ()
         if self._work is None:
             raise WorkArchiveError(
                 "the draw selects credited work, but this node has none: restore the miner's work folder"
             )
         _, name = named
-        return self._work.certificate(name.batch_root, name.weight_offset)
+        certificate, parts = self._work.certificate_with_parts(name.batch_root, name.weight_offset)
+        rules = self._chain.rules
+        if sum(map(len, parts)) <= rules.parameters.input_bytes_max:
+            return certificate, b"".join(parts), ()
+        if not rules.allows_large_inputs(slot):
+            raise WrongInput("the draw selects a unit with a large input, but the fork science is not active")
+        chunks = split_input(parts)
+        check_chunks(rules.parameters, certificate, chunks)
+        return replace(certificate, chunks=tuple(map(blob_id, chunks))), None, chunks
 
     def _signed(self, plan: _Plan, payload: bytes) -> tuple[Block, BlockState]:
         rules, before = self._chain.rules, plan.view.block

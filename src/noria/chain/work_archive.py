@@ -3,17 +3,22 @@
 Each batch has two files. ``….inputs`` holds the deduplicated parts of all inputs, because the units of one
 map share most of their input. ``….batch`` holds the receipts and the location of each input. The archive
 writes it last, so a batch is either complete or absent.
+
+A large part has its own file in the folder ``….parts``. It is a hard link to the file of the same name in
+``shared``, so all batches of a data set use one copy.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 import threading
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from noria.consensus.certificate import Certificate
 from noria.consensus.wire import FieldOutOfRange, InvalidMessage, Reader, TooManyItems, integer_to_bytes
@@ -28,12 +33,17 @@ from noria.work.receipts import ReceiptError, check_unit
 PARTS_MAX: Final = 16
 """Maximum number of parts per input."""
 _INPUT_BYTES_MAX: Final = 64 << 20
-_PIECE_BYTES_MAX: Final = 12 + 2
+_PACKED_BYTES_MAX: Final = 256 << 10
+"""Longest part in the file ``….inputs``."""
+_PIECE_BYTES_MAX: Final = HASH_BYTES + 1
 _UNIT_BYTES_MAX: Final = 2 * (HASH_BYTES + 1) + 9 + 8 + PARTS_MAX * _PIECE_BYTES_MAX
 _FILE_BYTES_MAX: Final = BATCH_BYTES_MAX + BATCH_RECEIPTS_MAX * _UNIT_BYTES_MAX + 32
 _BATCHES_HELD: Final = 16
 _PARTS_SHARED: Final = 1024
 """Number of recently used input parts that are tracked for deduplication while writing a batch."""
+
+Piece: TypeAlias = tuple[int, int] | Hash32
+"""The (begin, end) byte range of a part in ``….inputs``, or the hash of a large part."""
 
 
 class WorkArchiveError(Exception):
@@ -63,11 +73,11 @@ class ArchivedUnit:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedBatch:
-    """A batch with each receipt's unit and the (begin, end) byte ranges of its input, in receipt order."""
+    """A batch with each receipt's unit and the pieces of its input, in receipt order."""
 
     batch: Batch
     units: tuple[ArchivedUnit, ...]
-    pieces: tuple[tuple[tuple[int, int], ...], ...]
+    pieces: tuple[tuple[Piece, ...], ...]
 
 
 class WorkArchive:
@@ -84,6 +94,7 @@ class WorkArchive:
     def __init__(self, folder: Path, *, durable: bool = True) -> None:
         self._folder = folder / "batches"
         self._folder.mkdir(parents=True, exist_ok=True)
+        self._shared = folder / "shared"
         self._durable = durable
         self._held: OrderedDict[Hash32, ArchivedBatch] = OrderedDict()
         self._lock = threading.Lock()
@@ -115,7 +126,7 @@ class WorkArchive:
                 unit.program,
                 unit.input_id,
                 integer_to_bytes(unit.fuel_limit),
-                [integer_to_bytes(number) for piece in entry for number in piece],
+                [field for piece in entry for field in _fields(piece)],
             ]
             for unit, entry in zip(units, pieces, strict=True)
         ]
@@ -127,6 +138,12 @@ class WorkArchive:
             self._held.pop(root, None)
         self._path(root).unlink(missing_ok=True)
         self._inputs_path(root).unlink(missing_ok=True)
+        names = [path.name for path in self._parts_path(root).glob("*")]
+        shutil.rmtree(self._parts_path(root), ignore_errors=True)
+        for name in names:
+            with suppress(FileNotFoundError):
+                if (self._shared / name).stat().st_nlink == 1:
+                    (self._shared / name).unlink()
 
     def has(self, root: Hash32) -> bool:
         """Return whether the archive contains a batch."""
@@ -137,7 +154,14 @@ class WorkArchive:
         return sorted(Hash32(bytes.fromhex(path.stem)) for path in self._folder.glob("*.batch"))
 
     def certificate(self, batch_root: Hash32, weight_offset: int) -> tuple[Certificate, bytes]:
-        """Return the certificate for a drawn receipt, and the input to send with the block (protocol 4.5).
+        """Return the certificate for a drawn receipt, and its whole input. See `certificate_with_parts`."""
+        certificate, parts = self.certificate_with_parts(batch_root, weight_offset)
+        return certificate, b"".join(parts)
+
+    def certificate_with_parts(
+        self, batch_root: Hash32, weight_offset: int
+    ) -> tuple[Certificate, list[bytes]]:
+        """Return the certificate for a drawn receipt, and the parts of its input (protocol 4.5).
 
         Raises
         ------
@@ -183,25 +207,28 @@ class WorkArchive:
             raise BatchDamaged(f"{path} does not contain the batch that it is named after")
         return ArchivedBatch(batch, tuple(unit for unit, _ in rows), tuple(pieces for _, pieces in rows))
 
-    def _input(self, root: Hash32, unit: ArchivedUnit, pieces: Sequence[tuple[int, int]]) -> bytes:
+    def _input(self, root: Hash32, unit: ArchivedUnit, pieces: Sequence[Piece]) -> list[bytes]:
         path = self._inputs_path(root)
         try:
             with path.open("rb") as file:
-                data = b"".join(os.pread(file.fileno(), end - begin, begin) for begin, end in pieces)
+                parts = [
+                    os.pread(file.fileno(), piece[1] - piece[0], piece[0])
+                    if isinstance(piece, tuple)
+                    else (self._parts_path(root) / piece.hex()).read_bytes()
+                    for piece in pieces
+                ]
         except OSError as error:
             raise ArchivedInputMissing(
-                f"{path} cannot be read: the miner loses the slots that draw its inputs"
+                f"{error.filename or path} cannot be read: the miner loses the slots that draw its inputs"
             ) from error
-        if blob_id(data) != unit.input_id:
+        if blob_id(b"".join(parts)) != unit.input_id:
             raise ArchivedInputMissing(f"{path} does not hold input {unit.input_id.hex()}: it is damaged")
-        return data
+        return parts
 
-    def _write_inputs(
-        self, root: Hash32, inputs: Iterable[Sequence[bytes]]
-    ) -> list[tuple[tuple[int, int], ...]]:
-        """Write the deduplicated input parts and return the byte ranges of each input."""
-        ranges: OrderedDict[Hash32, tuple[int, int]] = OrderedDict()
-        found: list[tuple[tuple[int, int], ...]] = []
+    def _write_inputs(self, root: Hash32, inputs: Iterable[Sequence[bytes]]) -> list[tuple[Piece, ...]]:
+        """Write the deduplicated input parts and return the pieces of each input."""
+        ranges: OrderedDict[Hash32, Piece] = OrderedDict()
+        found: list[tuple[Piece, ...]] = []
 
         def parts() -> Iterator[bytes]:
             end = 0
@@ -209,19 +236,38 @@ class WorkArchive:
                 pieces = []
                 for part in entry:
                     name = blake3(part)
-                    if name not in ranges:
+                    if name in ranges:
+                        ranges.move_to_end(name)
+                    elif len(part) > _PACKED_BYTES_MAX:
+                        ranges[name] = name
+                        self._write_large_part(self._parts_path(root) / name.hex(), part)
+                    else:
                         ranges[name] = (end, end + len(part))
                         end += len(part)
-                        if len(ranges) > _PARTS_SHARED:
-                            ranges.popitem(last=False)
                         yield part
-                    else:
-                        ranges.move_to_end(name)
+                    if len(ranges) > _PARTS_SHARED:
+                        ranges.popitem(last=False)
                     pieces.append(ranges[name])
                 found.append(tuple(pieces))
 
         self._write(self._inputs_path(root), parts())
         return found
+
+    def _write_large_part(self, path: Path, part: bytes) -> None:
+        """Link a part to its shared copy. If that fails, write a new copy for later batches to share."""
+        shared = self._shared / path.name
+        for folder in (path.parent, self._shared):
+            folder.mkdir(exist_ok=True)
+        with suppress(OSError):
+            if shared.read_bytes() == part:
+                path.hardlink_to(shared)
+                if self._durable:
+                    sync_folder(path.parent)
+                return
+        self._write(path, [part])
+        with suppress(OSError):
+            shared.unlink(missing_ok=True)
+            shared.hardlink_to(path)
 
     def _write(self, path: Path, pieces: Iterable[bytes]) -> None:
         partial = path.with_name(path.name + ".partial")
@@ -237,7 +283,7 @@ class WorkArchive:
             partial.unlink(missing_ok=True)
             raise
         if self._durable:
-            sync_folder(self._folder)
+            sync_folder(path.parent)
 
     def _path(self, root: Hash32) -> Path:
         return self._folder / f"{root.hex()}.batch"
@@ -245,19 +291,30 @@ class WorkArchive:
     def _inputs_path(self, root: Hash32) -> Path:
         return self._folder / f"{root.hex()}.inputs"
 
+    def _parts_path(self, root: Hash32) -> Path:
+        return self._folder / f"{root.hex()}.parts"
 
-def _read_unit(row: Reader) -> tuple[ArchivedUnit, tuple[tuple[int, int], ...]]:
+
+def _fields(piece: Piece) -> list[bytes]:
+    return [integer_to_bytes(number) for number in piece] if isinstance(piece, tuple) else [piece]
+
+
+def _read_unit(row: Reader) -> tuple[ArchivedUnit, tuple[Piece, ...]]:
     unit = ArchivedUnit(
         ProgramId(Hash32(row.fixed("program", HASH_BYTES))),
         BlobId(Hash32(row.fixed("input", HASH_BYTES))),
         row.integer("fuel_limit", 64),
     )
     listed = row.list("pieces")
-    pieces: list[tuple[int, int]] = []
+    pieces: list[Piece] = []
     while not listed.at_end:
         if len(pieces) == PARTS_MAX:
             raise TooManyItems(f"batch: an input in more than {PARTS_MAX} pieces")
-        begin, end = listed.integer("begin", 48), listed.integer("end", 48)
+        first = listed.blob("piece", max_bytes=HASH_BYTES)
+        if len(first) == HASH_BYTES:
+            pieces.append(Hash32(first))
+            continue
+        begin, end = int.from_bytes(first), listed.integer("end", 48)
         if not 0 <= end - begin <= _INPUT_BYTES_MAX:
             raise FieldOutOfRange(f"batch: an input's piece from {begin} to {end}")
         pieces.append((begin, end))

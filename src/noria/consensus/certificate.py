@@ -14,7 +14,7 @@ from typing import Final
 from noria.consensus.parameters import ChainParameters, weight_rules
 from noria.consensus.state import CreditEntry, StateView
 from noria.consensus.weight import SnapshotRow
-from noria.consensus.wire import Reader, integer_to_bytes
+from noria.consensus.wire import FieldTooLong, Reader, integer_to_bytes
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.sum_tree import SumTreeError
@@ -31,7 +31,9 @@ from noria.work.ids import BlobId, ProgramId, blob_id
 from noria.work.receipts import ReceiptError, check_unit, check_weight
 
 CERTIFICATE_TAG: Final = b"noria/certificate/1"
-CERTIFICATE_BYTES_MAX: Final = PROOF_BYTES_MAX + 2 * HASH_BYTES + 32
+CHUNKS_MAX: Final = 48
+"""Enough for the largest input, even if each of its 16 parts ends in a short chunk."""
+CERTIFICATE_BYTES_MAX: Final = PROOF_BYTES_MAX + (2 + CHUNKS_MAX) * HASH_BYTES + 32
 """Maximum encoded size of a certificate."""
 
 
@@ -81,12 +83,15 @@ class Certificate:
         The selected receipt and its path in the batch's sum tree.
     program, input_id, fuel_limit
         The unit that the receipt describes.
+    chunks
+        The ids of a large input's chunks, in order; empty if the input accompanies the block.
     """
 
     proof: ReceiptProof
     program: ProgramId
     input_id: BlobId
     fuel_limit: int
+    chunks: tuple[BlobId, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,7 +274,7 @@ def input_refutes(parameters: ChainParameters, certificate: Certificate, input_b
 def encode_certificate(certificate: Certificate | None) -> bytes:
     """Return a certificate's RLP: ``[proof, program, input_id, fuel_limit]``, or ``[]`` for none.
 
-    Protocol 4.1.
+    A fifth field holds the joined chunk ids, if there are any. Protocol 4.5.
     """
     if certificate is None:
         return rlp.encode([])
@@ -279,6 +284,7 @@ def encode_certificate(certificate: Certificate | None) -> bytes:
             certificate.program,
             certificate.input_id,
             integer_to_bytes(certificate.fuel_limit),
+            *([b"".join(certificate.chunks)] if certificate.chunks else []),
         ]
     )
 
@@ -298,8 +304,12 @@ def decode_certificate(data: bytes) -> Certificate | None:
     program = ProgramId(Hash32(reader.fixed("program", HASH_BYTES)))
     input_id = BlobId(Hash32(reader.fixed("input_id", HASH_BYTES)))
     fuel_limit = reader.integer("fuel_limit", 64)
+    ids = b"" if reader.at_end else reader.blob("chunks", min_bytes=1, max_bytes=CHUNKS_MAX * HASH_BYTES)
     reader.close()
-    return Certificate(proof, program, input_id, fuel_limit)
+    if len(ids) % HASH_BYTES:
+        raise FieldTooLong(f"certificate: chunks has {len(ids)} bytes, not a multiple of {HASH_BYTES}")
+    chunks = tuple(BlobId(Hash32(ids[at : at + HASH_BYTES])) for at in range(0, len(ids), HASH_BYTES))
+    return Certificate(proof, program, input_id, fuel_limit, chunks)
 
 
 def certificate_hash(certificate: Certificate | None) -> Hash32:

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from noria.execution.parameters import (
     BASIS_POINTS,
     DEVNET,
@@ -24,6 +26,7 @@ __all__ = [
     "DEVNET_GRANT_FUEL",
     "EPOCH_SLOTS_MIN",
     "FLOOR_MIN_LEAST_WEI",
+    "LARGE_INPUT_BYTES_MAX",
     "WHOLE_PERCENT",
     "ChainParameters",
     "InvalidParameters",
@@ -31,7 +34,11 @@ __all__ = [
     "weight_rules",
 ]
 
+LARGE_INPUT_BYTES_MAX: Final = 8 << 20
+"""``LARGE_INPUT_MAX``: longest input of a unit with weight under the fork ``science``."""
 
-def weight_rules(parameters: ChainParameters) -> WeightRules:
-    """Return the bounds on the units that carry weight (protocol 3)."""
-    return WeightRules(fuel_limit_max=parameters.unit_fuel_max, input_bytes_max=parameters.input_bytes_max)
+
+def weight_rules(parameters: ChainParameters, *, large_inputs: bool = False) -> WeightRules:
+    """Return the bounds on the units that carry weight, with or without the fork ``science`` (protocol 3)."""
+    longest = max(parameters.input_bytes_max, LARGE_INPUT_BYTES_MAX if large_inputs else 0)
+    return WeightRules(fuel_limit_max=parameters.unit_fuel_max, input_bytes_max=longest)

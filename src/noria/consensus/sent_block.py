@@ -15,7 +15,7 @@ _OVERHEAD: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class SentBlock:
-    """An encoded block and its input; `None` if the block has no certificate or the sender omitted it."""
+    """An encoded block and its input; `None` if there is none, it is large or the sender omitted it."""
 
     block: bytes
     input: bytes | None

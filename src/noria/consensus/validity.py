@@ -135,6 +135,13 @@ class ChainRules:
     parameters: ChainParameters
     pinned_programs: frozenset[ProgramId]
     scheme: SignatureScheme
+    science_seconds: int | None = None
+    """The Unix time of the fork ``science``, if the chain has scheduled it."""
+
+    def allows_large_inputs(self, slot: int) -> bool:
+        """Return whether the certificate of a block in this slot may list chunks (protocol 4.5)."""
+        begins = slot_start_seconds(self.parameters, self.genesis_seconds, slot)
+        return self.science_seconds is not None and self.science_seconds <= begins
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,6 +291,8 @@ def check_before_forwarding(
         )
     except PayloadError as error:
         raise WrongPayload(str(error)) from error
+    if block.certificate and block.certificate.chunks and not rules.allows_large_inputs(header.slot):
+        raise WrongCertificate(f"it lists chunks, but the fork science is not active in slot {header.slot}")
     try:
         x = draw(header.vrf_proof, row.weight)
         check_certificate(parameters, parent.state, rules.pinned_programs, row, x, block.certificate)

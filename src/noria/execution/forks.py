@@ -47,6 +47,9 @@ CHILDREN: Final = "children"
 ORACLE: Final = "oracle"
 """The fork that gives contracts feeds and requests for external data."""
 
+SCIENCE: Final = "science"
+"""The fork that lets units with large inputs carry weight. It changes only consensus rules."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fork:
@@ -78,6 +81,7 @@ FORKS: Final = {
             REWARD_POOL: "RewardPool.oracle",
         }
     ),
+    SCIENCE: Fork(contracts={}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 

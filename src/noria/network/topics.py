@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.consensus.alarms import ALARM_BYTES_MAX
+from noria.consensus.large_inputs import CHUNK_BYTES_MAX
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.sent_block import sent_block_bytes_max
 from noria.consensus.slashing import EVIDENCE_BYTES_MAX
@@ -18,7 +19,7 @@ from noria.network.dial_back import DIAL_BACK_BYTES_MAX
 from noria.network.key_proofs import KEY_PROOF_BYTES_MAX
 from noria.network.messages import RANGE_BYTES, ROOTS_BYTES_MAX, STATUS_BYTES_MAX, blocks_bytes_max
 from noria.network.peer_lists import ANSWER_BYTES_MAX, REQUEST_BYTES_MAX
-from noria.primitives.types import Hash32
+from noria.primitives.types import HASH_BYTES, Hash32
 
 REQUEST_SECONDS: Final = 10.0
 
@@ -48,6 +49,8 @@ class Topics:
         The topic for `noria.network.cards`, the protocol that fetches them, and the one that delivers one.
     dial_back, key_proof
         The protocols of `noria.network.dial_back` and `noria.network.key_proofs`.
+    chunk
+        The protocol that returns one chunk of a certificate's large input, given its id.
     """
 
     blocks: str
@@ -65,15 +68,26 @@ class Topics:
     announce: str
     dial_back: str
     key_proof: str
+    chunk: str
 
 
 def chain_topics(genesis_root: Hash32) -> Topics:
     """Return the topic and protocol names of a chain."""
     chain = genesis_root.hex()[:16]
     gossip = ("blocks", "transactions", "proofs", "votes", "evidence", "alarms", "contacts")
-    protocols = ("status", "range", "roots", "peers", "contacts", "announce", "dial-back", "key-proof")
+    requests = (
+        "status",
+        "range",
+        "roots",
+        "peers",
+        "contacts",
+        "announce",
+        "dial-back",
+        "key-proof",
+        "chunk",
+    )
     return Topics(
-        *(f"noria/{chain}/{name}/1" for name in gossip), *(f"/noria/{chain}/{name}/1" for name in protocols)
+        *(f"noria/{chain}/{name}/1" for name in gossip), *(f"/noria/{chain}/{name}/1" for name in requests)
     )
 
 
@@ -102,5 +116,6 @@ def protocol_specs(topics: Topics, parameters: ChainParameters) -> tuple[Protoco
         ProtocolSpec(topics.announce, CARD_BYTES_MAX, 1, REQUEST_SECONDS),
         ProtocolSpec(topics.dial_back, DIAL_BACK_BYTES_MAX, DIAL_BACK_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.key_proof, KEY_PROOF_BYTES_MAX, KEY_PROOF_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(topics.chunk, HASH_BYTES, CHUNK_BYTES_MAX, REQUEST_SECONDS),
         blobs.PROTOCOL,
     )

@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +16,8 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.work_archive import WorkArchive
 from noria.consensus.parameters import weight_rules
 from noria.execution.accounts import AccountError, Keystore
+from noria.execution.chain import ExecutionChain
+from noria.execution.forks import SCIENCE
 from noria.execution.spec import ChainSpec
 from noria.market.access import ChainAccessError
 from noria.market.contracts import read_rules
@@ -39,6 +42,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.ids import ProgramId
+from noria.work.receipts import WeightRules
 from noria.work.workers import WorkerPool
 
 SECRET_TAG: Final = b"noria/nonces/1"
@@ -123,7 +127,7 @@ async def start_market(
 
     stack.push_async_callback(end_pool)
     signing = ReceiptSigner(
-        rules.genesis_root, key, blake3(SECRET_TAG + key.secret), weight_rules(rules.parameters)
+        rules.genesis_root, key, blake3(SECRET_TAG + key.secret), partial(job_weight_rules, chain.execution)
     )
     service = MinerService(
         access,
@@ -145,6 +149,18 @@ async def start_market(
     await service.start()
     stack.push_async_callback(service.stop)
     return service
+
+
+def job_weight_rules(execution: ExecutionChain, opened_block: int) -> WeightRules:
+    """Return the weight rules of the block that opened a job, or the original ones if it is gone.
+
+    The requester of an earlier job may not know of a fork, and would ban a miner that applied it.
+    """
+    engine, spec = execution.engine, execution.spec
+    payload = engine.canonical_hash(opened_block)
+    header = None if payload is None else engine.header(payload)
+    opened_seconds = spec.timestamp if header is None else header.timestamp
+    return weight_rules(spec.parameters, large_inputs=spec.is_active(SCIENCE, opened_seconds))
 
 
 def batches_in_window(chain: ConsensusChain, miner: Address) -> set[Hash32] | None:

@@ -9,10 +9,12 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
+from noria.consensus.parameters import weight_rules
 from noria.execution.spec import ChainSpec
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.earnings import AssignmentEarnings
 from noria.node.devnet.tiles import module as pathtracer
+from noria.node.market import job_weight_rules
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
@@ -28,11 +30,14 @@ PATHTRACER: Final = "pathtracer"
 
 def parameters(node: FullNode) -> dict[str, Any]:
     """Return the chain's identity, parameters and pinned programs, which a requester needs."""
+    # Requesters ban miners that claim weight above ``input_bytes_max``, and the fork may begin before a job.
+    scheduled = weight_rules(node.spec.parameters, large_inputs=node.chain.rules.science_seconds is not None)
     return {
         "chainId": node.spec.chain_id,
         "genesisRoot": format_data(node.chain.rules.genesis_root),
         "name": node.spec.name,
-        "parameters": asdict(node.chain.rules.parameters),
+        "parameters": asdict(node.spec.parameters) | {"input_bytes_max": scheduled.input_bytes_max},
+        "inputLimit": job_weight_rules(node.execution, node.execution.head.number).input_bytes_max,
         "programs": {name: format_data(program) for name, program in program_names(node.spec).items()},
         "pinned": [format_data(program) for program in node.spec.programs],
         "simulatedEnclaves": node.spec.simulated_enclaves,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import structlog
@@ -310,7 +310,7 @@ class RangeSync:
             raise _Unlinked(f"the block of slot {header.slot} has an unknown parent")
         outcome: ValidationOutcome = await chain.importer.check(received, chain.clock.milliseconds())
         if not isinstance(outcome, Postponed):
-            outcome = await chain.import_received(received)
+            outcome = await chain.import_received(replace(received, is_from_range=True))
         if isinstance(outcome, Accepted | AlreadyKnown):
             return
         if isinstance(outcome, Rejected):

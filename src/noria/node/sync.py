@@ -25,6 +25,7 @@ from noria.network.topics import Topics
 from noria.network.transport import Request, TransportProtocol
 from noria.node.block_lookup import BlockLookup
 from noria.node.block_server import BlockServer, decoded
+from noria.node.input_transfer import InputTransfer
 from noria.node.peer_clocks import PeerClocks
 from noria.node.peer_heads import PeerHeads
 from noria.node.peer_penalties import INVALID_PENALTY, PeerPenalties
@@ -78,6 +79,7 @@ class Sync:
             refresh_status=self._ask_status,
         )
         self._blocks = BlockServer(chain)
+        self._inputs = InputTransfer(transport, topics.chunk, chain, self._penalties)
         self.clocks = PeerClocks(chain.rules.parameters.slot_seconds)
         self.has_peer_status = False
         self.first_height = chain.head.node.height
@@ -88,6 +90,8 @@ class Sync:
         serve(topics.status, self._serve_status)
         serve(topics.range, self._blocks.by_range)
         serve(topics.roots, self._blocks.by_roots)
+        serve(topics.chunk, self._inputs.answer)
+        self._chain.fetch_chunks = self._inputs.fetch
         self._chain.request_missing_block = self._lookup.request
         self._tasks.spawn(self._watch_peers())
         self._tasks.spawn(self._ask_statuses())

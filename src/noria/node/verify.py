@@ -24,7 +24,7 @@ from noria.chain.unit_runner import PoolRunner
 from noria.consensus.blocks import Block
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
-from noria.consensus.validity import Accepted, Rejected
+from noria.consensus.validity import Accepted, InputMissing, Rejected
 from noria.consensus.votes import Checkpoint
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
@@ -174,12 +174,18 @@ async def _replay(
         if stored.parent != before:
             raise VerificationFailed(f"{_name(stored)}: its parent, 0x{stored.parent.hex()}, is missing")
         before = stored.root
-        found = await _block(chain, stored, body)
+        try:
+            found, data = await _block(chain, store, stored, body)
+        except VerificationFailed:
+            _require_all_blocks(store)
+            if store.block(stored.root) is None:
+                break  # The running node has pruned this branch, and its chunks with it.
+            raise
         if stored.height % PAGE == 0:
             await chain.prune()
         outcome = None
         if found.certificate is not None and height in (None, stored.height):
-            outcome = await _certificate(runner, stored, found, body)
+            outcome = await _certificate(runner, stored, found, data)
         yield Verified(stored, found, read_payload_header(found.payload).state_root, outcome)
     if height is not None and last < height:
         raise NothingToVerify(f"there is no block {height}: the last one is {last}")
@@ -189,7 +195,7 @@ async def _replay(
             for stored in above:
                 is_next = stored.parent in chain.tree and stored.root not in chain.tree
                 if is_next and (body := store.body(stored.root)) is not None:
-                    await _block(chain, stored, body)
+                    await _block(chain, store, stored, body)
         _check_finality(recorded, chain)
 
 
@@ -201,14 +207,26 @@ def _require_all_blocks(store: BlockStore) -> None:
         )
 
 
-async def _block(chain: ConsensusChain, stored: StoredBlock, body: BlockBody) -> Block:
+async def _block(
+    chain: ConsensusChain, store: BlockStore, stored: StoredBlock, body: BlockBody
+) -> tuple[Block, bytes]:
+    """Import a stored block, and return it with the input of its certificate."""
     received = chain.decode_block(encode_sent_block(SentBlock(body.block, body.input)), "")
     if isinstance(received, Rejected):
         raise VerificationFailed(f"{_name(stored)}: {received.kind}: {received.message}")
     if received.root != stored.root:
         raise VerificationFailed(f"{_name(stored)}: its bytes belong to block 0x{received.root.hex()}")
-    if received.block.certificate is not None and body.input is None:
+    if received.block.certificate is not None and body.input is None and not received.chunk_ids:
         raise VerificationFailed(f"{_name(stored)}: the input of its certificate's unit is missing")
+    try:
+        chunks = store.chunks(received.chunk_ids)
+    except InputMissing as error:
+        raise VerificationFailed(f"{_name(stored)}: {error}") from None
+
+    async def fetch_chunks(_: object) -> tuple[bytes, ...]:
+        return chunks
+
+    chain.fetch_chunks = fetch_chunks
     try:
         async with asyncio.timeout(BLOCK_SECONDS):
             outcome = await chain.import_received(received)
@@ -218,18 +236,17 @@ async def _block(chain: ConsensusChain, stored: StoredBlock, body: BlockBody) ->
         raise VerificationFailed(f"{_name(stored)}: {outcome.kind}: {outcome.message}")
     if not isinstance(outcome, Accepted):
         raise VerificationFailed(f"{_name(stored)}: it does not continue the chain ({outcome})")
-    return received.block
+    return received.block, body.input or b"".join(chunks)
 
 
-async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, body: BlockBody) -> Outcome:
+async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, data: bytes) -> Outcome:
     certificate = block.certificate
     assert certificate is not None
-    assert body.input is not None, "a block without its input is not accepted"
-    outcome = await runner.run(certificate.program, body.input, certificate.fuel_limit)
+    outcome = await runner.run(certificate.program, data, certificate.fuel_limit)
     refuted = refutation(certificate, outcome)
     if refuted is None:
         return outcome
-    again = await runner.confirm(certificate.program, body.input, certificate.fuel_limit)
+    again = await runner.confirm(certificate.program, data, certificate.fuel_limit)
     if not confirms(certificate, outcome, again):
         raise EnginesDisagree(
             f"{_name(stored)}: this machine's two engines do not agree about the unit of its certificate,"

@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from noria.consensus.parameters import DEVNET, weight_rules
 from noria.market.contracts import ChainAssignment, Job, JobState
 from noria.market.messages import BytesPart, Unit
 from noria.market.miner import interval_set
@@ -276,7 +277,9 @@ def record() -> AssignmentRecord:
 
 
 def new_assignment() -> Assignment:
-    return Assignment(record(), JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", WEIGHT), pinned=True)
+    return Assignment(
+        record(), JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", lambda _: WEIGHT), pinned=True
+    )
 
 
 def finished(
@@ -406,7 +409,7 @@ class OneAssignment(RuleBasedStateMachine):
     def begin(self) -> None:
         self.record = record()
         self.assignment = Assignment(
-            self.record, JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", WEIGHT), pinned=True
+            self.record, JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", lambda _: WEIGHT), pinned=True
         )
         self.running: list[OrderedUnit] = []
         self.unwritten: list[Any] = []
@@ -533,3 +536,16 @@ class OneAssignment(RuleBasedStateMachine):
 
 TestOneAssignment = OneAssignment.TestCase
 TestOneAssignment.settings = settings(max_examples=25, stateful_step_count=40, deadline=None)
+
+
+@pytest.mark.parametrize(("opened_block", "weights"), [(9, [1, 0, 0]), (10, [1, 1, 0])])
+def test_a_job_keeps_the_weight_rules_of_its_opening(opened_block: int, weights: list[int]) -> None:
+    signer = ReceiptSigner(ROOT, MINER, b"", lambda block: weight_rules(DEVNET, large_inputs=block >= 10))
+    job = replace(JOB, opened_block=opened_block)
+    assignment = Assignment(record(), job, ASSIGNMENT, signer, pinned=True)
+    assignment.record.voucher_total = CAP
+    for number, size in enumerate((256 << 10, 8 << 20, (8 << 20) + 1)):
+        assignment.order(Unit(number, 100, []))
+        unit = assignment.begin()
+        assignment.finish(unit, replace(finished(unit), input_bytes=size))
+    assert [each.weight for each in assignment.release()] == weights

@@ -96,7 +96,7 @@ class Miner:
             durable=False,
         )
         self.work = WorkArchive(self.folder / "work", durable=False)
-        signer = ReceiptSigner(ROOT, MINER, b"secret", WEIGHT)
+        signer = ReceiptSigner(ROOT, MINER, b"secret", lambda _: WEIGHT)
         access: Any = self.chain
         market: MarketChain = self.chain
         self.transport = self.network.connect("miner")

@@ -104,7 +104,7 @@ class Assignment:
         pinned: bool,
     ) -> None:
         self.record, self.job, self.on_chain, self.pinned = record, job, on_chain, pinned
-        self._signer = signer
+        self._signer, self._weight_rules = signer, signer.rules(job.opened_block)
         self.peer: str | None = None
         self.keys: AdmittedKeys | None = None
         self.is_canonical = True
@@ -291,7 +291,7 @@ class Assignment:
             self.notify()
 
     def _weight(self, unit: OrderedUnit, finished: FinishedUnit) -> int:
-        carries = self._signer.rules.carries_weight(
+        carries = self._weight_rules.carries_weight(
             fuel_limit=unit.fuel_limit,
             input_bytes=finished.input_bytes,
             pinned=self.pinned,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final
@@ -90,12 +91,14 @@ class ReceiptSigner:
     ----------
     secret
         Private seed for nonces. It gives a unit the same nonce after a restart.
+    rules
+        Returns the weight rules for a job that was opened in the block with the given number.
     """
 
     genesis_root: Hash32
     key: PrivateKey
     secret: bytes
-    rules: WeightRules
+    rules: Callable[[int], WeightRules]
 
     def nonce(self, job: int, k: int, number: int, unit: UnitId) -> Hash32:
         """Return the nonce of a unit's result commitment."""
