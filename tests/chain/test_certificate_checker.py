@@ -25,8 +25,8 @@ SHARE = DEVNET.verify_share_percent / 100
 class Runner:
     """The first engine is quick; the second takes a minute, and may fail."""
 
-    def __init__(self, first: bytes, second: bytes | None) -> None:
-        self.first, self.second = first, second
+    def __init__(self, first: bytes, second: bytes | None, compile_seconds: float = 0) -> None:
+        self.first, self.second, self.compile_seconds = first, second, compile_seconds
         self.begun: list[float] = []
 
     async def run(self, program: ProgramId, input: bytes, fuel_limit: int, *, priority: int = 0) -> Outcome:
@@ -37,7 +37,7 @@ class Runner:
         await asyncio.sleep(60)
         if self.second is None:
             raise MachineFailure("no answer")
-        return Outcome(Status.OK, self.second, b"", FUEL, 60.0)
+        return Outcome(Status.OK, self.second, b"", FUEL, 60.0 - self.compile_seconds)
 
 
 class NothingKnown:
@@ -49,18 +49,19 @@ class NothingKnown:
 
 
 @pytest.mark.parametrize(
-    ("second", "state"),
+    ("second", "state", "compile_seconds", "charged_seconds"),
     [
-        (b"another output", CheckState.REFUTED),
-        (b"a third output", CheckState.UNDECIDED),
-        (None, CheckState.UNDECIDED),
+        (b"another output", CheckState.REFUTED, 0, 60),
+        (b"another output", CheckState.REFUTED, 50, 15),
+        (b"a third output", CheckState.UNDECIDED, 0, 60),
+        (None, CheckState.UNDECIDED, 0, 60),
     ],
 )
 def test_the_second_engines_time_always_counts_against_the_budget(
-    second: bytes | None, state: CheckState
+    second: bytes | None, state: CheckState, compile_seconds: int, charged_seconds: int
 ) -> None:
     async def story() -> None:
-        runner = Runner(b"another output", second)
+        runner = Runner(b"another output", second, compile_seconds)
         found: list[CheckState] = []
         checker = CertificateChecker(
             runner,
@@ -79,7 +80,7 @@ def test_the_second_engines_time_always_counts_against_the_budget(
         assert found == [state] * 2
         # The next check starts once the budget has recovered from that minute.
         first, second_check = runner.begun
-        assert second_check - first == pytest.approx(60 / SHARE, abs=1)
+        assert second_check - first == pytest.approx(charged_seconds / SHARE, abs=1)
 
     run_virtually(story())
 

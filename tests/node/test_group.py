@@ -26,6 +26,7 @@ from noria.node.group.invitation import GroupKeys, Invitation, new_code, parse_i
 from noria.node.group.inviter import Inviter
 from noria.node.group.messages import Enter, Founded, Machine, Poll, Reply, Request, Waiting
 from noria.node.group.ports import start_beacon
+from noria.node.science import pins_science
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, BlsPublicKey
@@ -87,9 +88,10 @@ class Room:
 
 
 @pytest.fixture
-async def room() -> AsyncIterator[Room]:
+async def room(request: pytest.FixtureRequest) -> AsyncIterator[Room]:
     lines = asyncio.Queue[str]()
-    opened, listener = lobby.Lobby("uni", KEYS, seat(0, 1), lines.put_nowait), socket.create_server((HOST, 0))
+    opened = lobby.Lobby("uni", KEYS, seat(0, 1), lines.put_nowait, science=getattr(request, "param", False))
+    listener = socket.create_server((HOST, 0))
     async with await opened.open(listener), AsyncExitStack() as stack:
         yield Room(opened, Invitation(HOST, listener.getsockname()[1], CODE), lines, stack)
 
@@ -154,6 +156,15 @@ async def test_the_others_sign_again_if_a_founder_leaves_before_it_signs(room: R
     [spec] = await room.found()
     assert await staying == spec
     assert [miner.peer_id for miner in spec.miners] == [b"peer0", b"peer1"]
+
+
+@pytest.mark.parametrize(("room", "is_pinned"), [(True, True), (False, False)], indirect=["room"])
+async def test_the_founders_pin_the_runtimes_that_the_creator_chose(room: Room, is_pinned: bool) -> None:
+    joining = asyncio.create_task(room.join(1))
+    await room.lines.get()
+    [spec] = await room.found()
+    assert await joining == spec
+    assert pins_science(spec) == is_pinned
 
 
 async def test_a_signature_for_another_time_costs_the_seat(room: Room) -> None:

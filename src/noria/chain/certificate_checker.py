@@ -32,6 +32,8 @@ If the queue overflows, the checker skips the check with the lowest priority.
 INPUT_BYTES_MAX: Final = 64 << 20
 """Maximum total input size of the queued checks, and separately of the skipped checks."""
 STATES_MAX: Final = 65_536
+LOAD_SECONDS_MAX: Final = 5.0
+"""Most that the second engine's start costs. Its one compilation of a runtime must not pause later checks."""
 PAUSE_SECONDS_MIN: Final = 0.001
 _BLOCK, _ALARM = 0, 1
 _POOL_PRIORITY: Final = {_BLOCK: 0, _ALARM: 10}
@@ -233,12 +235,15 @@ class CertificateChecker:
             _log.warning("certificate_differs", block=check.root.hex(), reason=str(found))
             self._set(check.root, CheckState.SUSPECT)
             self._on_suspect(check.root)
-            begun = self._now()
+            begun, again = self._now(), None
             try:
                 again = await self._runner.confirm(certificate.program, data, certificate.fuel_limit)
             finally:
+                seconds = self._now() - begun
+                if again is not None:
+                    seconds = min(seconds, again.seconds + LOAD_SECONDS_MAX)
                 # Report no fuel: the second engine's speed must not affect the estimate for the first.
-                self._budget(check.urgency).spent(0, self._now() - begun, self._now())
+                self._budget(check.urgency).spent(0, seconds, self._now())
         except (
             MachineFailure, CacheFailure, ProgramMissing, InvalidProgram, QueueFull, PoolClosed, InputMissing,
         ) as error:  # fmt: skip

@@ -65,6 +65,7 @@ AnyDirOption = Annotated[
     "up",
     epilog=examples(
         "noria network up --nodes 4",
+        "noria network up --science",
         "noria network up --enclaves",
         "noria network up --oracle --until panel",
         "noria network up --dir ./net --until finality",
@@ -81,6 +82,7 @@ def up(
         bool,
         typer.Option("--enclaves", help="Give each miner of a new network a simulated enclave, for tests."),
     ] = False,
+    science: group.ScienceOption = False,
     oracle: OracleOption = None,
     oracle_hosts: OracleHostOption = None,
     oracle_roots: OracleRootsOption = None,
@@ -104,9 +106,10 @@ def up(
     On a member of a group, the command starts this machine's node. Pass --nodes for a local network instead.
     """
     reporting = oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy)
-    folder, member = _find(given if nodes is None and not enclaves else given or DEFAULT_FOLDER)
-    if member is not None and enclaves:
-        raise BadArgument(f"{folder} holds a group, and --enclaves makes a local network: pass another --dir")
+    local = "--enclaves" if enclaves else "--science" if science else None
+    folder, member = _find(given if nodes is None and not local else given or DEFAULT_FOLDER)
+    if member is not None and local:
+        raise BadArgument(f"{folder} holds a group, and {local} makes a local network: pass another --dir")
     if member is not None and reporting:
         verb = "create" if member.is_creator else "join"
         raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with the oracle's options")
@@ -123,22 +126,29 @@ def up(
     from noria.node.devnet.layout import has_network, load_network
     from noria.node.devnet.processes import NodeLauncher, stop_nodes
     from noria.node.devnet.settings import change_settings
+    from noria.node.science import install_science
     from noria.work.runtimes import install_or_warn
 
     with NodeLauncher() as launcher:
         if has_network(folder):
             network = load_network(folder.absolute())
-            if enclaves and not network.has_simulated_enclaves:
-                raise BadArgument(
-                    f"the network in {folder} was created without --enclaves: pass another --dir, or delete"
-                    f" it with `noria network down --remove --dir {folder}`"
-                )
+            for option, is_missing in (
+                ("--enclaves", enclaves and not network.has_simulated_enclaves),
+                ("--science", science and not network.has_science),
+            ):
+                if is_missing:
+                    raise BadArgument(
+                        f"the network in {folder} was created without {option}: pass another --dir, or delete"
+                        f" it with `noria network down --remove --dir {folder}`"
+                    )
+            if network.has_science:
+                install_science()
             network.save()  # Clients read the ports from the list of nodes.
             install_or_warn("nodes that lack it must fetch it from peers")
             _report(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
             plan = NetworkPlan(units=units) if nodes is None else NetworkPlan(nodes=nodes, units=units)
-            plan = replace(plan, enclaves=enclaves)
+            plan = replace(plan, enclaves=enclaves, science=science)
             network = make_network(folder, plan, lambda what, share: _report(f"preparing {what}"))
         if reporting:
             stop_nodes(network, change_settings(network, reporting))

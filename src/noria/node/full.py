@@ -45,9 +45,10 @@ from noria.node.market import account_key, start_market
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
 from noria.node.peer_heads import BACKOFF_SECONDS
-from noria.node.precompile import compile_runtimes
+from noria.node.precompile import compile_python
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.resolving import resolved
+from noria.node.science import pins_science, prepare_science, require_science_memory
 from noria.node.sync import STATUS_SECONDS, Sync
 from noria.oracle.panel.protocol import oracle_protocol
 from noria.primitives.addresses import parse_address
@@ -192,6 +193,8 @@ class FullNode:
         self.folder.lock()
         stack.callback(self.folder.release)
         self.spec = await asyncio.to_thread(self.folder.specification, config.spec)
+        if has_science := pins_science(self.spec):
+            require_science_memory()
         key = await asyncio.to_thread(self._key)
         self._check_miner(key)
         account = await asyncio.to_thread(account_key, config)
@@ -204,7 +207,9 @@ class FullNode:
         await self._start_network(engine, key, stack)
         await self.discovery.guard.check()
         await self._share_programs(programs, missing, stack)
-        if missing or config.mdns:
+        if has_science:
+            await prepare_science(programs, self._progress)
+        if missing or config.mdns or has_science:
             # The first check may have found no peer to ask.
             await asyncio.sleep(MDNS_SECONDS if key and not self.transport.peers() else 0)
             await self.discovery.guard.check(dials_entries=False)
@@ -271,7 +276,7 @@ class FullNode:
         if miner is not None:
             self._begin_mining(miner, self._signers)
             self._tasks.spawn(self._guard_key())
-            self._tasks.spawn(compile_runtimes(programs, cache))
+            self._tasks.spawn(compile_python(programs, cache))
         status = self.chain.status
         _log.info(
             "node_started",
@@ -353,7 +358,9 @@ class FullNode:
             )
         if missing:
             self._progress("fetching the chain's programs from peers")
-        programs |= await fetch_programs(self.transport, missing, self.folder.programs)
+        programs |= await fetch_programs(
+            self.transport, missing, self.folder.programs, progress=self._progress
+        )
 
     # ------------------------------------------------------------ the miner
 

@@ -1,15 +1,17 @@
-"""Compiles a chain's runtimes ahead of a miner's first job."""
+"""Compiles a chain's runtimes ahead of their first unit."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Final
 
 import structlog
 
+from noria.node.errors import NodeError
 from noria.work.ids import ProgramId
-from noria.work.runtimes.catalogue import NAMES, pinned
+from noria.work.runtimes.catalogue import pinned
 from noria.work.workers import (
     CacheFailure,
     InvalidProgram,
@@ -19,24 +21,44 @@ from noria.work.workers import (
     WorkerPool,
 )
 
+PROGRESS_SECONDS: Final = 20.0
+
 _log = structlog.get_logger(__name__)
 
 
-async def compile_runtimes(programs: Mapping[ProgramId, Path], cache: Path) -> None:
-    """Compile the runtimes among `programs` into the shared cache.
+class RuntimeNotCompiled(NodeError):
+    """The machine cannot compile a pinned runtime."""
 
-    A separate process compiles, so no unit waits for a worker, and cancellation ends the work at once.
-    """
-    for name in NAMES:
-        program = pinned(name).program_id
-        if program not in programs:
-            continue
-        pool = WorkerPool(1, cache=cache)
+
+async def compile_python(programs: Mapping[ProgramId, Path], cache: Path) -> None:
+    """Compile the runtime ``python`` if it is among `programs`. A failure is only logged."""
+    program = pinned("python").program_id
+    if program in programs:
         try:
-            # A unit without fuel loads the program and ends.
-            await asyncio.wrap_future(pool.submit(ProgramSource(program, programs[program]), b"", 0))
-            _log.info("runtime_ready", runtime=name)
-        except (CacheFailure, InvalidProgram, MachineFailure, ProgramMissing) as error:
-            _log.warning("runtime_not_compiled", runtime=name, reason=str(error))
-        finally:
-            await asyncio.to_thread(pool.close, cancel_queued=True, stop_running=True)
+            await compile_runtime("python", ProgramSource(program, programs[program]), cache)
+        except RuntimeNotCompiled as error:
+            _log.warning("runtime_not_compiled", runtime="python", reason=str(error))
+
+
+async def compile_runtime(
+    name: str, source: ProgramSource, cache: Path, progress: Callable[[str], None] = lambda line: None
+) -> None:
+    """Compile a runtime into the shared cache, or raise `RuntimeNotCompiled`.
+
+    A separate process compiles, so no unit waits for a worker, and cancellation ends the work at once. The
+    cache's lock makes other nodes on this machine wait for the same compilation.
+    """
+    pool, seconds = WorkerPool(1, cache=cache), 0.0
+    # A unit without fuel loads the program and ends. The pool limits the time.
+    loaded = asyncio.wrap_future(pool.submit(source, b"", 0))
+    try:
+        while (await asyncio.wait([loaded], timeout=PROGRESS_SECONDS))[1]:
+            seconds += PROGRESS_SECONDS
+            progress(f"compiling {name}: {seconds:g} s of a few minutes (first use only)")
+        loaded.result()
+        _log.info("runtime_ready", runtime=name)
+    except (CacheFailure, InvalidProgram, MachineFailure, ProgramMissing) as error:
+        raise RuntimeNotCompiled(f"the chain pins {name}, which cannot be compiled here: {error}") from error
+    finally:
+        loaded.cancel()
+        await asyncio.to_thread(pool.close, cancel_queued=True, stop_running=True)

@@ -6,7 +6,7 @@ A node needs them to check work certificates, so it fetches missing programs bef
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -21,13 +21,12 @@ from noria.node.errors import NodeError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Hash32
 from noria.work.ids import ProgramId, program_id
-from noria.work.runtimes.catalogue import NAMES, pinned
+from noria.work.runtimes.catalogue import NAMES, SCIENCE, pinned
 from noria.work.runtimes.errors import RuntimeProblem
-from noria.work.runtimes.local import installed
+from noria.work.runtimes.local import MODULE_MAX, installed
 
 PACKAGED: Final = Path(__file__).resolve().parent / "pinned"
 """The folder of the modules bundled with the package."""
-MODULE_BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 256
 IDLE_SECONDS: Final = 120.0
 """How long a download waits for the next piece before it fails."""
@@ -41,6 +40,11 @@ _log = structlog.get_logger(__name__)
 
 class ProgramsMissing(NodeError):
     """Pinned modules are not on this machine."""
+
+
+def runtime_programs(*, science: bool = True) -> tuple[ProgramId, ...]:
+    """Return the runtimes that a new chain pins. The default is the main network's choice (protocol 9)."""
+    return tuple(pinned(name).program_id for name in NAMES if science or name != SCIENCE)
 
 
 def pinned_programs(spec: ChainSpec, folders: Iterable[Path]) -> dict[ProgramId, Path]:
@@ -97,7 +101,7 @@ def _modules(folders: Iterable[Path]) -> Iterator[Path]:
         if not folder.is_dir():
             continue
         for path in sorted(folder.glob("*.wasm"))[:FILES_MAX]:
-            if path.stat().st_size <= MODULE_BYTES_MAX:
+            if path.stat().st_size <= MODULE_MAX:
                 yield path
 
 
@@ -132,6 +136,7 @@ async def fetch_programs(
     folder: Path,
     *,
     idle_seconds: float = IDLE_SECONDS,
+    progress: Callable[[str], None] = lambda line: None,
 ) -> dict[ProgramId, Path]:
     """Fetch modules from connected peers, verifying each piece on arrival.
 
@@ -147,6 +152,8 @@ async def fetch_programs(
         The destination for the files, named ``<program>.wasm``.
     idle_seconds
         How long to wait for the next piece.
+    progress
+        Receives lines for the user during a long download.
 
     Raises
     ------
@@ -158,7 +165,7 @@ async def fetch_programs(
         path = folder / f"{program.hex()}.wasm"
         try:
             await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
-            await _Download(transport, program, path, idle_seconds).run()
+            await _Download(transport, program, path, idle_seconds, progress).run()
         except OSError as error:
             raise ProgramsMissing(
                 f"pinned program {format_data(program)} is not on this machine, and cannot be saved in"
@@ -172,10 +179,15 @@ class _Download:
     """The download of one module."""
 
     def __init__(
-        self, transport: TransportProtocol, program: ProgramId, path: Path, idle_seconds: float
+        self,
+        transport: TransportProtocol,
+        program: ProgramId,
+        path: Path,
+        idle_seconds: float,
+        progress: Callable[[str], None],
     ) -> None:
         self._transport, self._program, self._path = transport, program, path
-        self._idle_seconds = idle_seconds
+        self._idle_seconds, self._progress = idle_seconds, progress
         self._since = self._logged_at = asyncio.get_running_loop().time()
 
     async def run(self) -> None:
@@ -196,7 +208,7 @@ class _Download:
                             name,
                             peers,
                             self._path,
-                            bytes_max=MODULE_BYTES_MAX,
+                            bytes_max=MODULE_MAX,
                             progress=self._on_piece,
                         )
                 except (BlobUnavailable, BlobTooLong) as error:
@@ -219,3 +231,4 @@ class _Download:
         if now >= self._logged_at + LOG_INTERVAL_SECONDS:
             self._logged_at = now
             _log.info("program_fetching", program=format_data(self._program), percent=100 * pieces // count)
+            self._progress(f"fetching a program from peers: {pieces} of {count} pieces")

@@ -73,6 +73,13 @@ ServiceOption = Annotated[
 ForegroundOption = Annotated[
     bool, typer.Option("--foreground", help="Run a group's node in this terminal until Ctrl-C.")
 ]
+ScienceOption = Annotated[
+    bool,
+    typer.Option(
+        "--science",
+        help="Let a new network run NumPy, pandas and scikit-learn. Each machine needs 4 GB of memory.",
+    ),
+]
 WaitOption = Annotated[float, typer.Option(min=1, help="Longest wait for the network's start, in seconds.")]
 
 
@@ -85,6 +92,7 @@ def create(
             min=1, help="Start with this many machines, including this one.", show_default="at Enter"
         ),
     ] = None,
+    science: ScienceOption = False,
     folder: DirOption = None,
     host: HostOption = None,
     port: PortOption = None,
@@ -115,6 +123,7 @@ def create(
     from noria.cli.group.folder import Member, has_chain
     from noria.node.group.invitation import new_code
     from noria.node.group.messages import FOUNDERS_MAX, NAME
+    from noria.node.science import install_science
 
     if not re.fullmatch(NAME, name):
         raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
@@ -124,8 +133,11 @@ def create(
     if saved is None or not saved.is_creator or saved.name != name:
         _require_unused(folder, saved)
         saved = Member(name, new_code(), is_creator=True)
+    if science and not saved.science and has_chain(folder):
+        raise BadArgument(f"{name} was created without --science: create a new group with another --dir")
     member = _changed(
         saved,
+        science=science or None,
         host=host,
         port=port,
         rpc_port=rpc_port,
@@ -144,6 +156,9 @@ def create(
     elif machines is None and not sys.stdin.isatty():
         raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
     else:
+        if member.science:
+            say("Preparing python-science. The first time, this takes several minutes.")
+            install_science()
         with MineFolder(folder) as home:
             member = asyncio.run(create_group(home, member, machines, wait_seconds))
     process.start(folder, member, foreground=foreground)

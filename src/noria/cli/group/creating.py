@@ -31,7 +31,7 @@ async def create_group(home: MineFolder, member: Member, machines: int | None, w
         async with Candidate(home, member) as own:
             invitation = own.member.invitation()
             own.save(member.name)
-            lobby = Lobby(member.name, own.keys, own.seat, say)
+            lobby = Lobby(member.name, own.keys, own.seat, say, science=member.science)
             async with await lobby.open(own.rpc_listener):
                 say(f"This machine is {invitation.host}. On each other machine of the group, run:")
                 print(f"\n    noria network join {invitation.line}\n", flush=True)

@@ -44,6 +44,8 @@ class Member(msgspec.Struct, frozen=True):
         Whether the miner registers with a bond.
     oracle
         The result of `noria.cli.mine_oracle.oracle_settings`.
+    science
+        Whether this machine creates the group with ``python-science``.
     """
 
     name: str
@@ -60,6 +62,7 @@ class Member(msgspec.Struct, frozen=True):
     register_enclave: bool = True
     bond: bool = True
     oracle: dict[str, Any] = {}
+    science: bool = False
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -11,6 +11,7 @@ from noria.cli.mine_folder import MineFolder
 from noria.node.group.errors import GroupError, NoAnswer
 from noria.node.group.invitation import Invitation
 from noria.node.group.inviter import Inviter
+from noria.node.science import require_science_memory
 
 
 async def join_group(home: MineFolder, member: Member, invitation: Invitation, wait_seconds: float) -> Member:
@@ -52,6 +53,8 @@ async def _check(inviter: Inviter, own: Candidate) -> None:
         raise GroupError(
             f"{inviter} already uses the same key: each machine needs its own folder, so pass a new --dir"
         )
+    if inviter.welcome.science:
+        require_science_memory()  # A founder that never starts would hold up finality.
     await inviter.check_peer_port()
 
 

@@ -27,11 +27,12 @@ from noria.node.devnet.founding import first_work, founding_spec, sign_genesis
 from noria.node.devnet.layout import NODES_MAX, PASSWORD, Network, NetworkError, NodeEntry
 from noria.node.devnet.tiles import TILES
 from noria.node.node_folder import SEED_BYTES, NodeFolder
+from noria.node.science import install_science
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
-from noria.work.runtimes import ensure_installed
+from noria.work.runtimes import SCIENCE, ensure_installed
 from noria.work.workers import WorkerPool
 
 UNITS: Final = 64
@@ -69,6 +70,8 @@ class NetworkPlan:
         Whether each miner runs a simulated enclave, which the chain then accepts.
     hub
         The periods and limits of child chains.
+    science
+        Whether the chain also pins ``python-science``.
     """
 
     nodes: int = 4
@@ -78,6 +81,7 @@ class NetworkPlan:
     enclaves: bool = False
     hub: HubParameters = LOCAL_HUB
     oracle: OracleParameters = LOCAL_ORACLE
+    science: bool = False
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -139,6 +143,9 @@ def make_network(folder: Path, plan: NetworkPlan, progress: Progress = lambda wh
 
 def _make(folder: Path, plan: NetworkPlan, progress: Progress) -> Network:
     ensure_installed()  # Install first: it can fail, and the genesis time must not include it.
+    if plan.science:
+        progress(SCIENCE, 0.0)
+        install_science()
     ports = iter(_free_ports(2 * plan.nodes))
     members = [
         _Member(
@@ -208,6 +215,7 @@ def _specification(
         simulated_enclaves=plan.enclaves,
         hub=plan.hub,
         oracle=plan.oracle,
+        science=plan.science,
     )
     return spec, [batch for _, batch in signed]
 

@@ -14,10 +14,10 @@ from noria.execution.oracle_parameters import LOCAL_ORACLE, OracleParameters
 from noria.execution.parameters import ChainParameters
 from noria.execution.spec import DEV_BASE_FEE, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
 from noria.node.devnet.tiles import miner_inputs, module
+from noria.node.programs import runtime_programs
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR, ZERO_HASH, Address, BlsPublicKey, BlsSignature, Hash32, Wei
 from noria.work.batches import build_batch
-from noria.work.runtimes import pinned
 from noria.work.workers import WorkerPool
 
 GRANT_PER_COVERED: Final = (5, 2)
@@ -71,6 +71,7 @@ def founding_spec(
     simulated_enclaves: bool = False,
     hub: HubParameters = LOCAL_HUB,
     oracle: OracleParameters = LOCAL_ORACLE,
+    science: bool = False,
 ) -> ChainSpec:
     """Return a specification that gives all founders the same bond and grant, or raise `SpecError`."""
     # The bond covers the smallest miner's work, and the grant is larger. No quarter of the founders can then
@@ -89,7 +90,7 @@ def founding_spec(
         extra_data=extra_data,
         alloc={address: GenesisAccount(balance=wei) for address, wei in balances.items()},
         parameters=parameters,
-        programs=(Hash32(module().id), Hash32(pinned("python").program_id)),
+        programs=(Hash32(module().id), *runtime_programs(science=science)),
         miners=tuple(_genesis_miner(founder, parameters, grant) for founder in founders),
         genesis_work=tuple(founder.work for founder in founders),
         reward_vault=VAULT,

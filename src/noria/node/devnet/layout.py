@@ -77,6 +77,7 @@ class _Bound(msgspec.Struct, frozen=True):
 
 class _Spec(msgspec.Struct, frozen=True):
     simulated_enclaves: bool = False
+    programs: tuple[str, ...] = ()
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -97,11 +98,21 @@ class Network:
 
     @property
     def has_simulated_enclaves(self) -> bool:
-        """Whether the chain accepts simulated enclaves. The nodes report a damaged specification."""
+        """Whether the chain accepts simulated enclaves."""
+        return self._read_spec().simulated_enclaves
+
+    @property
+    def has_science(self) -> bool:
+        """Whether the chain pins ``python-science``."""
+        from noria.work.runtimes import SCIENCE, pinned
+
+        return f"0x{pinned(SCIENCE).program_id.hex()}" in self._read_spec().programs
+
+    def _read_spec(self) -> _Spec:
         try:
-            return msgspec.json.decode(self.spec.read_bytes(), type=_Spec).simulated_enclaves
+            return msgspec.json.decode(self.spec.read_bytes(), type=_Spec)
         except (OSError, ValueError, msgspec.MsgspecError):
-            return False
+            return _Spec()  # The nodes report a damaged specification.
 
     def node_folder(self, node: NodeEntry) -> Path:
         """Return a node's data directory."""

@@ -37,7 +37,9 @@ PARAMETERS: Final = replace(
 )
 
 
-def group_spec(name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Founder]) -> ChainSpec:
+def group_spec(
+    name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Founder], *, science: bool = False
+) -> ChainSpec:
     """Return a group's specification, or raise `SpecError`. Only the fund and the founders have money."""
     return founding_spec(
         founders,
@@ -49,14 +51,17 @@ def group_spec(name: str, keys: GroupKeys, timestamp: int, founders: Sequence[Fo
         funds={keys.fund.address: FUND},
         hub=GROUP_HUB,
         oracle=GROUP_ORACLE,
+        science=science,
     )
 
 
-def founded_spec(name: str, keys: GroupKeys, founded: Founded, own: Founder | None) -> ChainSpec:
+def founded_spec(
+    name: str, keys: GroupKeys, founded: Founded, own: Founder | None, *, science: bool = False
+) -> ChainSpec:
     """Rebuild the lobby's specification. Raise `SpecError` if it differs or omits this founder."""
     if own not in founded.founders:
         raise SpecError("it omits or changes this machine's miner")
-    spec = group_spec(name, keys, founded.timestamp, founded.founders)
+    spec = group_spec(name, keys, founded.timestamp, founded.founders, science=science)
     if blake3(spec.to_json()) != founded.spec_hash:
         raise SpecError("it differs from the one that this machine computes")
     return spec

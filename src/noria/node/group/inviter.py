@@ -205,7 +205,9 @@ class Inviter:
         if not isinstance(reply, Founded):
             raise self._unreadable()
         with self._checking():
-            return founded_spec(self.welcome.group, self._keys, reply, poll.founder), self._peers(reply.peers)
+            return founded_spec(
+                self.welcome.group, self._keys, reply, poll.founder, science=self.welcome.science
+            ), self._peers(reply.peers)
 
     def _peers(self, others: tuple[str, ...]) -> tuple[str, ...]:
         return (self.welcome.machine.multiaddress(self.host), *others)

@@ -61,6 +61,8 @@ class Lobby:
         The machine that runs the lobby.
     tell
         Receives a line for the user when a machine joins, leaves or is refused.
+    science
+        Whether the chain also pins ``python-science``.
 
     Attributes
     ----------
@@ -68,8 +70,11 @@ class Lobby:
         Why the network has not started. The waiting machines print it.
     """
 
-    def __init__(self, name: str, keys: GroupKeys, own: Enter, tell: Callable[[str], None]) -> None:
+    def __init__(
+        self, name: str, keys: GroupKeys, own: Enter, tell: Callable[[str], None], *, science: bool = False
+    ) -> None:
         self.reason = "the lobby is opening"
+        self._science = science
         self._name, self._keys, self._own, self._tell = name, keys, own, tell
         self._seats: dict[_Guest, Enter] = {}
         self._timestamp: int | None = None
@@ -112,7 +117,7 @@ class Lobby:
         if not expected <= self._seats.keys():
             return False
         founders = (sign(timestamp), *(guest.founder for guest in self._seats if guest.founder))
-        spec = group_spec(self._name, self._keys, timestamp, founders)
+        spec = group_spec(self._name, self._keys, timestamp, founders, science=self._science)
         peers = tuple(seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items())
         keep(spec, peers)
         self._founded = Founded(timestamp, founders, blake3(spec.to_json()), peers)
@@ -149,7 +154,8 @@ class Lobby:
 
     async def _reply(self, guest: _Guest, request: Request) -> Reply:
         if isinstance(request, Hello):
-            return Welcome(self._name, messages.VERSION, time.time(), self._own.machine, guest.session)
+            own, science = self._own.machine, self._science
+            return Welcome(self._name, messages.VERSION, time.time(), own, guest.session, science=science)
         if request.session != guest.session:
             raise GroupError("the request belongs to another connection: run this command again")
         if isinstance(request, Poll):

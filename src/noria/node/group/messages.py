@@ -85,6 +85,8 @@ class Welcome(Struct, frozen=True, tag=True):
     machine: Machine
     session: bytes = b""
     running: Running | None = None
+    science: bool = False
+    """Whether the lobby's chain will pin ``python-science``."""
 
 
 class Waiting(Struct, frozen=True, tag=True):
