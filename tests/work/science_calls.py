@@ -61,6 +61,26 @@ def estimators_with_several_jobs():
         ]
 
 
+def library_code_that_needs_intp():
+    import numpy as np
+    import pandas as pd
+    from scipy import signal, spatial, special
+
+    table = pd.DataFrame({"a": [1, 2]})
+    table["c"] = [3, 4]
+    table.insert(1, "b", [5, 6])
+    sphere = spatial.SphericalVoronoi(np.vstack([np.eye(3), -np.eye(3)]))
+    results = [
+        table[["c", "a"]].to_numpy(),
+        pd.crosstab(table.a, table.b).to_numpy(),
+        signal.peak_widths([0, 2, 0], [1])[0],
+        signal.max_len_seq(3)[0],
+        sphere.calculate_areas().round(9),
+        special.factorial([12], exact=True) * 100,
+    ]
+    return [result.tolist() for result in results]
+
+
 def package_data():
     import importlib.metadata
     import importlib.resources
@@ -83,4 +103,11 @@ def package_data():
     ]
 
 
-CALLS = [default_integers, wide_indices, legacy_random_numbers, estimators_with_several_jobs, package_data]
+CALLS = [
+    default_integers,
+    wide_indices,
+    legacy_random_numbers,
+    estimators_with_several_jobs,
+    library_code_that_needs_intp,
+    package_data,
+]

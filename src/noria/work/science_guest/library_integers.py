@@ -10,28 +10,34 @@ from typing import Any, Final
 from .integers import narrowed, narrowing, np, widening
 from .libraries import library
 
-MEANS_INTP: Final = ("sklearn.utils._random",)
-"""Modules that create arrays with ``dtype=int`` and use them as `intp`."""
-
 NEEDS_INTP: Final = {
     "pandas._libs.lib:maybe_indices_to_slice": {0: "indices"},
     "pandas._libs.lib:get_reverse_indexer": {0: "indexer"},
+    "pandas._libs.lib:generate_slices": {0: "labels"},
+    "pandas._libs.algos:groupsort_indexer": {0: "index"},
+    "pandas._libs.internals:get_blkno_placements": {0: "blknos"},
+    "scipy.signal._max_len_seq:_max_len_seq_inner": {0: "taps"},
+    "scipy.signal._peak_finding:_arg_peaks_as_expected": {0: "value"},
+    "scipy.signal._peak_finding:_peak_widths": {4: "left_bases", 5: "right_bases"},
 }
-"""Compiled functions, with the positions and names of the `intp` arrays that they only read."""
+"""Functions, with the positions and names of the `intp` arrays that they only read."""
 
 
 def patch_libraries() -> None:
     """Import and patch the packages."""
-    narrow = ModuleType("numpy")
-    vars(narrow).update(vars(np))
-    for name in ("empty", "zeros"):
-        setattr(narrow, name, with_intp(getattr(np, name)))
-    for name in MEANS_INTP:
-        library(name).np = narrow
+    library("sklearn.utils._random").np = numpy_with(empty=with_intp(np.empty), zeros=with_intp(np.zeros))
+    library("scipy.spatial._voronoi").np = numpy_with(asarray=narrowing(np.asarray, {0: "a"}))
     for path, parameters in NEEDS_INTP.items():
         wrap(path, functools.partial(narrowing, parameters=parameters))
     wrap("scipy.special._basic:_factorialx_array_exact", widening)
     wrap("pandas.core.internals.managers:BlockManager._insert_update_blklocs_and_blknos", with_intp_blocks)
+
+
+def numpy_with(**functions: Callable[..., Any]) -> ModuleType:
+    """Copy the `numpy` module with some functions replaced, for one compiled module's use."""
+    module = ModuleType("numpy")
+    vars(module).update(vars(np), **functions)
+    return module
 
 
 def wrap(path: str, decorate: Callable[[Any], Any]) -> None:
