@@ -175,8 +175,9 @@ def _masked(data: Any, mask: Any, fill: Any) -> Any:
     masked = library("numpy.ma")
     expect(is_array(data) and is_array(mask, "bV") and mask.shape == data.shape, "a mask for each element")
     expect(is_array(fill, dimensions=0), "one fill value")
+    expect(not data.dtype.names or fill.dtype == data.dtype, "a fill value for each field")
     # The default fill value need not fit the type. An empty array's type must not size an allocation.
-    is_default = not data.size or (data.dtype.kind in "iufSU" and fill.dtype != data.dtype)
+    is_default = not data.size or (data.dtype.kind in "iufSUO" and fill.dtype != data.dtype)
     return masked.MaskedArray(data, mask, fill_value=None if is_default else fill)
 
 

@@ -24,6 +24,9 @@ HOOKS: Final = [
 ]
 """The functions that an archive's steps may wrap, with their original values."""
 
+GARBAGE_MAX: Final = 8 << 20
+"""The bytes that the finished calls of a group may hold, counting the buffers and 1 MiB for each call."""
+
 _write_standard: Final = Encoder.other
 
 
@@ -85,6 +88,7 @@ def _run_group(steps: tuple[Step, ...], entry: bytes, buffers: list[memoryview],
     start = time.perf_counter_ns()
     results: list[bytes] = []
     size, has_raised = 32, False
+    calls_per_collection = max(1, GARBAGE_MAX // (sum(map(len, buffers)) + (1 << 20)))
     for number, arguments in enumerate(tail.calls, 1):
         output = _run_call(ScienceProgram(buffers, number == len(tail.calls)), steps, entry, arguments)
         has_raised = output[8:9] == b"X"
@@ -100,7 +104,8 @@ def _run_group(steps: tuple[Step, ...], entry: bytes, buffers: list[memoryview],
         for owner, name, original in HOOKS:
             setattr(owner, name, original)
         # Functions and their globals form cycles, which would keep every call's copy of the data.
-        gc.collect()
+        if number % calls_per_collection == 0:
+            gc.collect()
     return OUTPUT_MAGIC + b"G" + encode((results, None if tail.fuel is None else has_raised))
 
 
@@ -119,7 +124,9 @@ def _run_call(program: ScienceProgram, steps: tuple[Step, ...], entry: bytes, ar
     except BaseException as error:
         value = positional = named = None
         frames = error.__traceback__
-        return _raised(error.with_traceback(frames.tb_next if frames else None), program)
+        while frames is not None and frames.tb_frame.f_globals.get("__package__") == __package__:
+            frames = frames.tb_next
+        return _raised(error.with_traceback(frames), program)
 
 
 def _raised(error: BaseException, program: ScienceProgram) -> bytes:

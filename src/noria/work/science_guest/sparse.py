@@ -7,7 +7,11 @@ from typing import Any, Final
 from .arrays import ELEMENTS_MAX, is_array, is_shape, is_within
 from .libraries import Form, Makers, expect, library
 
-STORED_AS: Final = {name: name for name in ("bsr", "coo", "csc", "csr", "dia")} | {"dok": "coo", "lil": "csr"}
+STORED_AS: Final = {name: name for name in ("bsr", "coo", "csc", "csr", "dia")} | {
+    "dia": 64 * len(data),
+    "dok": "coo",
+    "lil": "csr",
+}
 """The format in which each format is sent."""
 
 
@@ -58,7 +62,7 @@ def _check_compressed(stored: str, shape: Any, data: Any, indices: Any, starts: 
 
 
 def cost_of(form: Form) -> int:
-    """Return how many containers the Python objects inside a matrix count as."""
+    """Return how many containers a matrix's diagonals or Python objects count as."""
     _, own, _, shape, data, _ = form
     expect(is_shape(shape), "a shape")
     return int({"dok": len(data), "lil": 2 * shape[0] + len(data) // 4}.get(own, 0))

@@ -106,7 +106,7 @@ def cost_of(form: Form) -> int:
         return 4 * len(form[1]) if type(form[1]) is list else form[1].shape[-1] // 16
     if name == "regular index" and (match := FREQUENCY.fullmatch(form[3])) and match[2]:
         # pandas checks these frequencies row by row.
-        return 2 * len(form[1])
+        return 8 * len(form[1])
     return 0
 
 
