@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from noria.work.buffers import Buffers
 from noria.work.guest import container
 from noria.work.guest.container import (
     ARGUMENTS_TAG,
@@ -17,6 +18,7 @@ from noria.work.guest.container import (
     MalformedArchive,
     Step,
 )
+from noria.work.science_guest import layout
 
 __all__ = [
     "MAX_ARCHIVE_BYTES",
@@ -25,9 +27,11 @@ __all__ = [
     "Archive",
     "ArchiveTooLarge",
     "MalformedArchive",
+    "check_size",
     "join",
     "pack_arguments",
     "pack_function",
+    "pack_tail",
     "parse",
 ]
 
@@ -49,7 +53,7 @@ class Archive:
     arguments_steps: tuple[Step, ...]
     """The steps that rebuild the functions and classes among the arguments."""
     call: bytes
-    """Encoded positional and keyword arguments."""
+    """Encoded positional and keyword arguments. For a group, those of its first call."""
 
     def sources(self) -> dict[str, str]:
         """Return the source code in the archive, keyed by ``file:line``, for inspection."""
@@ -105,12 +109,23 @@ def join(function: bytes, arguments: bytes) -> bytes:
     ArchiveTooLarge
         If the archive exceeds `MAX_ARCHIVE_BYTES`.
     """
-    size = len(function) + len(arguments) + 12
+    check_size(len(function) + len(arguments) + 12)
+    return container.join(function, arguments)
+
+
+def pack_tail(buffers: Buffers, calls: list[bytes], is_group: bool, fuel: int | None) -> bytes:
+    """Pack the end of an archive of version 02 from the calls' arguments parts."""
+    check_size(sum(map(len, calls)) + 8 * (len(calls) + len(buffers)) + layout.ALIGNMENT)
+    sizes = tuple(buffer.size for buffer in buffers.numbers)
+    return layout.pack_tail(layout.Tail(sizes, tuple(calls), is_group, fuel))
+
+
+def check_size(size: int) -> None:
+    """Raise `ArchiveTooLarge` if an archive of `size` bytes exceeds `MAX_ARCHIVE_BYTES`."""
     if size > MAX_ARCHIVE_BYTES:
         raise ArchiveTooLarge(
             f"an archive of {size} bytes; at most {MAX_ARCHIVE_BYTES} can be sent; split the work"
         )
-    return container.join(function, arguments)
 
 
 def parse(data: bytes) -> Archive:
@@ -121,7 +136,11 @@ def parse(data: bytes) -> Archive:
     MalformedArchive
         If `data` is invalid. The message names the part and the reason.
     """
-    function, arguments = container.split(data)
+    if data.startswith(layout.MAGIC):
+        function, _, (_, calls, _, _) = layout.split(memoryview(data))
+    else:
+        function, arguments = container.split(data)
+        calls = (arguments,)
     steps, entry = container.parse_part(function, FUNCTION_TAG)
-    more, call = container.parse_part(arguments, ARGUMENTS_TAG, len(steps))
-    return Archive(function, steps, entry, more, call)
+    parts = [container.parse_part(call, ARGUMENTS_TAG, len(steps)) for call in calls]
+    return Archive(function, steps, entry, tuple(step for more, _ in parts for step in more), parts[0][1])

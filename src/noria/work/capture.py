@@ -28,8 +28,10 @@ from typing import Any, Final
 
 from noria.work import extend_guest, recipes, tuple_guest
 from noria.work.aliases import Aliases
+from noria.work.buffers import Buffers
 from noria.work.capture_classes import add_class_metadata, visit_class
 from noria.work.capture_functions import PLAIN_MODULES, add_function_metadata, bind, visit_function
+from noria.work.capture_libraries import visit_library_object
 from noria.work.data_writer import DataWriter, Seen, SharingWriter
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -39,6 +41,7 @@ from noria.work.origins import (
     GuestModules,
     Origin,
     check_origin,
+    compiled_refusal,
     find_import,
     is_compiled,
     is_sent_as_source,
@@ -46,21 +49,13 @@ from noria.work.origins import (
 )
 from noria.work.recipes import Recipe, StepRef
 from noria.work.results_text import results_text
+from noria.work.science_guest.records import ResultTuple
+from noria.work.science_writer import ScienceWriter
 
 APPEND_ONLY: Final = (
-    *(
-        "steps",
-        "numbers",
-        "kept",
-        "module_steps",
-        "bound",
-        "classes",
-        "names",
-        "abstract",
-        "registered",
-        "namespaces",
-    ),
-    *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports"),
+    *("steps", "numbers", "kept", "module_steps", "bound", "classes", "names", "abstract", "registered"),
+    "namespaces",
+    *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports", "buffers"),
 )
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
@@ -156,6 +151,9 @@ class FunctionCapture:
         self.compares_identity = False
         self.aliases = Aliases()
         """The instances in the function's data. Empty until the function's walk has finished."""
+        self.buffers = Buffers()
+        self.pickling: list[int] = []
+        """The ids of the library objects that are being captured."""
 
     def expect_globals(self) -> None:
         """Mark globals and class attributes as seen, so that an argument that aliases one is detected."""
@@ -256,13 +254,14 @@ class FunctionCapture:
         if type(value) is bytearray and id(value) not in self.seen.shared:
             # The codec has no hook for byte arrays, so assume that a named one is shared.
             self.seen.again[id(value)] = value
-        writer = (SharingWriter if self.seen.shared else DataWriter)(
-            class_name=lambda kind: self.class_name(kind, needed_by),
-            reference=lambda item: self.visit(item, needed_by),
-            seen=self.seen,
-            complete=lambda kind: self.complete(kind, needed_by),
+        class_name, reference = (
+            partial(self.class_name, needed_by=needed_by),
+            partial(self.visit, needed_by=needed_by),
         )
-        return writer.encode(value, path)
+        common = class_name, reference, self.seen, partial(self.complete, needed_by=needed_by)
+        if self.guest.is_science:
+            return ScienceWriter(*common, self.guest, self.buffers).encode(value, path)
+        return (SharingWriter if self.seen.shared else DataWriter)(*common).encode(value, path)
 
     def class_name(self, kind: type, needed_by: str) -> str:
         """Visit a class and return its name in encoded data."""
@@ -310,6 +309,8 @@ class FunctionCapture:
         recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)
         if recipe is not None:
             return self.call(value, recipe, needed_by)
+        if self.guest.defines(type(value)) or (self.guest.is_science and type(value) is ResultTuple):
+            return visit_library_object(self, value, needed_by)
         found = find_import(value, name, self.guest)
         if found is not None:
             return self.add((container.IMPORT, *found), value)
@@ -318,9 +319,7 @@ class FunctionCapture:
             package = module.partition(".")[0]
             if origin_of(module, self.guest) is not Origin.RUNTIME:
                 what = f"{package}.{getattr(value, '__name__', type(value).__name__)}"
-                raise CannotTravel(
-                    what, f"{package} is {Origin.EXTENSION.value}", "use plain Python instead", needed_by
-                )
+                raise compiled_refusal(what, package, Origin.EXTENSION, needed_by, self.guest)
         kind = type(value)
         if not kind.__flags__ & HEAP_TYPE and origin_of(kind.__module__, self.guest) is not Origin.RUNTIME:
             return None
@@ -384,7 +383,7 @@ class FunctionCapture:
 
     def module(self, module: ModuleType, needed_by: str) -> int:
         """Return the step of a module that is used as a value."""
-        name = "os.path" if module.__name__ in ("posixpath", "ntpath") else module.__name__
+        name = self.guest.name_of(module)
         check_origin(f"module {name}", name, self.guest, needed_by)
         if is_sent_as_source(name, self.guest):
             self.module_values.append((module, needed_by))

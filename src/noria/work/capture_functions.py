@@ -18,7 +18,16 @@ from noria.work import recipes, source
 from noria.work.class_recipes import annotations_of
 from noria.work.guest import container
 from noria.work.guest.encoder import WRITERS, is_data
-from noria.work.origins import CannotTravel, Origin, check_origin, is_sent_as_source, origin_of, runtime_has
+from noria.work.origins import (
+    CannotTravel,
+    Origin,
+    check_origin,
+    find_in_packages,
+    is_sent_as_source,
+    not_included,
+    origin_of,
+    runtime_has,
+)
 from noria.work.recipes import Recipe, StepRef
 from noria.work.source import FunctionSource, SourceMissing
 from noria.work.source_uses import BodyImport
@@ -65,6 +74,8 @@ def visit_function(graph: FunctionCapture, function: FunctionType, needed_by: st
     """Add the steps that import or rebuild a Python function, and return its step number."""
     code, home = function.__code__, str(function.__globals__.get("__name__"))
     qualified = function.__qualname__
+    if found := find_in_packages(function, graph.guest):
+        return graph.add((container.IMPORT, *found), function)
     dispatched = recipes.dispatch_of(function)
     if dispatched is not None:
         return _dispatcher(graph, function, dispatched, needed_by)
@@ -290,7 +301,7 @@ def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, ne
         graph.user_module(value.__name__, needed_by)
     elif type(value) not in WRITERS:
         _import_global(graph, value, name, names)
-        if isinstance(value, FunctionType | type) or not is_data(value):
+        if isinstance(value, FunctionType | type) or not (is_data(value) or graph.guest.defines(type(value))):
             with graph.omit_if_lenient():
                 graph.visit(value, needed_by, name=name)
     if type(value) is int and hasattr(errno, name) and _is_from_errno(names, name):
@@ -360,12 +371,19 @@ def _body_import(
 ) -> None:
     """Send the objects that an import statement inside a function needs."""
     written = "." * statement.level + statement.module
+    root = written.partition(".")[0]
+    if graph.guest.is_science and root in graph.guest.packages:
+        # This machine need not have the package.
+        graph.needs_extended_results = True
+        return
     try:
         package = names.get("__package__") or ""
         full = importlib.util.resolve_name(written, package) if statement.level else written
         module = importlib.import_module(full)
     except ImportError as error:
-        raise CannotTravel(f"import of {written}", str(error), "correct the import", needed_by) from None
+        is_absent = graph.guest.is_science and error.name == root
+        reason = f"{error}, and {not_included(root)}" if is_absent else str(error)
+        raise CannotTravel(f"import of {written}", reason, "correct the import", needed_by) from None
     check_origin(f"import of {full}", full, graph.guest, needed_by)
     graph.needs_extended_results |= full.partition(".")[0] not in PLAIN_MODULES
     if not is_sent_as_source(full, graph.guest):

@@ -14,25 +14,34 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work import archive
-from noria.work.capture import FunctionCapture, WalkHints
+from noria.work.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
+from noria.work.capture import ABSENT, FunctionCapture, WalkHints
+from noria.work.capture_libraries import LibraryVersionDiffers
 from noria.work.data_writer import CyclicValue, shared_within
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.origins import CannotTravel, GuestModules, ImportNotSent, target_packages
 from noria.work.results import MalformedResult, RemoteError, RemoteTraceback, decode_result
+from noria.work.science_guest import layout
+from noria.work.science_guest.libraries import is_library_class
 
 __all__ = [
+    "SCIENCE",
+    "STANDARD",
     "Call",
     "CannotTravel",
     "CapturedFunction",
     "GuestModules",
     "ImportNotSent",
+    "LibraryVersionDiffers",
     "MalformedResult",
     "RemoteError",
     "RemoteTraceback",
@@ -42,16 +51,30 @@ __all__ = [
 
 STANDARD: Final = GuestModules()
 """A runtime that has the standard library and nothing else."""
+SCIENCE: Final = STANDARD.with_science()
+"""The runtime that also has NumPy, SciPy, pandas, scikit-learn and their companions."""
+
+Arguments = tuple[Sequence[object], Mapping[str, object]]
+FirstCall = tuple[Callable[..., Any], tuple[object, ...]]
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
     """One call of a captured function."""
 
-    archive: bytes
-    """Input of the unit."""
+    pieces: tuple[bytes, ...]
+    """The archive in pieces: the head with the function part, each buffer, and the arguments."""
     classes: Mapping[str, type]
     """The classes that `decode_result` may instantiate, by name."""
+    runtime: str = STANDARD.runtime
+    """The name of the runtime that the call needs."""
+    shared: int = 1
+    """The number of leading pieces that all calls of the function on this runtime have in common."""
+
+    @property
+    def archive(self) -> bytes:
+        """Input of the unit."""
+        return b"".join(self.pieces)
 
 
 class CapturedFunction:
@@ -65,15 +88,40 @@ class CapturedFunction:
         The function part of the archive. It is identical for every call and in every process.
     classes
         The classes sent with the function, by name.
+    runtime
+        The name of the runtime that the function needs. Its arguments may need more.
     """
 
-    __slots__ = ("__weakref__", "_graph", "classes", "name", "part")
+    __slots__ = (
+        "__weakref__",
+        "_capture",
+        "_graph",
+        "_guest",
+        "_head",
+        "_science",
+        "classes",
+        "name",
+        "part",
+        "runtime",
+    )
 
-    def __init__(self, name: str, part: bytes, graph: FunctionCapture) -> None:
+    def __init__(
+        self,
+        name: str,
+        part: bytes,
+        graph: FunctionCapture,
+        guest: GuestModules,
+        capture_again: Callable[[GuestModules], CapturedFunction],
+    ) -> None:
         self.name = name
         self.part = part
-        self.classes: Mapping[str, type] = graph.classes
+        self.classes: Mapping[str, type] = _returnable(graph.classes) if guest.is_science else graph.classes
+        self.runtime = guest.runtime
         self._graph = graph
+        self._guest = guest
+        self._head = layout.pack_head(part) if guest.is_science else archive.join(part, b"")
+        self._capture = capture_again
+        self._science: CapturedFunction | None = None
 
     @property
     def digest(self) -> Hash32:
@@ -92,31 +140,91 @@ class CapturedFunction:
         ArchiveTooLarge
             If the function and its arguments exceed the archive's size limit.
         """
-        needed_by = f"the arguments of {self.name}"
+        arguments = positional, named or {}
+        if not self._guest.is_science:
+            with suppress(UnencodableValue):
+                part, classes = self._arguments(arguments, Buffers())
+                archive.check_size(len(self._head) + len(part))
+                return Call((self._head, part), classes)
+        return self._for_science()._science_call([arguments], is_group=False, fuel=None)
+
+    def group(self, calls: Sequence[Sequence[object]], fuel: int | None = None) -> Call:
+        """Encode several calls as one unit of the scientific runtime. It raises the errors of `call`.
+
+        Each call gets its own copy of the function's data and of its arguments.
+
+        Parameters
+        ----------
+        calls
+            The positional arguments of each call, at least one.
+        fuel
+            The fuel after which the unit begins no further call. The unit's result is then the list of
+            results so far, and whether the next call raised. Without `fuel`, it is the list of all results.
+        """
+        return self._for_science()._science_call([(call, {}) for call in calls], is_group=True, fuel=fuel)
+
+    def _for_science(self) -> CapturedFunction:
+        """Return this function for the scientific runtime, from the same snapshot if that is complete."""
+        if self._guest.is_science:
+            return self
+        if self._science is None:
+            graph, guest = self._graph, self._guest.with_science()
+            # A package that was sent in part would hide the runtime's own.
+            if id(ABSENT) in graph.numbers or not guest.packages.isdisjoint(graph.module_steps):
+                self._science = self._capture(guest)
+            else:
+                self._science = CapturedFunction(self.name, self.part, graph, guest, self._capture)
+        return self._science
+
+    def _science_call(self, calls: list[Arguments], *, is_group: bool, fuel: int | None) -> Call:
+        buffers = self._graph.buffers.fork(GROUP_BUFFER_MIN if len(calls) > 1 else BUFFER_MIN)
+        parts: list[bytes] = []
+        classes: dict[str, type] = {}
+        for arguments in calls:
+            part, own = self._arguments(arguments, buffers, classes)
+            parts.append(part)
+            classes |= own
+        tail = archive.pack_tail(buffers, parts, is_group, fuel)
+        pieces = (self._head, *(buffer.data for buffer in buffers.numbers), tail)
+        archive.check_size(sum(map(len, pieces)))
+        return Call(pieces, _returnable(classes), self.runtime, 1 + len(self._graph.buffers))
+
+    def _arguments(
+        self, arguments: Arguments, buffers: Buffers, earlier: Mapping[str, type] | None = None
+    ) -> tuple[bytes, dict[str, type]]:
+        """Return an arguments part and its classes, whose names differ from those of other `earlier` ones."""
+        (positional, named), count = arguments, len(buffers)
 
         def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
+            while len(buffers) > count:
+                buffers.popitem()
             graph = self._graph.fork(guest, hints)
+            graph.buffers = buffers
+            graph.classes.update(earlier or {})
             graph.expect_globals()
-            data = graph.encode_raw((tuple(positional), dict(named or {})), "", needed_by)
+            data = graph.encode_raw((tuple(positional), dict(named)), "", f"the arguments of {self.name}")
             graph.finish()
             return graph, data
 
         try:
             graph, data = _walk_until_stable(
-                walk, self._graph.guest, WalkHints(introspection=self._graph.hints.introspection)
+                walk, self._guest, WalkHints(introspection=self._graph.hints.introspection)
             )
         except UnencodableValue as error:
             if error.path.startswith(("[0][", "[1][")):
                 error.path = "arguments" + error.path[3:]
+            if isinstance(error, DataTooLarge):
+                raise _too_large(error) from None
             raise
-        part = archive.pack_arguments(tuple(graph.steps), data)
-        return Call(archive.join(self.part, part), graph.classes)
+        return archive.pack_arguments(tuple(graph.steps), data), graph.classes
 
     def __repr__(self) -> str:
         return f"<captured {self.name}, {len(self.part)} bytes>"
 
 
-def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> CapturedFunction:
+def capture(
+    function: Callable[..., Any], guest: GuestModules = STANDARD, *, first: FirstCall | None = None
+) -> CapturedFunction:
     """Serialise a function and its dependencies.
 
     The same source and data give the same bytes in every process. Data is copied now, so later changes on
@@ -128,7 +236,10 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
         A function, lambda, method, `functools.partial`, cached function, class or builtin. The capture
         includes its closure, its defaults, and the globals, helpers and classes that it uses.
     guest
-        The modules that the runtime provides.
+        The modules that the runtime provides. If they do not suffice, the function is captured for the
+        scientific runtime: see `CapturedFunction.runtime`.
+    first
+        A function and its arguments, which the sandbox calls before it builds anything else.
 
     Raises
     ------
@@ -142,10 +253,21 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
     """
     if not callable(function):
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
+    if not guest.is_science:
+        with suppress(CannotTravel):
+            return _capture(function, first, guest)
+    return _capture(function, first, guest.with_science())
+
+
+def _capture(function: Callable[..., Any], first: FirstCall | None, guest: GuestModules) -> CapturedFunction:
     name = str(getattr(function, "__qualname__", None) or type(function).__qualname__)
 
     def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
         graph = FunctionCapture(guest, hints)
+        if first is not None:
+            graph.visit(first[0], "")
+            graph.drain()
+            graph.add_call("the packages", "", first[0], *first[1])
         graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
         graph.finish()
@@ -154,12 +276,28 @@ def capture(function: Callable[..., Any], guest: GuestModules = STANDARD) -> Cap
 
     try:
         graph, entry = _walk_until_stable(walk, guest, WalkHints())
+    except DataTooLarge as error:
+        raise _too_large(error) from None
     except RecursionError:
         raise CannotTravel(
             name, "its dependencies are nested too deeply", "flatten its closures", ""
         ) from None
     part = archive.pack_function(tuple(graph.steps), entry)
-    return CapturedFunction(name, part, graph)
+    graph.buffers.written.clear()
+    return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, first))
+
+
+def _too_large(error: DataTooLarge) -> archive.ArchiveTooLarge:
+    return archive.ArchiveTooLarge(f"{error.path or 'the call'}: {error.reason}; {error.remedy}")
+
+
+def _returnable(classes: Mapping[str, type]) -> dict[str, type]:
+    """Leave out the libraries' classes and their subclasses: a miner must not choose their state."""
+    return {
+        name: kind
+        for name, kind in classes.items()
+        if issubclass(kind, Exception) or not is_library_class(kind)
+    }
 
 
 def _walk_until_stable(

@@ -13,8 +13,9 @@ import site
 import sys
 import sysconfig
 import types
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -23,6 +24,10 @@ from types import ModuleType
 from typing import Final
 
 from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
+from noria.work.runtimes import catalogue
+from noria.work.science_guest.libraries import package_of
+
+SCIENCE_RUNTIME: Final = catalogue.SCIENCE
 
 MISSING: Final = frozenset(
     {
@@ -102,16 +107,63 @@ class GuestModules:
         Standard library modules that are unavailable, with their submodules.
     installed
         Top-level packages outside ``site-packages`` that are sent by the rules for installed packages.
+    runtime
+        The runtime's name.
     """
 
     packages: frozenset[str] = frozenset()
     missing: frozenset[str] = MISSING
     installed: frozenset[str] = frozenset()
+    runtime: str = "python"
+
+    @property
+    def is_science(self) -> bool:
+        """Whether the runtime reads arrays, buffers and library objects."""
+        return self.runtime == SCIENCE_RUNTIME
+
+    def with_science(self) -> GuestModules:
+        """Return these modules together with those of the scientific runtime."""
+        return replace(self, packages=self.packages.union(science_packages()), runtime=SCIENCE_RUNTIME)
+
+    def defines(self, kind: type) -> bool:
+        """Whether a class or one of its bases is from a package of the scientific runtime."""
+        return self.is_science and not self.packages.isdisjoint(map(package_of, kind.__mro__))
+
+    def name_of(self, module: ModuleType) -> str:
+        """Return the runtime's name for a module."""
+        name = "os.path" if module.__name__ in ("posixpath", "ntpath") else module.__name__
+        # SciPy 1.18 moved the namespace that its splines and rotations refer to.
+        return (
+            name.replace("scipy._lib.array_api_", "scipy._external.array_api_") if self.is_science else name
+        )
 
     def lacks(self, name: str) -> bool:
         """Whether a module of the standard library is missing."""
         parts = name.split(".")
         return any(".".join(parts[:size]) in self.missing for size in range(1, len(parts) + 1))
+
+
+@lru_cache(maxsize=1)
+def science_packages() -> Mapping[str, str]:
+    """Return the versions of the scientific runtime's packages, by top-level module."""
+    return catalogue.pinned(SCIENCE_RUNTIME).packages
+
+
+def not_included(package: str) -> str:
+    """Say that no runtime has a package, and name the main ones that exist."""
+    return (
+        f"{SCIENCE_RUNTIME} does not include {package}; "
+        "it includes NumPy, SciPy, pandas, scikit-learn, statsmodels, Pillow and Matplotlib"
+    )
+
+
+def compiled_refusal(
+    what: str, package: str, origin: Origin, needed_by: str, guest: GuestModules
+) -> CannotTravel:
+    """Return the error for an object of a compiled package that the runtime lacks."""
+    # Placeholders carry the reason, so it is part of the `python` runtime's inputs and cannot change.
+    reason = f"{package} is {origin.value}" + (f": {not_included(package)}" if guest.is_science else "")
+    return CannotTravel(what, reason, "use plain Python instead", needed_by)
 
 
 def origin_of(name: str, guest: GuestModules) -> Origin:
@@ -180,7 +232,7 @@ def check_origin(what: str, name: str, guest: GuestModules, needed_by: str) -> N
     origin = origin_of(name, guest)
     root = name.partition(".")[0]
     if origin in (Origin.EXTENSION, Origin.PARTLY_COMPILED):
-        raise CannotTravel(what, f"{root} is {origin.value}", "use plain Python instead", needed_by)
+        raise compiled_refusal(what, root, origin, needed_by, guest)
     if origin is Origin.NORIA:
         raise CannotTravel(what, origin.value, "do that outside, and pass the data", needed_by)
     if origin is Origin.MISSING:
@@ -192,6 +244,8 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
 
     `name` is the object's name in the user's code, which is tried as an attribute name.
     """
+    if found := find_in_packages(value, guest):
+        return found
     module = getattr(value, "__module__", None)
     path = getattr(value, "__qualname__", None) or getattr(value, "__name__", None) or name
     if isinstance(module, str) and isinstance(path, str):
@@ -219,6 +273,21 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
                 candidate, attribute, value, guest
             ):
                 return candidate, attribute
+    return None
+
+
+def find_in_packages(value: object, guest: GuestModules) -> tuple[str, str] | None:
+    """Locate a scientific package's function or class by its shortest name, which versions agree on."""
+    if not guest.is_science:
+        return None
+    path = getattr(value, "__qualname__", None) or getattr(value, "__name__", None)
+    parts = str(getattr(value, "__module__", None)).split(".")
+    modules = [".".join(parts[:size]) for size in range(1, len(parts) + 1) if parts[0] in guest.packages]
+    if type(value).__name__ == "ufunc":
+        modules += ["numpy", "scipy.special", "scipy.special._ufuncs"]
+    for module in modules:
+        if isinstance(path, str) and getattr(sys.modules.get(module), "__dict__", {}).get(path) is value:
+            return module, path
     return None
 
 

@@ -18,6 +18,7 @@ from typing import Any, Final
 from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.result_decoder import Budget, check_attributes, decode_within
 
 EXTENDED: Final = b"\x02"
 """First byte of an encoding with parts."""
@@ -42,7 +43,7 @@ _BUILTIN: Final = frozenset(
 """The builtin base types that a part may have, in addition to exceptions."""
 
 
-def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
+def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES, budget: Budget | None = None) -> Any:
     """Decode a value, with or without parts.
 
     Parameters
@@ -53,6 +54,8 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
         Returns the class that was sent under a name, or None.
     limit
         Maximum size of the encoding, in bytes.
+    budget
+        The work done for earlier values of the same output.
 
     Raises
     ------
@@ -61,8 +64,9 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
     UnencodableValue
         If a part cannot be restored exactly.
     """
+    budget = budget or Budget()
     if data[:1] != EXTENDED:
-        return decode(data, class_of=class_of, limit=limit)
+        return decode_within(budget, data, class_of, limit=limit)
     outer = decode(data[1:], limit=limit)
     if (
         type(outer) is not tuple
@@ -72,7 +76,7 @@ def decode_any(data: bytes, class_of: ClassOf, limit: int = MAX_BYTES) -> Any:
     ):
         raise MalformedValue("malformed value: a value and its parts expected")
     try:
-        return _Parts(outer[1], class_of).decode(outer[0])
+        return _Parts(outer[1], class_of, budget).decode(outer[0])
     except RecursionError:
         raise MalformedValue("malformed value: nested too deeply for the remaining stack") from None
 
@@ -90,7 +94,7 @@ def _check_complete(kind: type | None) -> None:
 class _Parts:
     """Builds each part at its first reference."""
 
-    def __init__(self, parts: tuple[Any, ...], class_of: ClassOf) -> None:
+    def __init__(self, parts: tuple[Any, ...], class_of: ClassOf, budget: Budget) -> None:
         if len(parts) > PARTS_MAX:
             raise MalformedValue(f"malformed value: more than {PARTS_MAX} parts")
         if any(type(part) is not tuple or tuple(map(type, part)) != (str, bytes, bytes) for part in parts):
@@ -98,12 +102,13 @@ class _Parts:
         for name, _, _ in parts:
             _check_complete(class_of(name))
         self.parts = parts
+        self.budget = budget
         self.class_of = class_of
         self.made: dict[int, object] = {}
         self.making: set[int] = set()
 
     def decode(self, data: bytes) -> Any:
-        return decode(data, class_of=self.class_of, referred=self.referred)
+        return decode_within(self.budget, data, self.class_of, self.referred)
 
     def referred(self, number: int) -> object:
         if number not in self.made:
@@ -120,7 +125,7 @@ class _Parts:
             raise MalformedValue("malformed value: the content of a part is a tuple")
         try:
             if name in _STANDARD:
-                self.made[number] = _STANDARD[name](*content, **self.decode(attributes))
+                self.made[number] = _STANDARD[name](*content, **check_attributes(self.decode(attributes)))
                 return
             if name == "type":
                 self.made[number] = self.kind(*content)
@@ -155,6 +160,9 @@ def new_instance(kind: type, content: tuple[Any, ...]) -> Any:
     base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins")
     if base not in _BUILTIN and not issubclass(base, BaseException):
         raise ValueError(f"instances of {base.__name__} cannot be sent")
+    if base in _BUILTIN and any(type(one) is not base for one in content):
+        # Otherwise a few bytes could ask for `bytes(10**12)` or `list(range(10**12))`.
+        raise ValueError(f"content of type {base.__name__} expected")
     made = base.__new__(kind, *content)
     if base in (list, dict, set, bytearray) or issubclass(base, BaseException):
         base.__init__(made, *content)
@@ -169,9 +177,7 @@ def set_attributes(made: Any, attributes: Any) -> None:
     MalformedValue
         If the object has no slot or ``__dict__`` for an attribute.
     """
-    if type(attributes) is not dict or not all(type(name) is str for name in attributes):
-        raise MalformedValue("malformed value: attributes by name expected")
-    for name, value in attributes.items():
+    for name, value in check_attributes(attributes).items():
         candidates = (vars(one).get(name) for one in type(made).__mro__)
         slot = next((one for one in candidates if isinstance(one, _SLOT_TYPES)), None)
         if slot is not None and not name.startswith("__"):

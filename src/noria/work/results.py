@@ -8,13 +8,16 @@ import os
 import re
 import sys
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
-from noria.work.guest.decoder import MalformedValue
+from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.result_parts import decode_any, new_instance, set_attributes
+from noria.work.result_decoder import Budget
+from noria.work.result_parts import ClassOf, decode_any, new_instance, set_attributes
+from noria.work.science_guest.libraries import LIBRARIES
 
 __all__ = ["MalformedResult", "RemoteError", "RemoteTraceback", "decode_result"]
 
@@ -80,18 +83,21 @@ def decode_result(output: bytes, classes: Mapping[str, type] = NONE, *, limit: i
     ------
     Exception
         The function's exception, with a `RemoteTraceback` as its cause. It keeps its type if the type is in
-        the standard library or in `classes`, and otherwise becomes `RemoteError`.
+        the standard library, in a loaded scientific library or in `classes`. Otherwise it becomes
+        `RemoteError`.
     MalformedResult
         If `output` is not a valid result.
     """
     kind, body = output[8:9], output[9:]
-    if output[:8] != OUTPUT_MAGIC or kind not in (b"V", b"X"):
+    if output[:8] != OUTPUT_MAGIC or kind not in (b"V", b"X", b"G"):
         raise MalformedResult(
             "malformed result: the header is wrong; did the function write to descriptor 1?"
         )
     try:
         if kind == b"V":
-            return decode_any(body, classes.get, limit)
+            return decode_any(body, partial(_class_of, classes), limit)
+        if kind == b"G":
+            return _group(body, partial(_class_of, classes), limit)
         raised = parse_raised(body) if len(body) <= limit else None
     except MalformedValue as error:
         raise MalformedResult(str(error)) from None
@@ -103,6 +109,30 @@ def decode_result(output: bytes, classes: Mapping[str, type] = NONE, *, limit: i
     for note in raised.notes:
         exception.add_note(printable(note))
     raise exception from RemoteTraceback(raised.traceback)
+
+
+def _group(body: bytes, class_of: ClassOf, limit: int) -> Any:
+    """Decode the results of `CapturedFunction.group`."""
+    match decode(body, limit=limit):
+        case (list(encoded), bool() | None as has_raised) if set(map(type, encoded)) == {bytes}:
+            budget = Budget(containers=len(encoded) - 1)
+            try:
+                results = [decode_any(data, class_of, limit, budget) for data in encoded]
+            except MalformedValue:
+                if len(encoded) == 1 or not budget.is_spent:
+                    raise
+                raise UnencodableValue("too many values", "use a smaller chunksize", "results") from None
+            return results if has_raised is None else (results, has_raised)
+    raise MalformedValue("malformed result: the results of a group expected")
+
+
+def _class_of(classes: Mapping[str, type], name: str) -> type | None:
+    """Find a class that was sent, or an exception class of a loaded scientific library."""
+    module, _, path = name.partition(":")
+    if name in classes or module.partition(".")[0] not in LIBRARIES:
+        return classes.get(name)
+    kind = getattr(sys.modules.get(module), "__dict__", {}).get(path)
+    return kind if isinstance(kind, type) and issubclass(kind, Exception) else None
 
 
 def _exception(raised: Raised, classes: Mapping[str, type]) -> Exception:
@@ -151,7 +181,7 @@ def _plain_names(attributes: object) -> bool:
 def _exception_class(name: str, classes: Mapping[str, type]) -> type[Exception] | None:
     """Find an exception class without importing anything."""
     module, _, path = name.partition(":")
-    kind: object = classes.get(name)
+    kind: object = _class_of(classes, name)
     if name == "noria:UnencodableValue":
         kind = UnencodableValue
     elif kind is None and module == "builtins":

@@ -19,6 +19,7 @@ from typing import Final
 from noria.work import archive, script_guest
 from noria.work.guest import container
 from noria.work.guest.encoder import Encoder
+from noria.work.origins import SCIENCE_RUNTIME, science_packages
 from noria.work.recipes import StepRef
 
 SOURCE_BYTES_MAX: Final = 8 << 20
@@ -47,12 +48,15 @@ class Script:
         (File name, text) of the script and its sibling modules, by full module name.
     names
         The top-level names that static analysis finds.
+    runtime
+        The name of the runtime that has the packages that the sources import.
     """
 
     file: str
     module: str
     sources: Mapping[str, tuple[str, str]]
     names: frozenset[str]
+    runtime: str = "python"
 
     def function(self, name: str) -> ScriptFunction:
         """Select the top-level function that units call.
@@ -119,6 +123,7 @@ def read_script(path: Path) -> Script:
     sources = {module: (path.name, text)}
     left = SOURCE_BYTES_MAX - len(text)
     waiting = _imports(tree, "")
+    required = set(_required(tree))
     while waiting:
         name = waiting.pop()
         file = _find_sibling(path.parent, name)
@@ -135,11 +140,32 @@ def read_script(path: Path) -> Script:
         else:
             text, tree = _parse(file, shown, left)
             left -= len(text)
+            required.update(_required(tree))
             sources[name] = shown, text
             waiting += _imports(tree, name if file.name == "__init__.py" else name.rpartition(".")[0])
         if "." in name:
             waiting.append(name.rpartition(".")[0])
-    return Script(path.name, module, dict(sorted(sources.items())), names)
+    runtime = "python" if (required - sources.keys()).isdisjoint(science_packages()) else SCIENCE_RUNTIME
+    return Script(path.name, module, dict(sorted(sources.items())), names, runtime)
+
+
+def _required(tree: ast.Module) -> Iterator[str]:
+    """Yield the top-level packages that a unit cannot do without."""
+    waiting: list[ast.AST] = [tree]
+    while waiting:
+        match node := waiting.pop():
+            case ast.Import(names=names):
+                yield from (alias.name.partition(".")[0] for alias in names)
+            case ast.ImportFrom(module=str(module), level=0):
+                yield module.partition(".")[0]
+            case ast.Try(handlers=[_, *_] as handlers):
+                waiting += handlers
+            case ast.If(
+                ast.Name("TYPE_CHECKING") | ast.Compare(ast.Name("__name__"), [ast.Eq()]), _, otherwise
+            ):
+                waiting += otherwise
+            case _:
+                waiting += ast.iter_child_nodes(node)
 
 
 def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:

@@ -1,0 +1,117 @@
+"""Decode the values of an untrusted output, with one set of limits for all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from noria.work.guest import extensions
+from noria.work.guest.decoder import MalformedValue
+from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_VALUES
+from noria.work.guest.kinds import UnencodableValue
+from noria.work.science_guest.codec import ScienceDecoder
+
+ITERATED: Final[dict[str, tuple[int, type]]] = {
+    "collections.deque": (0, list),
+    "collections.defaultdict": (1, dict),
+    "datetime.datetime": (0, tuple),
+    "datetime.time": (0, tuple),
+}
+"""Position and type of the part that a constructor iterates over. A huge range would fill the memory."""
+
+
+@dataclass(slots=True)
+class Budget:
+    """The containers and values that an output has had so far."""
+
+    containers: int = 0
+    values: int = 0
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the output has exceeded a limit."""
+        return self.containers > MAX_CONTAINERS or self.values > MAX_VALUES
+
+
+def check_attributes(attributes: Any) -> dict[str, Any]:
+    """Return untrusted attributes, or raise `MalformedValue`."""
+    if type(attributes) is not dict or not all(type(name) is str for name in attributes):
+        raise MalformedValue("malformed value: attributes by name expected")
+    if "__array_interface__" in attributes:
+        # NumPy would read this process's memory at an address of the miner's choice.
+        raise MalformedValue("malformed value: an object that poses as an array")
+    return attributes
+
+
+class _ResultDecoder(ScienceDecoder):
+    budget: Budget
+
+    def load(self) -> None:
+        self.containers, self.values = self.budget.containers, self.budget.values
+
+    def save(self) -> None:
+        self.budget.containers, self.budget.values = self.containers, self.values
+
+    def reference(self) -> object:
+        self.save()
+        try:
+            return super().reference()
+        finally:
+            self.load()
+
+    def ordinary(self) -> Any:
+        made = super().ordinary()
+        check_attributes(vars(made))
+        return made
+
+    def extension(self) -> object:
+        name = self.text()
+        parts = tuple(self.items(self.count()))
+        position, kind = ITERATED.get(name, (len(parts), None))
+        if position < len(parts) and type(parts[position]) is not kind:
+            self.fail(f"parts of {name} that are not in their normal form")
+        try:
+            return extensions.make(name, parts)
+        except Exception as error:
+            self.fail(str(error)[:200] or type(error).__name__)
+
+    readers = ScienceDecoder.readers | {ord("R"): reference, ord("O"): ordinary, ord("x"): extension}
+
+
+def decode_within(
+    budget: Budget,
+    data: bytes,
+    class_of: Callable[[str], type | None],
+    referred: Callable[[int], object] = ().__getitem__,
+    limit: int = MAX_BYTES,
+) -> Any:
+    """Decode one value and charge it to `budget`.
+
+    Raises
+    ------
+    MalformedValue
+        If `data` is invalid or exceeds a limit.
+    UnencodableValue
+        If this machine lacks the package that defines the value's type.
+    """
+    if len(data) > limit:
+        raise MalformedValue(f"malformed value: {len(data)} bytes, at most {limit} are allowed")
+    decoder = _ResultDecoder(data, class_of, referred)
+    decoder.budget = budget
+    decoder.load()
+    try:
+        decoder.charge(0)
+        return decoder.decode()
+    except (MalformedValue, UnencodableValue):
+        raise
+    except RecursionError:
+        raise MalformedValue("malformed value: nested too deeply for what is left of the stack") from None
+    except ModuleNotFoundError as error:
+        reason = f"the result needs {error.name}, which this machine lacks"
+        raise UnencodableValue(reason, "install it, or return lists and numbers") from None
+    except (TypeError, ValueError, ArithmeticError) as error:
+        # Keys with equal hashes are compared, and some of the libraries' scalars refuse that.
+        raise MalformedValue(f"malformed value: {str(error)[:200]!r}") from None
+    finally:
+        decoder.save()
