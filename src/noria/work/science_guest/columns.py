@@ -83,7 +83,7 @@ def _zone_part(zone: Any) -> Any:
     """Return a zone of `zoneinfo`, pytz or dateutil as its name or its fixed offset."""
     if zone is None or type(zone) is datetime.timezone:
         return zone
-    name = getattr(zone, "key", None) or getattr(zone, "zone", None) or getattr(zone, "_filename", "")
+    name: Any = getattr(zone, "key", None) or getattr(zone, "zone", None) or getattr(zone, "_filename", "")
     name = name.rpartition("zoneinfo/")[2]
     if name[:1].isalpha():
         return name

@@ -7,11 +7,7 @@ from typing import Any, Final
 from .arrays import ELEMENTS_MAX, is_array, is_shape, is_within
 from .libraries import Form, Makers, expect, library
 
-STORED_AS: Final = {name: name for name in ("bsr", "coo", "csc", "csr", "dia")} | {
-    "dia": 64 * len(data),
-    "dok": "coo",
-    "lil": "csr",
-}
+STORED_AS: Final = {name: name for name in ("bsr", "coo", "csc", "csr", "dia")} | {"dok": "coo", "lil": "csr"}
 """The format in which each format is sent."""
 
 
@@ -65,7 +61,7 @@ def cost_of(form: Form) -> int:
     """Return how many containers a matrix's diagonals or Python objects count as."""
     _, own, _, shape, data, _ = form
     expect(is_shape(shape), "a shape")
-    return int({"dok": len(data), "lil": 2 * shape[0] + len(data) // 4}.get(own, 0))
+    return int({"dia": 64 * len(data), "dok": len(data), "lil": 2 * shape[0] + len(data) // 4}.get(own, 0))
 
 
 MAKERS: Final[Makers] = {"sparse": _sparse}
