@@ -618,9 +618,6 @@ def inspect(module: bytes) -> dict[str, Any]:
     ``imports`` and ``exports`` as pairs of names, ``memory_pages`` ``(initial, maximum | None) | None``, ``tables``,
     ``start``, ``exceptions``, ``simd``, ``relaxed_simd``, ``initial_beyond_limit``. Raise `InvalidProgram`."""
 
-def host_imports(module: bytes) -> list[str]:
-    """Return the names that a module imports from ``noria``, without validating the module."""
-
 def gemm_kernel() -> str:
     """Name the code that multiplies matrices on this processor: ``avx2``, ``neon`` or the much slower ``plain``."""
 

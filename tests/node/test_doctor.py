@@ -23,13 +23,23 @@ def test_every_check_has_a_name_and_a_result(tmp_path: Path) -> None:
     port = free_port()
     results = doctor.run_checks(data_dir=tmp_path / "not" / "yet", ports=[port])
     assert [result.name for result in results] == [
-        "versions", "clock", f"port {port}", "disk", "memory", "open files",
+        "versions", "clock", f"port {port}", "disk", "memory", "open files", "processor",
     ]  # fmt: skip
     by_name = {result.name: result for result in results}
     assert by_name["versions"].status == "ok", by_name["versions"].detail
     assert by_name[f"port {port}"].status == "ok"
     assert all(result.advice for result in results if result.status != "ok")
     assert not (tmp_path / "not").exists(), "a check changes nothing"
+
+
+@pytest.mark.parametrize(("kernel", "status"), [("avx2", "ok"), ("neon", "ok"), ("plain", "warn")])
+def test_a_processor_without_fma_gets_a_warning(
+    kernel: str, status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("noria._core.gemm_kernel", lambda: kernel)
+    result = doctor.check_processor()
+    assert result.status == status
+    assert ("python-science" in result.detail) == (status == "warn")
 
 
 def test_a_taken_port_fails() -> None:

@@ -118,6 +118,7 @@ pub fn profile(error: ProfileError) -> PyErr {
 pub fn load(error: LoadError) -> PyErr {
     let kind = match error {
         LoadError::Profile(error) => return profile(error),
+        LoadError::Machine(error) => return machine(error),
         LoadError::Cache(error) => return CacheFailure::new_err(error.to_string()),
         LoadError::Compile(CompileError::Unsupported { .. }) => "unsupported",
         LoadError::Compile(CompileError::NotACommand(_)) => "not-a-command",

@@ -146,11 +146,6 @@ fn inspect<'py>(py: Python<'py>, module: PyBackedBytes) -> PyResult<Bound<'py, P
 }
 
 #[pyfunction]
-fn host_imports(module: &[u8]) -> Vec<&str> {
-    noria_sandbox::host_imports(module)
-}
-
-#[pyfunction]
 fn gemm_kernel() -> &'static str {
     Kernel::Vector.name()
 }
@@ -213,7 +208,6 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Sandbox>()?;
     module.add_function(wrap_pyfunction!(instrument, module)?)?;
     module.add_function(wrap_pyfunction!(inspect, module)?)?;
-    module.add_function(wrap_pyfunction!(host_imports, module)?)?;
     module.add_function(wrap_pyfunction!(gemm_kernel, module)?)?;
     module.add_function(wrap_pyfunction!(take_snapshot, module)?)
 }

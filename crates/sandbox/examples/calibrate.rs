@@ -48,6 +48,8 @@ impl Case {
             (import "wasi_snapshot_preview1" "clock_time_get" (func $clock_time_get (param i32 i64 i32) (result i32)))
             (import "wasi_snapshot_preview1" "path_open"
                 (func $path_open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+            (import "noria" "gemm_f64" (func $gemm_f64 (param i32 i32 i32 i64 i32 i32 i32 i32) (result i32)))
+            (import "noria" "gemm_f32" (func $gemm_f32 (param i32 i32 i32 i64 i32 i32 i32 i32) (result i32)))
             {memory} {fields}
             (func (export "_start")
                 (local $turn i32) (local $i i32) (local $k i32) (local $j i64) (local $l i64)

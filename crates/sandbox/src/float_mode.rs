@@ -2,19 +2,17 @@
 //!
 //! Any library in the process can change the mode; some that were built with `-ffast-math` do so when they are loaded.
 //! Results would then differ from those of other machines, and an honest miner would sign them.
+//!
+//! This module uses only `std`, so that `rustc` alone can compile it for another architecture.
 
 use std::arch::asm;
 
-use crate::MachineError;
-
-/// Requires IEEE 754's default mode: rounding to nearest, subnormal numbers and no traps.
-pub(crate) fn check() -> Result<(), MachineError> {
+/// Requires IEEE 754's default mode: rounding to nearest, subnormal numbers and no traps. The error holds the bits of
+/// the control register that differ.
+pub(crate) fn check() -> Result<(), u64> {
     match changed_bits() {
         0 => Ok(()),
-        bits => Err(MachineError::Engine(format!(
-            "a library changed the floating-point mode (bits {bits:#x}), so results would be wrong; \
-             remove libraries built with -ffast-math from this process and from LD_PRELOAD"
-        ))),
+        bits => Err(bits),
     }
 }
 

@@ -1,21 +1,5 @@
 //! Module metadata: imports, exports, limits and features used.
 
-use wasmparser::{Parser, Payload};
-
-use crate::wasi::functions::NORIA;
-
-/// The names that a module imports from `noria`. It does not validate the module, and stops at the first malformed byte.
-#[must_use]
-pub fn host_imports(module: &[u8]) -> Vec<&str> {
-    for payload in Parser::new(0).parse_all(module).map_while(Result::ok) {
-        if let Payload::ImportSection(section) = payload {
-            let imports = section.into_imports().map_while(Result::ok).take(crate::IMPORTS_MAX as usize);
-            return imports.filter(|import| import.module == NORIA).map(|import| import.name).collect();
-        }
-    }
-    Vec::new()
-}
-
 /// The kind of an import or export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExternKind {

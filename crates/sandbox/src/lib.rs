@@ -23,7 +23,7 @@ pub mod unit;
 pub mod wasi;
 
 pub use engine::{CompileError, EngineKind, MachineError};
-pub use info::{Export, ExternKind, Import, MemoryLimits, ModuleInfo, TableLimits, host_imports};
+pub use info::{Export, ExternKind, Import, MemoryLimits, ModuleInfo, TableLimits};
 pub use instrument::{
     COUNTER_EXPORT, Counter, INSTRUMENTER_VERSION, Instrumented, NanRule, Options, RESERVED_PREFIX, START_EXPORT,
     fuel_of, instrument, instrument_with, set_fuel, stack_of, with_fuel,

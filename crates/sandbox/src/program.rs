@@ -1,5 +1,6 @@
 //! Loads and runs programs. Each module is validated, instrumented and compiled once per machine.
 
+use std::hint::black_box;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use noria_crypto::B256;
 
 use crate::cache::{BuildError, Cache, CacheError};
 use crate::engine::{CompileError, Compiled, Engine, EngineKind, Instance, MachineError, Wasmtime};
+use crate::float_mode;
 use crate::info::{Import, ModuleInfo};
 use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with};
 use crate::profile::ProfileError;
@@ -52,6 +54,9 @@ pub enum LoadError {
     /// The engine cannot run it.
     #[error(transparent)]
     Compile(#[from] CompileError),
+    /// This machine failed.
+    #[error(transparent)]
+    Machine(#[from] MachineError),
     /// The cache failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
@@ -156,6 +161,8 @@ impl Sandbox {
 
     /// Compiles a module. Returns an empty vector if the module is too large to instantiate.
     fn build(&self, module: &[u8]) -> Result<Vec<u8>, LoadError> {
+        // The compiler folds constants with this processor, and the cache would keep wrong ones.
+        float_mode::check().map_err(MachineError::FloatMode)?;
         self.progress.enter(Stage::Instrumenting);
         let options = self.engine.options();
         let mut instrumented = instrument_with(module, options)?;
@@ -165,6 +172,9 @@ impl Sandbox {
             instrumented = instrument_with(module, Options { nan: NanRule::Injected, ..options })?;
         }
         check_imports(&instrumented.info)?;
+        if instrumented.info.relaxed_simd {
+            check_multiply_add()?;
+        }
         if instrumented.info.initial_beyond_limit {
             return Ok(Vec::new());
         }
@@ -190,6 +200,16 @@ fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
     unknown.map_or(Ok(()), |Import { module, name }| {
         Err(CompileError::NotACommand(format!("the host does not provide the import {module}.{name}")))
     })
+}
+
+/// Without FMA, the engines compute `f32x4.relaxed_madd` with `f32::mul_add`, which Rust 1.95 then rounds twice.
+fn check_multiply_add() -> Result<(), MachineError> {
+    // The product is slightly less than half of the subnormal addend's last bit.
+    let [x, y, addend] = black_box([0x1a00_0001, 0x19ff_fffe, 0x0040_0001]).map(f32::from_bits);
+    if x.mul_add(y, addend) == addend {
+        return Ok(());
+    }
+    Err(MachineError::Engine("relaxed SIMD needs a processor with FMA; rebuild the program without it".into()))
 }
 
 impl Program {
@@ -233,6 +253,8 @@ impl Program {
     /// # Errors
     /// As [`run`](Self::run).
     pub fn run_unit(&self, unit: &Unit) -> Result<Outcome, MachineError> {
+        // A thread that starts for this unit inherits the caller's mode.
+        float_mode::check().map_err(MachineError::FloatMode)?;
         match &self.compiled {
             Some(compiled) => compiled.run(unit, &self.files),
             None => Ok(Outcome { status: Status::TooLarge, output: Vec::new(), log: Vec::new(), fuel: 0 }),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use noria_sandbox::snapshot::{Recipe, SnapshotError, Word, take};
+use noria_sandbox::snapshot::{Constant, Data, Hosted, Recipe, SnapshotError, Word, take};
 use noria_sandbox::wasi::Files;
 use noria_sandbox::{EngineKind, Sandbox, Status};
 
@@ -214,4 +214,111 @@ fn unsuitable_reactors_are_rejected() {
     refused("(module (global (mut funcref) (ref.null func)))", "is not numeric");
     let error = take(b"\0asm\x01\0\0\0\x01", &recipe(&[], "x")).expect_err("no snapshot");
     assert!(matches!(error, SnapshotError::Invalid(_)), "{error}");
+}
+
+/// A reactor that writes five words: three constants, the initial word at 100, and the result of `$kernel`. It then
+/// writes the first element of `c`. `FLOAT` and `SIZES` are placeholders.
+const PATCHED: &str = r#"
+(module
+  (import "foreign" "unused" (func))
+  (import "wasi_snapshot_preview1" "fd_write" (func $fd_write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "proc_exit" (func (param i32)))
+  (memory (export "memory") 1)
+  (table funcref (elem $constants))
+  (global (mut i32) (i32.const 0))
+  (data (i32.const 0) "\10\00\00\00\18")
+  (data (i32.const 100) "\01")
+  (func $constants
+    (i32.store (i32.const 16) (i32.const 3))
+    (i32.store (i32.const 20) (i32.const 7))
+    (i32.store (i32.const 24) (i32.const 7)))
+  (func $kernel (param i32 i32 i32 FLOAT i32 i32 i32 i32) (result i32) i32.const 99)
+  (func $other (param i32 i32 i32 f64 i32 i32 i32 i32) (result i32) unreachable)
+  (func (@name "twin")) (func (@name "twin"))
+  (func (export "_initialize") (i32.store (i32.const 28) (i32.load (i32.const 100))))
+  (func (export "host_alloc") (param i32) (result i32) i32.const 4096)
+  (func (export "turn") (param i32 i32) (result i32)
+    (call_indirect (i32.const 0))
+    (FLOAT.store (i32.const 200) (FLOAT.const 3))
+    (FLOAT.store (i32.const 400) (FLOAT.const 5))
+    (i32.store (i32.const 32)
+      (call $kernel SIZES (FLOAT.const 2) (i32.const 200) (i32.const 400) (i32.const 600) (i32.const 2)))
+    (i32.store (i32.const 36) (i32.trunc_FLOAT_s (FLOAT.load (i32.const 600))))
+    (call $fd_write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))))
+"#;
+
+fn uncut<'a>() -> Recipe<'a> {
+    Recipe { cut: &[], constructors: None, ..recipe(&[], "x") }
+}
+
+fn constant(function: &str, from: i32, to: i32, occurrence: usize) -> Constant {
+    Constant { function: function.into(), from, to, occurrences: vec![occurrence] }
+}
+
+fn hosted(function: &str, host: &str) -> Hosted {
+    Hosted { function: function.into(), host: host.into(), threshold: 12 }
+}
+
+fn patched(float: &str, sizes: [i32; 3], recipe: &Recipe<'_>) -> Result<Vec<u32>, SnapshotError> {
+    let sizes = sizes.map(|size| format!("(i32.const {size})")).concat();
+    let taken = take(&module(&PATCHED.replace("FLOAT", float).replace("SIZES", &sizes)), recipe)?;
+    let cache = tempfile::tempdir().expect("a folder");
+    let sandbox = Sandbox::new(cache.path(), EngineKind::Wasmtime).expect("an engine");
+    let outcome = sandbox.load(&taken, Arc::default()).expect("a program").run(Arc::default(), 1_000_000);
+    Ok(outcome.expect("a run").output.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect())
+}
+
+#[test]
+fn constants_are_counted_in_the_original_code_and_data_changes_before_the_start() {
+    let constants = &[constant("constants", 3, 7, 1), constant("constants", 7, -1, 2)];
+    let data = &[Data { address: 100, from: vec![1, 0], to: vec![2, 1] }];
+    let words = |recipe| patched("f64", [2, 2, 3], &recipe).expect("a snapshot");
+    assert_eq!(words(uncut()), [3, 7, 7, 1, 99, 0]);
+    assert_eq!(words(Recipe { constants, data, ..uncut() }), [7, 7, u32::MAX, 258, 99, 0]);
+}
+
+#[test]
+fn a_hosted_kernel_keeps_the_products_that_are_small_or_beyond_the_limits() {
+    for float in ["f32", "f64"] {
+        let hosted = &[hosted("other", "gemm_f64"), hosted("kernel", &format!("gemm_{float}"))];
+        // One product precedes the snapshot, and one follows it.
+        let words = |sizes| patched(float, sizes, &Recipe { hosted, turns: &["x"], ..uncut() }).expect("a snapshot");
+        assert_eq!(words([2, 2, 3]), [3, 7, 7, 1, 0, 60]);
+        for sizes in [[1, 1, 11], [1, 1, 4097], [2, 1 << 20, 4096], [-1, 1, 1], [1, -1, 1], [1, 1, -1], [3, 2, 2]] {
+            assert_eq!(words(sizes), [3, 7, 7, 1, 99, 0], "{sizes:?}");
+        }
+    }
+}
+
+#[test]
+fn patches_that_do_not_match_the_module_are_rejected() {
+    let refused = |recipe: Recipe<'_>, why: &str| {
+        let error = patched("f64", [1; 3], &recipe).expect_err(why).to_string();
+        assert!(error.contains(why), "{error}");
+    };
+    for (constants, why) in [
+        (vec![constant("missing", 7, 9, 1)], "0 functions named missing"),
+        (vec![constant("fd_write", 7, 9, 1)], "0 functions named fd_write"),
+        (vec![constant("twin", 7, 9, 1)], "2 functions named twin"),
+        (vec![constant("constants", 7, 9, 0)], "no occurrence 0"),
+        (vec![constant("constants", 7, 9, 3)], "no occurrence 3 of the constant 7 in constants, which has 2"),
+        (vec![constant("constants", 7, 9, 1); 2], "twice"),
+    ] {
+        refused(Recipe { constants: &constants, ..uncut() }, why);
+    }
+    refused(Recipe { constants: &[constant("constants", 7, 9, 1)], padded: &[(3, 16)], ..uncut() }, "cuts or pads");
+    for (hosted, why) in [
+        (vec![hosted("kernel", "gemm_i8")], "no matrix product named gemm_i8"),
+        (vec![hosted("kernel", "gemm_f32")], "does not have the parameters"),
+        (vec![hosted("kernel", "gemm_f64"); 2], "hosts kernel twice"),
+    ] {
+        refused(Recipe { hosted: &hosted, ..uncut() }, why);
+    }
+    for (address, to, why) in [
+        (100, vec![3], "its bytes at 100 are [01], the recipe expects [02]"),
+        (100, vec![3, 4], "replaces 1 bytes at 100 with 2"),
+        (u32::MAX, vec![3], "no memory at"),
+    ] {
+        refused(Recipe { data: &[Data { address, from: vec![2], to }], ..uncut() }, why);
+    }
 }

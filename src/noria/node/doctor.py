@@ -78,6 +78,7 @@ def run_checks(
         ("disk", lambda: check_disk(folder)),
         ("memory", check_memory),
         ("open files", check_open_files),
+        ("processor", check_processor),
     ]
     return [_guarded(name, check) for name, check in checks]
 
@@ -215,6 +216,21 @@ def check_open_files() -> CheckResult:
             "open files", "warn", f"{soft} (hard limit {hard})", f"raise it: `ulimit -n {FILES_WARN}` or more"
         )
     return CheckResult("open files", "ok", "unlimited" if soft == resource.RLIM_INFINITY else str(soft))
+
+
+def check_processor() -> CheckResult:
+    """Check that the processor has the vector instructions for matrix products."""
+    from noria import _core
+
+    kernel, machine = _core.gemm_kernel(), platform.machine()
+    if kernel == "plain":
+        return CheckResult(
+            "processor",
+            "warn",
+            f"{machine} lacks AVX2 or FMA: matrix products are too slow for mining with python-science",
+            "use a newer processor; in a virtual machine, choose the host's processor type",
+        )
+    return CheckResult("processor", "ok", f"{machine} with {kernel.upper()} and FMA")
 
 
 def _size(count: int) -> str:

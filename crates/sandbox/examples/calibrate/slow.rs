@@ -28,6 +28,7 @@ pub fn all() -> Vec<Case> {
     let mut cases = memory();
     cases.extend(control());
     cases.extend(tables_and_host());
+    cases.extend(matrices());
     cases
 }
 
@@ -304,4 +305,30 @@ fn tables_and_host() -> Vec<Case> {
         100_000,
     );
     cases
+}
+
+fn matrices() -> Vec<Case> {
+    // Every byte of the operands is `byte`. Products of 0x1f1f… are subnormal in both types.
+    let product = |name: &str, bits: u32, [m, n, k, ldc]: [u32; 4], byte: u8, turns: u32| {
+        let alpha = if bits == 64 { 1_f64.to_bits() } else { 1_f32.to_bits().into() };
+        let before = format!("(memory.fill (i32.const 0) (i32.const {byte}) (i32.const 0x800000))");
+        // With one page between its columns, each element of `c` then lies across two pages.
+        let c = if m == 1 { 0x80_0ffe } else { 0x80_0000 };
+        let body = format!(
+            "(drop (call $gemm_f{bits} (i32.const {m}) (i32.const {n}) (i32.const {k}) (i64.const {alpha})
+                (i32.const 0) (i32.const 0x400000) (i32.const {c}) (i32.const {ldc})))"
+        );
+        case(&format!("f{bits} matrix product, {name}"), LARGE, &before, &body, turns, 1)
+    };
+    let scattered = product("each result across two pages", 64, [1, 250_000, 1, 512], 0x3f, 30);
+    vec![
+        product("128 × 512 × 120", 64, [128, 512, 120, 512], 0x3f, 100),
+        product("128 × 512 × 240", 32, [128, 512, 240, 512], 0x3f, 100),
+        product("128 × 6 × 120", 64, [128, 6, 120, 512], 0x3f, 5_000),
+        product("subnormal", 64, [128, 512, 120, 512], 0x1f, 20),
+        product("1 × 1 × 1", 64, [1, 1, 1, 1], 0x3f, 300_000),
+        product("1 × 1 × 4096", 32, [1, 1, 4096, 1], 0x3f, 2_000),
+        Case { name: format!("{}, first touch", scattered.name), turns: 1, ..scattered.clone() },
+        scattered,
+    ]
 }

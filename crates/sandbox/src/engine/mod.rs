@@ -24,6 +24,7 @@ use std::fs::File;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::gemm::Kernel;
 use crate::info::ModuleInfo;
 use crate::instrument::Options;
 use crate::progress::Progress;
@@ -70,6 +71,11 @@ impl EngineKind {
     #[must_use]
     pub fn runs_machine_code(self) -> bool {
         matches!(self, Self::Wasmtime | Self::Baseline | Self::Sgx)
+    }
+
+    /// The engines for cross-checking use the plain loop, so that they also check the vector code.
+    fn kernel(self) -> Kernel {
+        if matches!(self, Self::Wasmtime | Self::Sgx) { Kernel::Vector } else { Kernel::Plain }
     }
 
     /// Creates the engine.
@@ -189,6 +195,12 @@ pub enum MachineError {
     /// An [`Interrupt`] stopped the unit.
     #[error("the unit was interrupted")]
     Interrupted,
+    /// These bits of the floating-point control register are not the default.
+    #[error(
+        "a library changed the floating-point mode (bits {0:#x}), so results would be wrong; \
+         remove libraries built with -ffast-math from this process and from LD_PRELOAD"
+    )]
+    FloatMode(u64),
     /// The engine failed in a way that no unit can cause.
     #[error("the engine failed: {0}")]
     Engine(String),

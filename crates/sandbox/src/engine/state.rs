@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use noria_crypto::B256;
 
-use crate::engine::MachineError;
+use crate::engine::{EngineKind, MachineError};
 use crate::instrument::{fuel_of, set_fuel, stack_of, with_fuel};
 use crate::unit::{Outcome, Status, Unit};
 use crate::wasi::{Files, Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
@@ -30,9 +30,10 @@ pub(super) enum End {
 }
 
 impl Run {
-    pub(super) fn new(unit: &Unit, files: &Arc<Files>) -> Self {
+    pub(super) fn new(unit: &Unit, files: &Arc<Files>, engine: EngineKind) -> Self {
         Self {
-            host: Host::new(&unit.seed.unwrap_or_else(|| unit.id()), unit.input.clone(), files.clone()),
+            host: Host::new(&unit.seed.unwrap_or_else(|| unit.id()), unit.input.clone(), files.clone())
+                .with_kernel(engine.kernel()),
             limit: unit.fuel_limit.min(FUEL_MAX).cast_signed(),
             stop: None,
             failure: None,
@@ -103,7 +104,7 @@ impl Run {
             _ if fuel_left < 0 => Status::OutOfFuel,
             (_, Some(Stop::Output)) => Status::OutputLimit,
             (_, Some(Stop::Exit(0))) | (End::Returned, _) => Status::Ok,
-            (_, Some(Stop::Exit(_) | Stop::Fuel)) => Status::Failed,
+            (_, Some(Stop::Exit(_) | Stop::Trap | Stop::Fuel)) => Status::Failed,
             (End::Trapped, None) if stack_of(counter) > STACK_MAX => Status::StackLimit,
             (End::Trapped, None) => Status::Failed,
         };

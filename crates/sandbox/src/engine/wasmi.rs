@@ -212,7 +212,7 @@ struct Program {
 
 impl Compiled for Program {
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
-        let run = Run::new(unit, files);
+        let run = Run::new(unit, files, EngineKind::Wasmi);
         let granted = run.granted();
         let mut store = Store::new(self.linker.engine(), State { run, counter: None, memory: None });
         store.limiter(|state| state);

@@ -16,6 +16,7 @@ use wasmtime::{
 use super::reserved::Reservations;
 use super::state::{End, MEMORY_MAX, Run, define_imports};
 use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
+use crate::float_mode;
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
 use crate::progress::Progress;
@@ -68,7 +69,7 @@ impl Wasmtime {
         if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
             return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
         }
-        Ok(Arc::new(Program { instance }))
+        Ok(Arc::new(Program { kind: self.kind, instance }))
     }
 
     fn failed(&self, error: &Error) -> CompileError {
@@ -275,6 +276,7 @@ fn link(linker: &mut Linker<State>) -> Result<(), Error> {
 
 /// A loaded module with resolved imports. Instantiating it takes one memory mapping.
 struct Program {
+    kind: EngineKind,
     instance: InstancePre<State>,
 }
 
@@ -309,7 +311,7 @@ impl Compiled for Program {
         let instance = self.instance.instantiate(&mut store).map_err(|error| end(Err(error), store.data_mut()));
         match store.data_mut().run.take_failure() {
             Some(failure) => Err(failure),
-            None => Ok(Instance { store, unused: Some(instance), files: files.clone(), interrupt }),
+            None => Ok(Instance { kind: self.kind, store, unused: Some(instance), files: files.clone(), interrupt }),
         }
     }
 }
@@ -333,6 +335,7 @@ impl Interrupt {
 /// A fresh instance for one unit. Without copy-on-write, creating and dropping it take milliseconds, which the caller
 /// can spend while nobody waits.
 pub struct Instance {
+    kind: EngineKind,
     store: Store<State>,
     /// An out-of-bounds active segment ends the program before its first instruction.
     unused: Option<Result<wasmtime::Instance, End>>,
@@ -353,7 +356,8 @@ impl Instance {
     /// [`MachineError`] if this machine fails or the instance has already run a unit.
     pub fn run(&mut self, unit: &Unit) -> Result<Outcome, MachineError> {
         let instance = self.unused.take().ok_or_else(|| MachineError::Engine("an instance was used twice".into()))?;
-        let run = Run::new(unit, &self.files);
+        float_mode::check().map_err(MachineError::FloatMode)?;
+        let run = Run::new(unit, &self.files, self.kind);
         let granted = run.granted();
         let idle = mem::replace(&mut self.store.data_mut().run, run);
         let (end, left) = match instance {

@@ -1,5 +1,7 @@
 //! The two types of matrix elements.
 
+use std::cmp::Ordering;
+
 use super::arch;
 use super::tiles::Vector;
 
@@ -59,4 +61,23 @@ macro_rules! element {
 }
 
 element!(f64, arch::F64x4, 0x7ff8_0000_0000_0000, f64::mul_add);
-element!(f32, arch::F32x8, 0x7fc0_0000, f32::mul_add);
+element!(f32, arch::F32x8, 0x7fc0_0000, fma_f32);
+
+/// Replaces `f32::mul_add`, which rounds some subnormal results twice on a processor without FMA (Rust 1.95).
+#[inline(always)]
+fn fma_f32(x: f32, y: f32, z: f32) -> f32 {
+    // The product is exact. Rounding the sum again is harmless unless it is now halfway between two `f32`s.
+    let (product, z) = (f64::from(x) * f64::from(y), f64::from(z));
+    let sum = product + z;
+    if sum.to_bits().trailing_zeros() < f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS - 1 {
+        return sum as f32;
+    }
+    // Knuth's TwoSum gives the exact error, or NaN if the sum is not finite. Its sign breaks the tie.
+    let added = sum - product;
+    let error = (product - (sum - added)) + (z - added);
+    match error.partial_cmp(&0.0) {
+        Some(Ordering::Greater) => sum.next_up() as f32,
+        Some(Ordering::Less) => sum.next_down() as f32,
+        _ => sum as f32,
+    }
+}

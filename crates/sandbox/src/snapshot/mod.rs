@@ -26,6 +26,7 @@ use std::sync::Arc;
 use wasm_encoder::reencode;
 
 use crate::engine::MachineError;
+use crate::float_mode;
 use crate::wasi::Files;
 
 pub use patch::{Constant, Hosted};
@@ -130,7 +131,7 @@ impl From<reencode::Error<SnapshotError>> for SnapshotError {
 /// # Errors
 /// [`SnapshotError`] if the module is not a suitable reactor, the recipe does not match it, or a turn fails.
 pub fn take(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
-    crate::float_mode::check()?;
+    float_mode::check().map_err(MachineError::FloatMode)?;
     let reactor = cut::cut(module, recipe)?;
     let state = run::run(&reactor, recipe)?;
     write::write(&reactor, &state)

@@ -21,7 +21,7 @@ pub const NORIA: &str = "noria";
 /// result;`.
 ///
 /// To add a host function, add a row here and a match arm in [`super::Host::call`]. Earlier releases refuse to load a
-/// program that imports it, so a chain may accept such programs only from a hard fork.
+/// program that imports it, so they give no result rather than a different one.
 macro_rules! host_functions {
     ($with:ident $($context:tt)*) => {
         $with! { $($context)*

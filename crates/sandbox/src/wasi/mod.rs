@@ -62,6 +62,8 @@ pub const VECTORS_MAX: u32 = 1024;
 pub enum Stop {
     /// It called `proc_exit` with this code.
     Exit(u32),
+    /// It passed invalid arguments to a function that has no error numbers.
+    Trap,
     /// It exceeded the fuel limit.
     Fuel,
     /// It exceeded the output limit.
@@ -243,7 +245,7 @@ fn gemm<T: Element>(
     meter: &mut Meter,
 ) -> HostResult {
     let product =
-        Product::<T>::new(memory.all_mut(), std::array::from_fn(|index| arguments[index])).ok_or(Stop::Exit(1))?;
+        Product::<T>::new(memory.all_mut(), std::array::from_fn(|index| arguments[index])).ok_or(Stop::Trap)?;
     meter.charge(price::gemm(product.sizes(), size_of::<T>() as u64))?;
     product.compute(kernel);
     Ok(())
