@@ -21,6 +21,7 @@ import msgspec
 
 from noria.client.errors import UnitFailed
 from noria.client.futures import CallFuture
+from noria.client.mismatch import OVERFLOW, ROUNDING, TYPE
 from noria.client.value_difference import first_mismatch
 from noria.work.results import RemoteError, printable
 from noria.work.workers import MachineFailure
@@ -32,6 +33,14 @@ SHOWN: Final = 10
 """Maximum number of differences to print."""
 SHOWN_LETTERS: Final = 200
 """Maximum number of characters to print per value."""
+ADVICE: Final = {
+    OVERFLOW: "Indices and counts have 32 bits in the sandbox: use astype('int64') before arithmetic.",
+    "": "Results may differ because the function uses time, random numbers, files, the environment, or "
+    "state from an earlier call.",
+    TYPE: "A narrower type can overflow with larger inputs: choose the type with astype.",
+    ROUNDING: "The last digits of floats depend on the library's build. All miners give the same ones.",
+}
+"""Advice for each cause, the most serious first."""
 
 _short = Repr()
 _short.maxstring = _short.maxother = _short.maxlong = SHOWN_LETTERS // 2
@@ -51,6 +60,8 @@ class Difference:
         Where the results first differ, such as ``result['x'][3]``; empty if they differ as a whole.
     native_part, sandbox_part
         The two values at that position.
+    cause
+        ``"32-bit overflow"``, ``"different type"`` or ``"rounding"``; empty if it is unknown.
     """
 
     argument: str
@@ -59,12 +70,14 @@ class Difference:
     place: str = ""
     native_part: str = ""
     sandbox_part: str = ""
+    cause: str = ""
 
     def __str__(self) -> str:
         start = f"argument {self.argument}: "
+        end = f" ({self.cause})" if self.cause else ""
         if not self.place:
-            return f"{start}{self.native} here, {self.sandbox} in the sandbox"
-        return f"{start}{self.place} is {self.native_part} here, {self.sandbox_part} in the sandbox"
+            return f"{start}{self.native} here, {self.sandbox} in the sandbox{end}"
+        return f"{start}{self.place} is {self.native_part} here, {self.sandbox_part} in the sandbox{end}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,13 +99,11 @@ class Comparison:
         if not self.differences:
             return f"{self.compared} results compared with this interpreter: all equal"
         lines = [f"{self.compared} results compared with this interpreter: {len(self.differences)} different"]
-        lines += [f"  {difference}" for difference in self.differences[:SHOWN]]
+        ranked = sorted(self.differences, key=lambda each: list(ADVICE).index(each.cause))
+        lines += [f"  {difference}" for difference in ranked[:SHOWN]]
         if len(self.differences) > SHOWN:
             lines.append(f"  and {len(self.differences) - SHOWN} more")
-        lines.append(
-            "Results may differ because the function uses time, random numbers, files, the environment, or "
-            "state from an earlier call."
-        )
+        lines += dict.fromkeys(ADVICE[difference.cause] for difference in ranked)
         return "\n".join(lines)
 
 
@@ -226,8 +237,8 @@ def _difference(
         return None
     shown = argument, _outcome(result, error), _outcome(call.result, call.error)
     if found.place == place:
-        return Difference(*shown)
-    return Difference(*shown, found.place, _text(found.first), _text(found.second))
+        return Difference(*shown, cause=found.cause)
+    return Difference(*shown, found.place, _text(found.first), _text(found.second), found.cause)
 
 
 def _is_kind(error: BaseException, remote: RemoteError) -> bool:

@@ -6,35 +6,21 @@ import math
 import struct
 from collections import deque
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final
 
+from noria.client.array_difference import array_findings
+from noria.client.mismatch import ROUNDING, TOLERANCES, TYPE, Mismatch, unequal
+
 PLAIN: Final = (type(None), bool, int, str, bytes, bytearray, range, slice, type(...))
-
-
-@dataclass(frozen=True, slots=True)
-class Mismatch:
-    """The first place where two values differ.
-
-    Parameters
-    ----------
-    place
-        An expression that leads there, such as ``result['x'][3]``.
-    first, second
-        The two values at that position.
-    """
-
-    place: str
-    first: object
-    second: object
 
 
 def first_mismatch(first: object, second: object, place: str = "result") -> Mismatch | None:
     """Find where two values first differ.
 
     Floats are equal if their bits are, and NaN equals NaN. Instances are compared by their attributes,
-    exceptions by arguments, attributes and notes, all by type.
+    exceptions by arguments, attributes and notes, all by type. A wrong value takes precedence over a
+    different array type, and that over rounding.
 
     Parameters
     ----------
@@ -48,11 +34,17 @@ def first_mismatch(first: object, second: object, place: str = "result") -> Mism
     Mismatch or None
         None if the values are equal.
     """
-    return _Comparer().compare(first, second, place)
+    found = _Comparer(()).compare(first, second, place)
+    for ignored in ((ROUNDING,), (ROUNDING, TYPE)):
+        if found is not None and found.cause in ignored:
+            found = _Comparer(ignored).compare(first, second, place) or found
+    return found
 
 
 class _Comparer:
-    def __init__(self) -> None:
+    def __init__(self, ignored: tuple[str, ...]) -> None:
+        self.ignored = ignored
+        """The causes of differences that do not count."""
         self.equal: set[tuple[int, int]] = set()
         """Ids of the object pairs assumed or known to be equal."""
         self.kept: list[object] = []
@@ -63,15 +55,19 @@ class _Comparer:
             return None
         mismatch = Mismatch(place, first, second)
         kind = type(first)
+        if kind not in PLAIN and (findings := array_findings(first, second, place, self.compare)):
+            return next((each for each in findings if each and each.cause not in self.ignored), None)
         if kind is not type(second):
             return mismatch
         if kind is float:
-            return None if _same_float(first, second) else mismatch
+            cause = ROUNDING if math.isclose(first, second, rel_tol=TOLERANCES[8]) else ""
+            same = _same_float(first, second) or cause in self.ignored
+            return None if same else Mismatch(place, first, second, cause)
         if kind is complex:
             same = _same_float(first.real, second.real) and _same_float(first.imag, second.imag)
             return None if same else mismatch
         if kind in PLAIN:
-            return None if first == second else mismatch
+            return None if first == second else unequal(place, first, second)
         pair = id(first), id(second)
         if pair in self.equal:
             return None
