@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from noria.client.chunks import CALL_SOME, CHUNK_MAX, ChunkFuture, ChunkSizer, each_result
 from noria.client.errors import OutOfFuel
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.work.archive import ArchiveTooLarge
 from noria.work.receipts import Status
 
 Calls = list[tuple[Any, ...]]
@@ -61,6 +62,18 @@ def test_results_and_the_first_error_are_as_if_each_stood_alone(numbers: list[in
     else:
         told = list(results)
     assert told == expected
+
+
+def test_calls_with_too_much_data_are_split() -> None:
+    units = Units()
+
+    def start(calls: Calls, /, **options: bool) -> AnyNetworkFuture:
+        if sum(size for (size,) in calls) > 4:
+            raise ArchiveTooLarge
+        return units.start(calls, **options)
+
+    results, error = ChunkFuture([(1,), (2,), (4,), (5,)], start).result(0)
+    assert (results, type(error), units.started) == ([1.0, 0.5, 0.25], ArchiveTooLarge, [2, 1])
 
 
 def test_a_call_that_raises_is_run_by_itself() -> None:

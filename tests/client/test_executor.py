@@ -220,11 +220,11 @@ def test_a_function_is_captured_once_for_a_map(
 ) -> None:
     captured: list[object] = []
 
-    def counting(function: Callable[..., Any]) -> CapturedFunction:
+    def counting(function: Callable[..., Any], *guest: Any, **options: Any) -> CapturedFunction:
         captured.append(function)
-        return capture(function)
+        return capture(function, *guest, **options)
 
-    monkeypatch.setattr("noria.client.calls.capture", counting)
+    monkeypatch.setattr("noria.client.runtime_choice.capture", counting)
     assert sum(executor.map(tasks.spin, [1] * 50)) == 0
     assert captured == [tasks.spin]
 

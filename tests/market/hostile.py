@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from noria.client.calls import encode, prepare
 from noria.client.rpc_access import RpcAccess
 from noria.market.contracts import (
     JOB_MARKET,
@@ -45,6 +44,7 @@ from noria.network.peers import PeerId
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
+from noria.work.functions import capture
 from noria.work.ids import ProgramId
 from tests.client.runtime import python_runtime
 from tests.market.client_process import spin
@@ -170,9 +170,9 @@ class HostileAssignment:
         return Allow(str(total), sign_voucher(self.session, self.who.domain, self.job, self.k, total))
 
     async def order(self, count: int, allow: int, *, first: int = 0, rounds: int = LIGHT) -> Ordered:
-        _, captured = prepare(spin)
+        captured = capture(spin)
         units = [
-            Unit(number, self.who.fuel_limit, [BytesPart(encode(captured, (number, rounds), {}).archive)])
+            Unit(number, self.who.fuel_limit, [BytesPart(captured.call((number, rounds)).archive)])
             for number in range(first, first + count)
         ]
         answer = await self.ask(Order(self.job, self.k, units, self.voucher(allow) if allow else None))

@@ -32,7 +32,7 @@ WINDOW: Final = 512
 
 
 class UnitsWithoutWeight(UserWarning):
-    """Calls earn miners their price but no weight: they burn too much fuel, or the program is unpinned."""
+    """Calls earn miners their price but no weight: too much fuel or input, or an unpinned program."""
 
 
 class BaseExecutor:
@@ -60,7 +60,7 @@ class BaseExecutor:
         self._fuel_limit = fuel_limit
         self._console = console
         self._is_shut = False
-        self._warned = False
+        self._warned: set[str] = set()
         self.counter = CallCounter()
         self.runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self.job_thread = JobThread(settings)
@@ -157,6 +157,9 @@ class BaseExecutor:
                 is_next=is_next,
                 closing=closing,
             )
+            most = self.job_thread.facts.weight_bytes
+            if unit.input_bytes > most and self.job_thread.settings.public:
+                self._warn_of_weight(f"a call has {unit.input_bytes:,} bytes of input", f"{most:,} bytes")
             future.canceller, future.unit = self.job_thread, unit
             self.job_thread.add(unit, future, is_bounded=is_bounded)
         except BaseException:
@@ -170,11 +173,18 @@ class BaseExecutor:
         return future
 
     def _warn_of_long_calls(self, reason: str) -> None:
+        self._warn_of_weight(reason, f"{self._weight_limit:,} fuel")
+
+    def _warn_of_weight(self, reason: str, limit: str) -> None:
         # Unpinned programs and confidential jobs never earn weight, so no warning.
-        if not self._warned and self.job_thread.program.is_pinned and self.job_thread.job_key is None:
-            self._warned = True
+        if (
+            limit not in self._warned
+            and self.job_thread.program.is_pinned
+            and self.job_thread.job_key is None
+        ):
+            self._warned.add(limit)
             warnings.warn(
-                f"{reason}. Units above {self._weight_limit:,} fuel earn no weight, so fewer miners accept "
+                f"{reason}. Units above {limit} earn no weight, so fewer miners accept "
                 "them: split the work if you can",
                 UnitsWithoutWeight,
                 stacklevel=2,

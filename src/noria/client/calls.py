@@ -9,9 +9,11 @@ from types import FunctionType
 from typing import Any, Final, TypeVar
 
 from noria.client.errors import failure
-from noria.work.functions import Call, CapturedFunction, capture, decode_result
+from noria.client.runtime_choice import RuntimeChoice
+from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.receipts import Status
+from noria.work.runtimes import SCIENCE
 from noria.work.workers import Outcome
 
 T = TypeVar("T")
@@ -30,63 +32,53 @@ This package's functions cannot be sent, so it belongs to a module that exists o
 """
 
 
-def prepare(function: Callable[..., Any], calls_per_unit: int = 1) -> tuple[str, CapturedFunction]:
-    """Capture a function once for many calls.
+class PreparedFunction:
+    """A function that is captured once for many calls.
 
     Parameters
     ----------
     function
         The function to run in the sandbox.
-    calls_per_unit
-        If above 1, the captured function takes a list of argument tuples and returns a list.
-
-    Returns
-    -------
-    str, CapturedFunction
-        The function's display name and its serialised form.
+    choice
+        The executor's runtime and packages.
+    caller
+        `CALL_EACH` or `CALL_SOME`, if the function is for `group`.
 
     Raises
     ------
-    CannotTravel
-        If the function cannot be serialised.
-    """
-    if calls_per_unit > 1:
-        return prepare_with(CALL_EACH, function)
-    try:
-        captured = capture(function)
-    except UnencodableValue as error:
-        # The serialiser's frames would not help the user.
-        raise error.with_traceback(None) from None
-    return captured.name, captured
-
-
-def prepare_with(caller: Callable[..., Any], function: Callable[..., Any]) -> tuple[str, CapturedFunction]:
-    """Capture a function inside a wrapper that calls it repeatedly, such as `CALL_EACH`.
-
-    Raises
-    ------
-    CannotTravel
-        If the function cannot be serialised.
-    """
-    try:
-        return capture(function).name, capture(partial(caller, function))
-    except UnencodableValue as error:
-        raise error.with_traceback(None) from None
-
-
-def encode(captured: CapturedFunction, positional: Sequence[object], named: Mapping[str, object]) -> Call:
-    """Encode the arguments of a call to a captured function.
-
-    Raises
-    ------
-    UnencodableValue, CannotTravel
-        If an argument cannot be serialised; the message names it.
+    CannotTravel, UnencodableValue
+        If the function or, in a method, an argument cannot be sent; the message names it.
     ArchiveTooLarge
         If the function and its arguments are too large together.
     """
+
+    def __init__(
+        self, function: Callable[..., Any], choice: RuntimeChoice, caller: Callable[..., Any] | None = None
+    ) -> None:
+        self._captured = _briefly(choice.capture, function)
+        self.name, self.runtime = self._captured.name, self._captured.runtime
+        self._wrapped: CapturedFunction | None = None
+        if caller is not None and self.runtime != SCIENCE:
+            self._wrapped = _briefly(choice.capture, partial(caller, function))
+
+    def call(self, positional: Sequence[object], named: Mapping[str, object] | None = None) -> Call:
+        """Encode one call."""
+        return _briefly(self._captured.call, positional, named)
+
+    def group(self, calls: list[tuple[Any, ...]], fuel: int | None = None) -> Call:
+        """Encode several calls as one unit. It returns what `CALL_EACH` does, or with `fuel`, `CALL_SOME`."""
+        if (wrapped := self._wrapped) is not None:
+            call = _briefly(wrapped.call, (calls,) if fuel is None else (calls, fuel))
+            if call.runtime != SCIENCE:
+                return call
+        return _briefly(self._captured.group, calls, fuel)
+
+
+def _briefly(serialise: Callable[..., T], *arguments: object) -> T:
     try:
-        return captured.call(positional, named)
+        return serialise(*arguments)
     except UnencodableValue as error:
+        # The serialiser's frames would not help the user.
         raise error.with_traceback(None) from None
 
 

@@ -37,7 +37,7 @@ from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
 from noria.work.receipts import WeightRules
-from noria.work.runtimes import Runtime, RuntimeMissing, installed, pinned
+from noria.work.runtimes import NAMES, SCIENCE, Runtime, RuntimeMissing, installed, pinned
 from noria.work.sealing import JobKey
 from noria.work.workers import ProgramSource
 
@@ -140,7 +140,7 @@ async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
             return
 
 
-def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> ProgramId:
+def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramId:
     """Return the id of `runtime`, or of this version's Python runtime.
 
     Raises
@@ -148,8 +148,14 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> ProgramId:
     ProgramUnknown
         If the chain does not pin this runtime.
     """
-    program = runtime.program_id if runtime is not None else pinned(RUNTIME).program_id
+    wanted = runtime if isinstance(runtime, Runtime) else pinned(runtime or RUNTIME)
+    program = wanted.program_id
     if program not in facts.programs.values():
+        if wanted.name == SCIENCE:
+            raise ProgramUnknown(
+                f"this work needs the runtime {SCIENCE} (0x{program.hex()[:16]}…), which this network does "
+                "not pin: use a network that was created with `--science`, or run the work locally"
+            )
         names = ", ".join(sorted(facts.programs)) or "nothing"
         raise ProgramUnknown(
             f"this chain does not know the Python runtime of this version (0x{program.hex()[:16]}…); it "
@@ -161,7 +167,7 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | None) -> ProgramId:
 def job_program(
     facts: ChainFacts,
     given: GivenProgram | None,
-    runtime: Runtime | None,
+    runtime: Runtime | str | None,
     obtain: Callable[[ProgramId], Runtime | None],
 ) -> JobProgram:
     """Resolve a job's program: the given one, or else `runtime`, or else the one from `obtain`.
@@ -172,10 +178,14 @@ def job_program(
         If the chain does not pin the program and its module is unavailable.
     ProgramTooLarge
         If the module exceeds the chain's size limit.
+    RuntimeMissing
+        If the job needs python-science, and this machine does not have it.
     """
     if given is None:
         program = pinned_program(facts, runtime)
-        runtime = runtime or obtain(program)
+        if not isinstance(runtime, Runtime):
+            # Compiling python-science takes minutes and gigabytes, so a job never starts that unasked.
+            runtime = installed(SCIENCE) if runtime == SCIENCE else obtain(program)
         return JobProgram(program, True, None if runtime is None else ProgramSource(program, runtime.path))
     if given.id in facts.programs.values():
         return JobProgram(given.id, True, given.source or _installed_source(given.id))
@@ -194,10 +204,10 @@ def job_program(
 
 
 def _installed_source(program: ProgramId) -> ProgramSource | None:
-    with suppress(RuntimeMissing):
-        runtime = installed(RUNTIME)
-        if runtime.program_id == program:
-            return ProgramSource(program, runtime.path)
+    for name in NAMES:
+        if pinned(name).program_id == program:
+            with suppress(RuntimeMissing):
+                return ProgramSource(program, installed(name).path)
     return None
 
 

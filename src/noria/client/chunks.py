@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from noria.client.errors import OutOfFuel, UnitFailed
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.work.archive import ArchiveTooLarge
 from noria.work.guest.kinds import UnencodableValue
 
 T = TypeVar("T")
@@ -133,8 +134,8 @@ class StartUnit(Protocol):
 class ChunkFuture(Future[Chunk]):
     """Runs calls in one unit, and splits them if they fail together.
 
-    For example, it splits calls whose combined results are too large. A call that raises is rerun alone, so
-    that it has its own exception, log and traceback. If the calls run out of fuel, one of them fails.
+    For example, it splits calls whose arguments or results are too large. A call that raises is rerun alone,
+    so that it has its own exception, log and traceback. If the calls run out of fuel, one of them fails.
 
     Parameters
     ----------
@@ -195,10 +196,20 @@ class ChunkFuture(Future[Chunk]):
                 )
                 self._has_begun = True
             except Exception as error:
-                self._end(error.with_traceback(None))
-                return
-        inner = self._inner
-        inner.add_done_callback(lambda _: self._ended(calls, inner))
+                if len(calls) == 1 or not isinstance(error, ArchiveTooLarge | UnencodableValue):
+                    self._end(error.with_traceback(None))
+                    return
+                self._inner = None
+            inner = self._inner
+        if inner is None:
+            self._split(calls)
+        else:
+            inner.add_done_callback(lambda _: self._ended(calls, inner))
+
+    def _split(self, calls: list[Arguments]) -> None:
+        half = len(calls) // 2
+        self._left[:0] = [calls[:half], calls[half:]]
+        self._next()
 
     def _ended(self, calls: list[Arguments], inner: AnyNetworkFuture) -> None:
         if inner.cancelled():
@@ -224,9 +235,7 @@ class ChunkFuture(Future[Chunk]):
         elif len(calls) > 1 and isinstance(error, UnitFailed | UnencodableValue):
             if isinstance(error, OutOfFuel):
                 self._exhausted = self._exhausted or error
-            half = len(calls) // 2
-            self._left[:0] = [calls[:half], calls[half:]]
-            self._next()
+            self._split(calls)
         elif isinstance(error, Exception):
             self._end(error)
         else:

@@ -76,7 +76,7 @@ def failure(function: str, status: Status, fuel: int, seconds: float, log: bytes
     if status == Status.OUT_OF_FUEL:
         message = (
             f"{function} burned all of its {fuel:,} fuel in {seconds:.1f} seconds; check for an endless "
-            "loop, give LocalExecutor a larger fuel_limit, or split the work"
+            "loop, set a larger fuel_limit, or split the work"
         )
     elif status == Status.STACK_LIMIT:
         message = f"{function} is nested too deeply for the sandbox; use a loop, or recurse less deeply"

@@ -17,7 +17,7 @@ from noria.market.requester import verification_policy
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import FUEL_MAX, Address, Wei
-from noria.work.runtimes import Runtime, pinned
+from noria.work.runtimes import SCIENCE, Runtime, pinned
 
 REPLICAS: Final = 2
 MINERS_MIN: Final = 4
@@ -56,7 +56,7 @@ class JobThreadSettings:
     miners: int
     named: tuple[Address, ...]
     deadline_seconds: float | None
-    runtime: Runtime | None
+    runtime: Runtime | str | None
     wallet: Wallet | None
     public: bool
     title: str
@@ -72,7 +72,7 @@ def settings_of(
     options: JobOptions,
     *,
     program: GivenProgram | None = None,
-    runtime: Runtime | None = None,
+    runtime: Runtime | str | None = None,
     warns_of_waits: bool,
 ) -> JobThreadSettings:
     """Apply defaults to the user's options; raise `ValueError` if one is invalid."""
@@ -121,7 +121,7 @@ def settings_of(
 
 
 def _rule_of(
-    options: JobOptions, program: GivenProgram | None, runtime: Runtime | None
+    options: JobOptions, program: GivenProgram | None, runtime: Runtime | str | None
 ) -> EnclaveRule | None:
     rule: object = options.get("confidential")
     if rule is None:
@@ -134,7 +134,13 @@ def _rule_of(
         raise InvalidRule(
             "confidential contradicts public=True, which shows inputs to every node: remove one"
         )
-    if program is not None or (runtime is not None and runtime.program_id != pinned(RUNTIME).program_id):
+    wanted = runtime if isinstance(runtime, Runtime) else pinned(runtime or RUNTIME)
+    if wanted.name == SCIENCE:
+        raise InvalidRule(
+            f"confidential jobs cannot use {SCIENCE}, which enclaves do not have: use plain Python, or run "
+            "this work on your own machine"
+        )
+    if program is not None or wanted.program_id != pinned(RUNTIME).program_id:
         raise InvalidRule("confidential jobs run only the pinned Python runtime: use a Python function")
     return rule
 

@@ -11,6 +11,7 @@ import os
 import threading
 import time
 import warnings
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
@@ -92,6 +93,7 @@ class JobThread:
         self._room = threading.Condition(self._lock)
         self._waiting_units = 0
         self._waiting_bytes = 0
+        self._waiting_parts: Counter[int] = Counter()
         self._live: dict[WorkUnit, _Submission] = {}
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
@@ -118,6 +120,10 @@ class JobThread:
             self._end_threads()
             raise
         _OPEN.add(self)
+
+    def use_runtime(self, name: str) -> None:
+        """Change the runtime before the first unit, or raise `ProgramUnknown` or `RuntimeMissing`."""
+        self.program = job_program(self.facts, None, name, self._obtain_runtime)
 
     def _obtain_runtime(self, program: ProgramId) -> Runtime | None:
         access = self._connected.access
@@ -146,7 +152,7 @@ class JobThread:
         RuntimeError
             After `close`.
         """
-        size = sum(len(part.data) for part in unit.parts if part.blob is None)
+        sizes = {id(part): len(part.data) for part in unit.parts}
         waits = [True]
 
         def dequeue() -> None:
@@ -154,8 +160,7 @@ class JobThread:
             if waits:
                 waits.clear()
                 with self._room:
-                    self._waiting_units -= 1
-                    self._waiting_bytes -= size
+                    self._count_waiting(sizes, -1)
                     self._room.notify_all()
 
         def on_start() -> bool:
@@ -177,16 +182,27 @@ class JobThread:
         )
         is_internal = self._threads.is_current
         with self._room:
-            while not (self._is_closed or is_internal or is_bounded or self._has_room(size)):
+            while not (self._is_closed or is_internal or is_bounded or self._has_room(sizes)):
                 self._room.wait()
             if self._is_closed and not is_internal:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            self._waiting_units += 1
-            self._waiting_bytes += size
+            self._count_waiting(sizes, 1)
             self._live[unit] = _Submission(queued, owner)
         self._threads.loop.call_soon_threadsafe(self._add, queued)
 
-    def _has_room(self, size: int) -> bool:
+    def _count_waiting(self, sizes: dict[int, int], change: int) -> None:
+        """Add or remove a unit, given its parts' sizes by `id`. A part that units share counts once."""
+        self._waiting_units += change
+        for part, size in sizes.items():
+            if part not in self._waiting_parts:
+                self._waiting_bytes += size
+            self._waiting_parts[part] += change
+            if not self._waiting_parts[part]:
+                del self._waiting_parts[part]
+                self._waiting_bytes -= size
+
+    def _has_room(self, sizes: dict[int, int]) -> bool:
+        size = sum(size for part, size in sizes.items() if part not in self._waiting_parts)
         units = self._waiting_units
         return not units or (units < QUEUE_UNITS_MAX and self._waiting_bytes + size <= QUEUE_BYTES_MAX)
 

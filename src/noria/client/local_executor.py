@@ -17,6 +17,7 @@ import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Literal, ParamSpec, TypeVar
@@ -24,15 +25,16 @@ from typing import Any, Final, Literal, ParamSpec, TypeVar
 from rich.console import Console
 
 from noria.client.call_counter import CallCounter, CountOnDone
-from noria.client.calls import conclusion, encode, prepare
+from noria.client.calls import CALL_EACH, PreparedFunction, conclusion
 from noria.client.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimate import Estimate, Spread
 from noria.client.futures import CallFuture
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
+from noria.client.runtime_choice import RuntimeChoice
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
-from noria.work.functions import CapturedFunction
+from noria.work.functions import STANDARD, Call
 from noria.work.runtimes import Runtime, ensure_installed
 from noria.work.workers import PoolStats, ProgramSource, WorkerPool
 
@@ -57,7 +59,9 @@ class LocalExecutor(Executor):
     progress
         Whether to show a progress bar; by default only in terminals and notebooks.
     runtime
-        The Python runtime; defaults to the installed one.
+        ``"python"``, ``"python-science"`` or an installed runtime. By default each call gets what it needs.
+    packages
+        Installed pure Python packages to send whole, with their requirements, such as ``["dask"]``.
     cache
         Folder of compiled code; defaults to the user's cache.
     engine
@@ -70,7 +74,9 @@ class LocalExecutor(Executor):
     ValueError
         If an argument is out of range.
     RuntimeProblem
-        If the Python runtime is missing and its automatic installation fails.
+        If the runtime is missing. Only ``python`` is installed automatically.
+    CannotTravel
+        If a package cannot be sent.
     """
 
     def __init__(
@@ -79,7 +85,8 @@ class LocalExecutor(Executor):
         *,
         fuel_limit: int = FUEL_LIMIT,
         progress: bool | None = None,
-        runtime: Runtime | None = None,
+        runtime: Runtime | str | None = None,
+        packages: Iterable[str] = (),
         cache: Path | None = None,
         engine: str = "wasmtime",
         wall_seconds: float = 3600.0,
@@ -89,8 +96,9 @@ class LocalExecutor(Executor):
             raise ValueError("max_workers must be greater than 0")
         if not 0 < fuel_limit <= FUEL_MAX:
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
-        runtime = runtime or ensure_installed()
-        self._program = ProgramSource(runtime.program_id, runtime.path)
+        self._choice = RuntimeChoice(runtime, packages)
+        self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
+        self._program("", STANDARD.runtime)
         self._fuel_limit = fuel_limit
         self._pool = WorkerPool(
             workers, cache=cache or compiled_folder(), engine=engine, wall_seconds=wall_seconds
@@ -124,8 +132,8 @@ class LocalExecutor(Executor):
             After `shutdown`.
         """
         self._check_open()
-        name, captured = prepare(fn)
-        return self._start(name, captured, args, kwargs)
+        function = PreparedFunction(fn, self._choice)
+        return self._start(function.name, partial(function.call, args, kwargs))
 
     def map(
         self,
@@ -165,7 +173,8 @@ class LocalExecutor(Executor):
         """
         self._check_open()
         check_arguments(timeout=timeout, chunksize=chunksize, buffersize=buffersize)
-        name, captured = prepare(fn, calls_per_unit=chunksize)
+        function = PreparedFunction(fn, self._choice, None if chunksize == 1 else CALL_EACH)
+        self._program(function.name, function.runtime)
         items: Iterator[tuple[Any, ...]] = zip(*iterables, strict=False)
         if buffersize is None:
             everything = list(items)
@@ -173,9 +182,9 @@ class LocalExecutor(Executor):
             items = iter(everything)
 
         def start(calls: list[tuple[Any, ...]]) -> CallFuture[Any]:
-            arguments = calls[0] if chunksize == 1 else (calls,)
+            encode = partial(function.call, calls[0]) if chunksize == 1 else partial(function.group, calls)
             return self._start(
-                name, captured, arguments, {}, len(calls), is_expected=buffersize is None, is_bounded=True
+                function.name, encode, len(calls), is_expected=buffersize is None, is_bounded=True
             )
 
         def drop(chunks: list[list[tuple[Any, ...]]]) -> None:
@@ -215,13 +224,13 @@ class LocalExecutor(Executor):
             Any exception from ``fn``, unless `compare` is set.
         """
         self._check_open()
-        name, captured = prepare(fn)
+        function = PreparedFunction(fn, self._choice)
         futures: list[CallFuture[Any]] = []
         arguments: list[Any] = []
         comparison: Comparison | None = None
         try:
             for argument in sample:
-                futures.append(self._start(name, captured, (argument,), {}))
+                futures.append(self._start(function.name, partial(function.call, (argument,))))
                 arguments += [argument] if compare else []
             if compare:
                 calls = [sample_call(*each) for each in zip(arguments, futures, strict=True)]
@@ -234,7 +243,7 @@ class LocalExecutor(Executor):
         if not futures:
             raise ValueError("the sample is empty: pass some representative arguments")
         return Estimate(
-            function=name,
+            function=function.name,
             calls=len(futures),
             fuel=Spread.of([future.fuel for future in futures]),
             seconds=Spread.of([future.seconds for future in futures]),
@@ -295,12 +304,16 @@ class LocalExecutor(Executor):
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
 
+    def _program(self, function: str, needed: str) -> ProgramSource:
+        name = self._choice.select(f"the call of {function}", needed)
+        if (runtime := self._runtimes.get(name)) is None:
+            runtime = self._runtimes[name] = ensure_installed(name)
+        return ProgramSource(runtime.program_id, runtime.path)
+
     def _start(
         self,
         name: str,
-        captured: CapturedFunction,
-        positional: tuple[Any, ...],
-        named: dict[str, Any],
+        encode: Callable[[], Call],
         calls: int = 1,
         *,
         is_expected: bool = False,
@@ -310,9 +323,9 @@ class LocalExecutor(Executor):
         if not is_expected:
             self._counter.expect(calls)
         try:
-            call = encode(captured, positional, named)
+            call = encode()
             future: CallFuture[Any] = CallFuture(
-                self._program,
+                self._program(name, call.runtime),
                 call.archive,
                 self._fuel_limit,
                 conclusion(name, call),

@@ -14,37 +14,36 @@ It runs ordinary functions. `docs/executor.md` lists the differences from the st
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from concurrent import futures
-from functools import lru_cache, partial
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, Literal, ParamSpec, TypeVar
 
 from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight, console_for
 from noria.client.call_counter import CountOnDone
 from noria.client.call_kinds import kind_of
-from noria.client.calls import CALL_EACH, conclusion, encode, prepare, prepare_with
+from noria.client.calls import CALL_EACH, PreparedFunction, conclusion
 from noria.client.chunks import CALL_SOME, Arguments, Chunk, ChunkFuture, ChunkSizer, each_result
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
+from noria.client.job_inputs import JobInputs
 from noria.client.local_executor import LocalExecutor
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.client.runtime_choice import RuntimeChoice
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester import verification_policy
 from noria.market.requester.errors import NoEnclave
-from noria.market.requester.sealed_units import seal_prefix
 from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
-from noria.market.requester.units import Part, make_part
+from noria.market.requester.units import Part
 from noria.primitives.types import Address
-from noria.work.archive import join
-from noria.work.functions import CapturedFunction
+from noria.work.functions import STANDARD, Call
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
-from noria.work.sealing import JobKey, rounded_fuel
+from noria.work.sealing import rounded_fuel
 from noria.work.workers import Outcome
 
 P = ParamSpec("P")
@@ -52,8 +51,6 @@ T = TypeVar("T")
 
 __all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 
-SCRIPTS_MAX: Final = 4
-"""Number of function parts that `submit_archive` remembers."""
 CALLS_AT_ONCE: Final = 64
 """The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
 
@@ -92,7 +89,9 @@ class Executor(futures.Executor):
     fuel_limit
         Maximum fuel per call. By default a call gets the limit for weight, or more if it needs more.
     runtime
-        The Python runtime; defaults to the installed one.
+        ``"python"``, ``"python-science"`` or an installed runtime. By default the first call decides.
+    packages
+        Installed pure Python packages to send whole, with their requirements, such as ``["dask"]``.
     progress
         Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     wallet
@@ -114,6 +113,8 @@ class Executor(futures.Executor):
         If no node answers; the message explains how to start one.
     WalletError, ChainAccessError
         If the wallet is unusable or the server is not a Noria node.
+    ProgramUnknown, RuntimeMissing
+        If the network or this machine lacks the runtime. The call that selects a runtime raises these too.
     """
 
     def __init__(
@@ -130,7 +131,8 @@ class Executor(futures.Executor):
         deadline: float | None = None,
         patience: float = PATIENCE_SECONDS,
         fuel_limit: int | None = None,
-        runtime: Runtime | None = None,
+        runtime: Runtime | str | None = None,
+        packages: Iterable[str] = (),
         progress: bool | None = None,
         wallet: Wallet | None = None,
         public: bool | None = None,
@@ -154,17 +156,18 @@ class Executor(futures.Executor):
             title=title,
             confidential=confidential,
         )
-        settings = settings_of(budget, options, runtime=runtime, warns_of_waits=console is None)
+        self._packages = packages if isinstance(packages, str) else tuple(packages)
+        self._runtimes = RuntimeChoice(runtime, self._packages)
+        settings = settings_of(
+            budget, options, runtime=runtime or self._runtimes.name, warns_of_waits=console is None
+        )
         self.choice = settings.choice
         self._fuel_limit, self._runtime = fuel_limit, runtime
         self._max_workers = CALLS_AT_ONCE
-        self._shared: weakref.WeakKeyDictionary[CapturedFunction, tuple[Part, int]] = (
-            weakref.WeakKeyDictionary()
-        )
         self._base = BaseExecutor(settings, fuel_limit, console)
         self._job_thread = self._base.job_thread
         self.job = self._base.job
-        self._script_part = lru_cache(SCRIPTS_MAX)(partial(_function_part, self._job_thread.job_key))
+        self._inputs = JobInputs(self._job_thread, self._runtimes)
 
     # ------------------------------------------------------------ concurrent.futures
 
@@ -186,8 +189,8 @@ class Executor(futures.Executor):
             After `shutdown`.
         """
         self._base.check_open()
-        name, captured = prepare(fn)
-        return self._start(name, captured, args, kwargs, kind=kind_of(fn), is_single=True)
+        function = PreparedFunction(fn, self._runtimes)
+        return self._start(function, partial(function.call, args, kwargs), kind=kind_of(fn), is_single=True)
 
     def map(
         self,
@@ -228,30 +231,34 @@ class Executor(futures.Executor):
         self._base.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
+        caller = CALL_SOME if chunksize is None else CALL_EACH if chunksize > 1 else None
         items: Iterator[Arguments] = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
         if not is_lazy:
             everything = list(items)
-            self._base.counter.expect(len(everything))
             items = iter(everything)
+        function = PreparedFunction(fn, self._runtimes, caller)
+        if function.runtime != STANDARD.runtime:
+            self._inputs.require(function.name, function.runtime)
+        if not is_lazy:
+            self._base.counter.expect(len(everything))
 
         def drop(chunks: list[list[Arguments]]) -> None:
             self._base.counter.expect(-sum(len(calls) for calls in chunks))
 
         run: MapRun[list[Arguments], Any]
         if chunksize is None:
-            start, sizer = self._chunk_starter(fn, is_expected=not is_lazy)
+            start, sizer = self._chunk_starter(function, kind_of(fn), is_expected=not is_lazy)
             run = MapRun(start, chunked(items, sizer.size), buffersize or sizer.window, drop, is_lazy=is_lazy)
             self._base.runs.add(run)
             chunks: Iterator[Chunk] = run.results(timeout)
             return iter(each_result(chunks))
-        name, captured = prepare(fn) if chunksize == 1 else prepare_with(CALL_EACH, fn)
         kind = kind_of(fn) if chunksize == 1 else (kind_of(fn), chunksize)
 
         def start_unit(calls: list[Arguments]) -> AnyNetworkFuture:
-            arguments = calls[0] if chunksize == 1 else (calls,)
+            encode = partial(function.call, calls[0]) if chunksize == 1 else partial(function.group, calls)
             return self._start(
-                name, captured, arguments, {}, len(calls), kind=kind, is_expected=not is_lazy, is_bounded=True
+                function, encode, len(calls), kind=kind, is_expected=not is_lazy, is_bounded=True
             )
 
         run = MapRun(
@@ -263,7 +270,7 @@ class Executor(futures.Executor):
 
     @property
     def program(self) -> ProgramId:
-        """Program id of the Python runtime that runs the job's units."""
+        """Program id of the Python runtime that runs the job's units. The first call may change it."""
         return self._job_thread.program.id
 
     def submit_archive(
@@ -290,10 +297,7 @@ class Executor(futures.Executor):
         self._base.check_open()
 
         def make() -> tuple[NetworkFuture[T], tuple[Part, ...]]:
-            if not shared:
-                return NetworkFuture(name, conclude), (make_part(archive),)
-            first, length = self._script_part(shared)
-            return NetworkFuture(name, conclude), (first, make_part(archive[length:]))
+            return NetworkFuture(name, conclude), self._inputs.of_archive(name, archive, shared)
 
         return self._base.start(make, is_bounded=True, kind=(name, shared))
 
@@ -312,6 +316,7 @@ class Executor(futures.Executor):
             Also stop running calls. Miners do not charge for unfinished calls.
         """
         self._base.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        self._inputs.clear()
 
     def __exit__(
         self,
@@ -352,7 +357,10 @@ class Executor(futures.Executor):
             Any exception from ``fn``, unless `compare` is set.
         """
         limit = self._fuel_limit or FUEL_LIMIT_LONG
-        with LocalExecutor(fuel_limit=limit, runtime=self._runtime, progress=False) as local:
+        runtime = self._runtime or self._runtimes.name
+        with LocalExecutor(
+            fuel_limit=limit, runtime=runtime, packages=self._packages, progress=False
+        ) as local:
             measured = local.estimate(fn, sample, compare=compare)
         for fuel in (round(measured.fuel.least), round(measured.fuel.most)):
             # Estimates set the caps on chain, which must not reveal the exact fuel of a confidential call.
@@ -384,18 +392,14 @@ class Executor(futures.Executor):
     # ------------------------------------------------------------ internals
 
     def _chunk_starter(
-        self, fn: Callable[..., Any], *, is_expected: bool
+        self, function: PreparedFunction, kind: Hashable, *, is_expected: bool
     ) -> tuple[Callable[[list[Arguments]], ChunkFuture], ChunkSizer]:
-        name, captured = prepare_with(CALL_SOME, fn)
-        kind = kind_of(fn)
         sizer = ChunkSizer(self._job_thread.facts.number("unit_fuel_max"))
 
         def start_unit(calls: list[Arguments], /, *, is_next: bool, may_grow: bool) -> AnyNetworkFuture:
             return self._start(
-                name,
-                captured,
-                (calls, sizer.unit_fuel),
-                {},
+                function,
+                partial(self._inputs.chunk, function, calls, sizer.unit_fuel),
                 len(calls),
                 kind=kind,
                 joins=len(calls),
@@ -422,10 +426,8 @@ class Executor(futures.Executor):
 
     def _start(
         self,
-        name: str,
-        captured: CapturedFunction,
-        positional: tuple[Any, ...],
-        named: dict[str, Any],
+        function: PreparedFunction,
+        encode: Callable[[], Call],
         calls: int = 1,
         *,
         kind: Hashable,
@@ -440,12 +442,9 @@ class Executor(futures.Executor):
         """Queue one unit of `calls` calls; see `BaseExecutor.start`."""
 
         def make() -> tuple[AnyNetworkFuture, tuple[Part, ...]]:
-            call = encode(captured, positional, named)
-            future = NetworkFuture(name, conclusion(name, call))
-            if is_single and self._job_thread.job_key is not None:
-                # Sharing a part between submissions would reveal which closures hold equal data.
-                return future, (Part(call.archive, None),)
-            return future, self._parts(captured, call.archive)
+            call = encode()
+            parts = self._inputs.of_call(function, call, is_single=is_single)
+            return NetworkFuture(function.name, conclusion(function.name, call)), parts
 
         return self._base.start(
             make,
@@ -458,17 +457,3 @@ class Executor(futures.Executor):
             is_next=is_next,
             may_grow=may_grow,
         )
-
-    def _parts(self, captured: CapturedFunction, archive: bytes) -> tuple[Part, ...]:
-        """Split an archive into the function, which is uploaded once, and the unit's own arguments."""
-        shared = self._shared.get(captured)
-        if shared is None:
-            shared = self._shared[captured] = _function_part(self._job_thread.job_key, captured.part)
-        first, length = shared
-        return first, make_part(archive[length:])
-
-
-def _function_part(key: JobKey | None, function: bytes) -> tuple[Part, int]:
-    """Return the part that the archives of a function share, and its length in an archive."""
-    data = join(function, b"")
-    return make_part(data, is_shared=True) if key is None else seal_prefix(key, data), len(data)

@@ -76,12 +76,20 @@ class ChainFacts:
         Protocol parameters by their names in the chain specification.
     programs
         Ids of the pinned programs by name.
+    input_limit
+        See `weight_bytes`; None if the node is too old to report it.
     """
 
     chain_id: int
     genesis_root: Hash32
     parameters: dict[str, int]
     programs: dict[str, Hash32]
+    input_limit: int | None = None
+
+    @property
+    def weight_bytes(self) -> int:
+        """The longest input that earns weight in a job that is opened now."""
+        return self.input_limit or self.number("input_bytes_max")
 
     def number(self, name: str) -> int:
         """Return a parameter; raise `NotANode` if the node did not report it."""
@@ -112,6 +120,7 @@ class _Facts(msgspec.Struct):
     genesisRoot: str
     parameters: dict[str, int]
     programs: dict[str, str] = {}
+    inputLimit: int | None = None
 
 
 class RpcAccess:
@@ -430,6 +439,7 @@ def _facts(found: _Facts) -> ChainFacts:
         chain_id=found.chainId if isinstance(found.chainId, int) else decode_number(found.chainId),
         genesis_root=Hash32(decode_bytes(found.genesisRoot, HASH_BYTES)),
         parameters=found.parameters,
+        input_limit=found.inputLimit,
         programs={
             name: Hash32(decode_bytes(program, HASH_BYTES))
             for name, program in itertools.islice(found.programs.items(), NAMES_MAX)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
+from noria.market.requester.input_hash import input_id
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
@@ -20,7 +21,7 @@ ResultKey: TypeAlias = tuple[int, bytes, int]
 """The values on which replicas must agree: status, output id and fuel."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class Part:
     """A piece of a unit's input.
 
@@ -30,10 +31,13 @@ class Part:
         The part's content.
     blob
         Its blob id if it is uploaded separately; None if the order contains it.
+    leaves
+        The hashes that `input_id` keeps for the next unit with this part.
     """
 
     data: bytes
     blob: BlobId | None
+    leaves: dict[int, tuple[Hashable, bytes]] = field(default_factory=dict, compare=False, repr=False)
 
     def message(self) -> BytesPart | BlobPart:
         """Return the part's form in an order."""
@@ -144,9 +148,8 @@ class WorkUnit:
     def limit_to(self, fuel_limit: int) -> None:
         """Set the fuel limit and recompute the unit id, which depends on it."""
         if (parts := self.parts_for(fuel_limit)) != self.parts:
-            data = self.join(parts)
-            self.parts, self.input_bytes = parts, len(data)
-            self.input_id: BlobId = blob_id(data)
+            self.parts, self.input_bytes = parts, sum(len(part.data) for part in parts)
+            self.input_id: BlobId = input_id(parts)
         self.fuel_limit = fuel_limit
         self.unit_id: UnitId = unit_id(self.program, self.input_id, fuel_limit)
 

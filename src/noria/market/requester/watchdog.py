@@ -7,7 +7,14 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
 from noria.market.requester.assignment import AssignmentState
-from noria.market.requester.errors import JobStalled, MinersUnreachable, NoEnclave, first_of, plain_text
+from noria.market.requester.errors import (
+    JobStalled,
+    MinersUnreachable,
+    NoEnclave,
+    NoMachine,
+    first_of,
+    plain_text,
+)
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.status import JobView, explain
 from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
@@ -46,6 +53,7 @@ class Watchdog:
         """Check the job. `signs` changes whenever the job progresses on chain or transfers data."""
         self._check_miners()
         self._check_enclaves()
+        self._check_program()
         self._check_progress(signs)
 
     def report_substitution(self) -> None:
@@ -92,6 +100,23 @@ class Watchdog:
         if all(each.is_over and each.terms.custody is not None for each in assignments):
             reasons = first_of({plain_text(each.reason, 500) for each in assignments})
             scheduler.fail_all(NoEnclave(f"no miner of the job is left ({reasons}): start a new job"))
+
+    def _check_program(self) -> None:
+        """Report miners that lack a pinned program, and fail the units if no other miner is left."""
+        assignments, scheduler = self._assignments, self._scheduler
+        lacking = [
+            each for each in assignments if each.terms.module is None and each.reason.startswith("program:")
+        ]
+        if not lacking or not scheduler.live or scheduler.is_running_locally:
+            return
+        problem = "cannot load the job's program, although the network pins it"
+        if self._fails_early and all(each.is_over for each in assignments):
+            remedy = "ask their operators to run `noria runtime install` for it, or try again later"
+            scheduler.fail_all(NoMachine(f"the job's miners {problem}: {remedy}"))
+            return
+        for each in lacking:
+            miner = checksum_address(each.claimant.miner)
+            self._report(miner, f"miner {miner} gets no calls: it {problem}")
 
     def _check_progress(self, signs: Hashable) -> None:
         scheduler, counts = self._scheduler, self._scheduler.counts

@@ -1,0 +1,70 @@
+"""An executor's options `runtime` and `packages`: what its calls may import, and where they run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from noria.work import package_guest
+from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
+from noria.work.recipes import guest_function
+from noria.work.runtimes import Runtime, pinned
+
+MOUNT: Final = guest_function(package_guest.mount)
+
+
+class RuntimeChoice:
+    """Captures functions for an executor's runtime.
+
+    Attributes
+    ----------
+    name
+        The runtime of all calls; None while each call may choose.
+    bundle
+        The packages that are sent with each function; empty if there are none.
+
+    Raises
+    ------
+    UnknownRuntime, TypeError
+        If an option is invalid.
+    CannotTravel
+        If a package cannot be sent.
+    """
+
+    def __init__(self, runtime: Runtime | str | None, packages: Iterable[str]) -> None:
+        self.name: str | None = None
+        self.bundle = b""
+        self._guest = STANDARD
+        if runtime is not None:
+            self.fix(runtime.name if isinstance(runtime, Runtime) else pinned(str(runtime)).name)
+        names = list(packages)
+        if isinstance(packages, str) or not all(isinstance(name, str) for name in names):
+            raise TypeError(f'packages must be a list of names, such as ["dask"], not {packages!r:.80}')
+        if names:
+            from noria.work.packages import bundle
+
+            packed = bundle(names, self._guest)
+            self.bundle, self._guest = packed.data, packed.guest
+            if packed.guest.is_science:
+                self.name = self.select(f"package {', '.join(names)}", SCIENCE.runtime)
+
+    def fix(self, name: str) -> None:
+        """Use this runtime for all further calls."""
+        if name == SCIENCE.runtime:
+            self._guest = self._guest.with_science()
+        self.name = name
+
+    def select(self, what: str, needed: str) -> str:
+        """Return the runtime for something that needs `needed`; raise `CannotTravel` if ours offers less."""
+        if needed == SCIENCE.runtime and self.name not in (None, needed):
+            raise CannotTravel(
+                what,
+                f"it needs the runtime {needed}, but this executor already uses {self.name}",
+                f'pass runtime="{needed}" when you create the executor',
+                "",
+            )
+        return self.name or needed
+
+    def capture(self, function: Callable[..., Any]) -> CapturedFunction:
+        """Capture a function together with the packages, or raise `CannotTravel`."""
+        return capture(function, self._guest, first=(MOUNT, (self.bundle,)) if self.bundle else None)

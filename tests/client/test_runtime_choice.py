@@ -1,0 +1,176 @@
+"""Executors choose the runtime, or say at once why they cannot use it."""
+
+import asyncio
+from itertools import repeat
+
+import numpy as np
+import pytest
+
+from noria import LocalExecutor
+from noria.client.base_executor import UnitsWithoutWeight
+from noria.client.chain_setup import ProgramUnknown
+from noria.client.receipt_files import verify_receipt_file
+from noria.market.requester.errors import NoMachine
+from noria.work.functions import CannotTravel
+from noria.work.runtimes import SCIENCE, RuntimeMissing, UnknownRuntime, local, pinned
+from noria.work.workers import ProgramSource
+from tests.client import science_tasks as tasks
+from tests.client.network_world import UNIT_FUEL_MAX, executor, world
+from tests.client.runtime import python_runtime
+from tests.client.test_enclave_rule import SIMULATED
+from tests.market.requester.fakes import Behaviour, FakeMiner
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def plain(monkeypatch, tmp_path):
+    with world(monkeypatch, tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def scientific(science, monkeypatch, tmp_path):
+    miners = [Behaviour(workers=1) for _ in range(2)]
+    with world(
+        monkeypatch, tmp_path, miners, program=ProgramSource(science.program_id, science.path)
+    ) as made:
+        made.access.facts.programs["python"] = python_runtime().program_id
+        yield made
+
+
+@pytest.fixture
+def received(monkeypatch):
+    """The bytes that each miner has received."""
+    counts, handle = {}, FakeMiner.handle
+
+    def counting(miner, data, *rest):
+        counts[miner] = counts.get(miner, 0) + len(data)
+        return handle(miner, data, *rest)
+
+    monkeypatch.setattr(FakeMiner, "handle", counting)
+    return counts
+
+
+@pytest.fixture(scope="module")
+def here(science):
+    with LocalExecutor(1, progress=False) as made:
+        yield made
+
+
+def test_each_local_call_gets_what_it_needs(here):
+    assert here.submit(tasks.total, 100_000).result() == 4_999_950_000
+    assert list(here.map(len, ["a", "bc", np.ones(3), ""], chunksize=2)) == [1, 2, 3, 0]
+    with LocalExecutor(1, runtime="python") as fixed:
+        futures = [each.submit(abs, -1) for each in (here, fixed)]
+        assert [future.result() for future in futures] == [1, 1]
+        assert futures[0].receipt.unit_id == futures[1].receipt.unit_id
+        with pytest.raises(CannotTravel, match='runtime="python-science"'):
+            fixed.map(tasks.total, [1])
+
+
+def test_an_estimate_reports_overflows_and_types(here):
+    comparison = here.estimate(tasks.ranks, [1, 2**30], compare=True).comparison
+    assert str(comparison).splitlines()[1:3] == [
+        f"  argument {2**30}: result['scaled'][2] is {2**31} here, {-(2**31)} in the sandbox "
+        "(32-bit overflow)",
+        "  argument 1: result['scaled'].dtype is 'int64' here, 'int32' in the sandbox (different type)",
+    ]
+    assert here.estimate(tasks.total, [100_000], compare=True).comparison.differences == ()
+
+
+def test_a_job_serves_scipy_asyncio_and_local_runs(scientific, science, tmp_path):
+    from scipy.optimize import differential_evolution
+
+    def minimum(workers):
+        options = {"maxiter": 1, "popsize": 3, "rng": 1, "polish": False, "updating": "deferred"}
+        return differential_evolution(tasks.bowl, [(-2, 2)] * 2, workers=workers, **options).x.tolist()
+
+    async def awaited():
+        return await asyncio.get_running_loop().run_in_executor(made, tasks.total, 100_000)
+
+    with executor(runtime=None, miners=2, sample=1.0, fuel_limit=UNIT_FUEL_MAX) as made:
+        future = made.submit(len, np.ones(3))
+        assert minimum(made.map) == minimum(map)
+        assert asyncio.run(awaited()) == 4_999_950_000
+        assert list(made.map(abs, [-1, -2, -3], chunksize=2)) == [1, 2, 3]
+        assert made.estimate(tasks.total, [5]).cost > 0
+    assert (future.result(), future.settled.own_run) == (3, True)
+    future.receipt.save(tmp_path / "receipt.json")
+    assert verify_receipt_file(tmp_path / "receipt.json").program == science.program_id
+
+
+def test_arrays_reach_each_miner_once(scientific, received, tmp_path):
+    data = tasks.TABLE.copy()
+    many = [np.full(10_000, float(number)) for number in range(20)]
+
+    def check_traffic(size):
+        assert [size < count < 1.2 * size for count in received.values()] == [True, True]
+        received.clear()
+
+    with executor(runtime=None, miners=2) as made:
+        with pytest.warns(UnitsWithoutWeight, match="bytes of input"):
+            assert list(made.map(tasks.lookup, range(10))) == list(range(10))
+        assert list(made.map(tasks.pick, range(10), repeat(data))) == [[n] for n in range(10)]
+        assert made.submit(tasks.pick, 1, data.copy()).result() == [1]
+        check_traffic(data.nbytes)
+
+        before = made.submit(tasks.pick, 77_777, data)
+        data[77_777] = -1
+        after = made.submit(tasks.pick, 77_777, data)
+        assert (before.result(), after.result()) == ([77_777], [-1])
+        check_traffic(data.nbytes)
+
+        for index in range(4):
+            assert made.submit(tasks.pick, index, *many).result() == list(range(20))
+        check_traffic(sum(each.nbytes for each in many))
+    assert sum(file.stat().st_size for file in tmp_path.glob("jobs.sqlite*")) < data.nbytes / 4
+
+
+def test_a_job_keeps_its_first_runtime(plain):
+    with executor(runtime=None) as made:
+        with pytest.raises(ProgramUnknown, match="--science"):
+            made.map(tasks.total, [1])
+        assert made.job.state == "new"
+        assert made.submit(abs, -1).result() == 1
+        with pytest.raises(CannotTravel, match='runtime="python-science"'):
+            made.submit(len, np.ones(3))
+
+
+def test_a_missing_runtime_is_not_built(plain, monkeypatch, tmp_path):
+    plain.access.facts.programs[SCIENCE] = pinned(SCIENCE).program_id
+    with executor(runtime=None) as remote, LocalExecutor(1) as near:
+        monkeypatch.setattr(local, "runtimes_folder", lambda: tmp_path / "none")
+        for made in (remote, near):
+            with pytest.raises(RuntimeMissing, match="noria runtime install python-science"):
+                made.submit(tasks.total, 1)
+        assert remote.job.state == "new"
+    with pytest.raises(RuntimeMissing):
+        LocalExecutor(runtime=SCIENCE)
+    with pytest.raises(UnknownRuntime, match="choose from"):
+        LocalExecutor(runtime="science")
+
+
+@pytest.mark.filterwarnings("ignore::noria.client.job_warnings.NetworkTrouble")
+def test_calls_fail_if_all_miners_lack_the_runtime(plain):
+    for miner in plain.miners:
+        miner.behaviour.pinned = False
+    with executor() as made, pytest.raises(NoMachine, match="noria runtime install"):
+        made.submit(abs, -1).result()
+
+
+@pytest.mark.filterwarnings("ignore::noria.client.job_warnings.NetworkTrouble")
+def test_other_miners_take_over(plain):
+    plain.miners[0].behaviour.pinned = False
+    with executor() as made:
+        assert list(made.map(abs, range(8), chunksize=1)) == list(range(8))
+
+
+@pytest.mark.filterwarnings("ignore::noria.client.job_warnings.SimulatedEnclaves")
+def test_a_confidential_job_refuses_science(plain):
+    with pytest.raises(ValueError, match="enclaves do not have"):
+        executor(runtime=SCIENCE, confidential=SIMULATED)
+    with executor(runtime=None, confidential=SIMULATED) as made:
+        with pytest.raises(CannotTravel, match="enclaves do not have"):
+            made.submit(len, np.ones(3))
+        assert made.job.state == "new"
