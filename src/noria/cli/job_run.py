@@ -279,7 +279,9 @@ def _run_script(
         from noria.client.network_executor import Executor
 
         options["title"] = f"{script.name} {function}"[:100]
-        with _managed_executor(lambda: Executor(budget, progress=False, **options), views) as executor:
+        with _managed_executor(
+            lambda: Executor(budget, runtime=called.runtime, progress=False, **options), views
+        ) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             yield ExecutorRunner(executor, called, receipts, limit)
 

@@ -72,7 +72,7 @@ def run_map(
     from noria.work.workers import WorkerPool
 
     called = read_function(path, function)
-    runtime = python_runtime()
+    runtime = python_runtime(called.runtime)
     count = workers or len(os.sched_getaffinity(0))
 
     @contextmanager

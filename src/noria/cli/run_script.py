@@ -57,7 +57,7 @@ def run_script(path: Path, function: str, output: Path | None, limits: UnitLimit
     from noria.work.workers import WorkerPool
 
     called = read_function(path, function)
-    runtime = python_runtime()
+    runtime = python_runtime(called.runtime)
     with writer(output) as write:
         with (
             WorkerPool(1, cache=compiled_folder(), wall_seconds=limits.seconds) as pool,
@@ -91,12 +91,12 @@ def read_function(path: Path, function: str) -> ScriptFunction:
     return read_script(path).function(function)
 
 
-def python_runtime() -> ProgramSource:
-    """Return the Python runtime, installing it if necessary."""
+def python_runtime(name: str) -> ProgramSource:
+    """Return a runtime. Only ``python`` is installed automatically."""
     from noria.work.runtimes import ensure_installed
     from noria.work.workers import ProgramSource
 
-    runtime = ensure_installed("python")
+    runtime = ensure_installed(name)
     return ProgramSource(runtime.program_id, runtime.path)
 
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.work import archive, script_guest
+from noria.work import archive, script_guest, script_results_guest
 from noria.work.guest import container
 from noria.work.guest.encoder import Encoder
 from noria.work.origins import SCIENCE_RUNTIME, science_packages
@@ -28,6 +28,7 @@ MODULES_MAX: Final = 1000
 """Maximum number of modules, including the script."""
 
 _HOME: Final = "noria_script"
+_RESULTS: Final = "noria_script_results"
 
 
 class ScriptError(ValueError):
@@ -73,13 +74,19 @@ class Script:
             )
         if f"async {name}" in self.names:
             raise ScriptError(f"{name!r} of {self.file} is asynchronous: make it a plain function")
+        sources, module = dict(self.sources), self.module
+        if self.runtime == SCIENCE_RUNTIME:
+            text = f"{inspect.getsource(script_results_guest)}main = entry({module!r}, {name!r})\n"
+            target = (sources | {_RESULTS: ("<noria results>", text)}, _RESULTS, "main")
+        else:
+            target = (sources, module, name)
         steps: tuple[container.Step, ...] = (
             (container.IMPORT, "functools", "partial"),
             (container.MODULE, _HOME, "<noria>"),
             _runner_step(1),
-            (container.CALL, _encode((StepRef(0), (StepRef(2), dict(self.sources), self.module, name), {}))),
+            (container.CALL, _encode((StepRef(0), (StepRef(2), *target), {}))),
         )
-        return ScriptFunction(name, archive.pack_function(steps, _encode(StepRef(3))))
+        return ScriptFunction(name, archive.pack_function(steps, _encode(StepRef(3))), self.runtime)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +96,7 @@ class ScriptFunction:
     name: str
     part: bytes
     """The function part of every archive."""
+    runtime: str
 
     def call(self, positional: Sequence[object], named: Mapping[str, object]) -> bytes:
         """Return the unit input for one call. `decode_result` decodes the unit's output to JSON text.
@@ -115,7 +123,7 @@ def read_script(path: Path) -> Script:
         If a file cannot be read.
     """
     module = path.stem
-    if not module.isidentifier() or module in sys.stdlib_module_names or module == _HOME:
+    if not module.isidentifier() or module in sys.stdlib_module_names or module in (_HOME, _RESULTS):
         # This name is internal to the unit. Tracebacks still show the file name.
         module = "script"
     text, tree = _parse(path, path.name, SOURCE_BYTES_MAX)
