@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from noria._core import Sandbox
+from noria._core import BLAKE3_LEAF_BYTES, Sandbox
 from noria.work.folders import compiled_folder
-from noria.work.ids import program_id
+from noria.work.ids import PROGRAM_TAG, program_id
 from noria.work.runtimes import (
     NAMES,
     SCIENCE,
@@ -79,6 +79,14 @@ def test_what_is_pinned_was_made_of_these_sources(name: str) -> None:
     assert pinned(name).guest == guest_hash(name), (
         f"the guest sources were changed: run `python -m noria.work.runtimes.pin {name}`"
     )
+
+
+@pytest.mark.parametrize("pieces", [1, 2, 5])
+@pytest.mark.parametrize("extra", [-1, 0, 1])
+def test_a_file_has_the_id_of_its_contents(tmp_path: Path, pieces: int, extra: int) -> None:
+    data = os.urandom(pieces * BLAKE3_LEAF_BYTES - len(PROGRAM_TAG) + extra)
+    (tmp_path / "module").write_bytes(data)
+    assert installing.program_id_of_file(tmp_path / "module") == program_id(data)
 
 
 def test_an_unknown_name_is_refused() -> None:

@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
-from noria._core import CacheFailure, MachineFailure, Sandbox
+from noria._core import BLAKE3_LEAF_BYTES, CacheFailure, MachineFailure, Sandbox, blake3_leaf, blake3_root
+from noria.primitives.types import Hash32
 from noria.work.folders import compiled_folder, runtimes_folder
-from noria.work.ids import ProgramId, program_id
+from noria.work.ids import PROGRAM_TAG, ProgramId, program_id
 from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.errors import (
@@ -79,16 +80,28 @@ def installed(name: str = "python", folder: Path | None = None) -> Runtime:
     try:
         if path.stat().st_size > MODULE_MAX:
             raise RuntimeDamaged(_damaged(pin, path))
-        data = path.read_bytes()
+        found = program_id_of_file(path)
     except FileNotFoundError:
         raise RuntimeMissing(
             f"the runtime {name} is not installed; run: noria runtime install {name}"
         ) from None
     except OSError as error:
         raise os_failure(path.parent, error) from error
-    if program_id(data) != pin.program_id:
+    if found != pin.program_id:
         raise RuntimeDamaged(_damaged(pin, path))
     return Runtime(name, pin.program_id, path)
+
+
+def program_id_of_file(path: Path) -> ProgramId:
+    """Compute `program_id` piece by piece, because a runtime can have hundreds of megabytes."""
+    with path.open("rb") as file:
+        first = file.read(BLAKE3_LEAF_BYTES - len(PROGRAM_TAG))
+        if not file.peek(1):
+            return program_id(first)
+        leaves = [blake3_leaf(0, PROGRAM_TAG + first, False)]
+        while piece := file.read(BLAKE3_LEAF_BYTES):
+            leaves.append(blake3_leaf(len(leaves), piece, False))
+    return ProgramId(Hash32(blake3_root(b"".join(leaves))))
 
 
 def ensure_installed(name: str = "python") -> Runtime:
