@@ -31,7 +31,7 @@ from noria.work.aliases import Aliases
 from noria.work.buffers import Buffers
 from noria.work.capture_classes import add_class_metadata, visit_class
 from noria.work.capture_functions import PLAIN_MODULES, add_function_metadata, bind, visit_function
-from noria.work.capture_libraries import visit_library_object
+from noria.work.capture_libraries import relocated, visit_library_object
 from noria.work.data_writer import DataWriter, Seen, SharingWriter
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -260,7 +260,10 @@ class FunctionCapture:
         )
         common = class_name, reference, self.seen, partial(self.complete, needed_by=needed_by)
         if self.guest.is_science:
-            return ScienceWriter(*common, self.guest, self.buffers).encode(value, path)
+            writer = ScienceWriter(*common, self.guest, self.buffers)
+            data = writer.encode(value, path)
+            self.needs_extended_results |= writer.has_times
+            return data
         return (SharingWriter if self.seen.shared else DataWriter)(*common).encode(value, path)
 
     def class_name(self, kind: type, needed_by: str) -> str:
@@ -277,7 +280,7 @@ class FunctionCapture:
     def add(self, step: Step, made: object = None) -> int:
         """Add a step and return its number."""
         number = self.first + len(self.steps)
-        self.steps.append(step)
+        self.steps.append(relocated(step) if self.guest.is_science else step)
         if step[0] == container.IMPORT and step[1].partition(".")[0] not in PLAIN_MODULES:
             self.needs_extended_results = True
         if made is not None:
@@ -383,7 +386,7 @@ class FunctionCapture:
 
     def module(self, module: ModuleType, needed_by: str) -> int:
         """Return the step of a module that is used as a value."""
-        name = self.guest.name_of(module)
+        name = "os.path" if module.__name__ in ("posixpath", "ntpath") else module.__name__
         check_origin(f"module {name}", name, self.guest, needed_by)
         if is_sent_as_source(name, self.guest):
             self.module_values.append((module, needed_by))

@@ -67,6 +67,13 @@ def visit_library_object(graph: FunctionCapture, value: object, needed_by: str) 
     )
 
 
+def relocated(step: container.Step) -> container.Step:
+    """Correct an import of the array namespace in SciPy's objects, which version 1.18 moved."""
+    if step[0] != container.IMPORT:
+        return step
+    return step[0], step[1].replace("scipy._lib.array_api_", "scipy._external.array_api_"), step[2]
+
+
 def _has_encoding(value: object) -> bool:
     return codec.is_plain_array(value) or codec.is_scalar(value) or codec.form_of(value) is not None
 
@@ -118,6 +125,10 @@ class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
         package = package_of(kind)
+        if package == "scipy" and hasattr(kind, "construct_fast") and hasattr(value, "axis"):
+            # SciPy 1.18 changed the state of its splines.
+            parts = value.tck if hasattr(value, "tck") else (value.c, value.x)
+            return kind.construct_fast, (*parts, value.extrapolate, value.axis)
         # The state of these trees holds 64-bit indices, which the sandbox would misread. It builds them anew.
         if package == "scipy" and kind.__name__ in ("KDTree", "cKDTree"):
             return kind, (value.data, value.leafsize, True, False, True, value.boxsize)

@@ -129,14 +129,6 @@ class GuestModules:
         """Whether a class or one of its bases is from a package of the scientific runtime."""
         return self.is_science and not self.packages.isdisjoint(map(package_of, kind.__mro__))
 
-    def name_of(self, module: ModuleType) -> str:
-        """Return the runtime's name for a module."""
-        name = "os.path" if module.__name__ in ("posixpath", "ntpath") else module.__name__
-        # SciPy 1.18 moved the namespace that its splines and rotations refer to.
-        return (
-            name.replace("scipy._lib.array_api_", "scipy._external.array_api_") if self.is_science else name
-        )
-
     def lacks(self, name: str) -> bool:
         """Whether a module of the standard library is missing."""
         parts = name.split(".")

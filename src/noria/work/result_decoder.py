@@ -11,6 +11,7 @@ from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_VALUES
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.science_guest.codec import ScienceDecoder
+from noria.work.science_guest.libraries import LIBRARIES, package_of
 
 ITERATED: Final[dict[str, tuple[int, type]]] = {
     "collections.deque": (0, list),
@@ -44,6 +45,14 @@ def check_attributes(attributes: Any) -> dict[str, Any]:
     return attributes
 
 
+def _holds_library_object(parts: tuple[Any, ...]) -> bool:
+    """Whether a constructor might compare a number with an index, which would expand it to gigabytes."""
+    return any(
+        _holds_library_object(part) if type(part) is tuple else package_of(type(part)) in LIBRARIES
+        for part in parts
+    )
+
+
 class _ResultDecoder(ScienceDecoder):
     budget: Budget
 
@@ -65,18 +74,33 @@ class _ResultDecoder(ScienceDecoder):
         check_attributes(vars(made))
         return made
 
+    def member(self) -> Any:
+        start = self.position
+        self.text()
+        if self.take(1) in b"AXRa":
+            self.fail("a member without a name or number")
+        self.position = start
+        return super().member()
+
     def extension(self) -> object:
         name = self.text()
         parts = tuple(self.items(self.count()))
         position, kind = ITERATED.get(name, (len(parts), None))
         if position < len(parts) and type(parts[position]) is not kind:
             self.fail(f"parts of {name} that are not in their normal form")
+        if name != "builtins.slice" and _holds_library_object(parts):
+            self.fail(f"parts of {name} that are not plain")
         try:
             return extensions.make(name, parts)
         except Exception as error:
             self.fail(str(error)[:200] or type(error).__name__)
 
-    readers = ScienceDecoder.readers | {ord("R"): reference, ord("O"): ordinary, ord("x"): extension}
+    readers = ScienceDecoder.readers | {
+        ord("R"): reference,
+        ord("O"): ordinary,
+        ord("e"): member,
+        ord("x"): extension,
+    }
 
 
 def decode_within(

@@ -163,6 +163,13 @@ def new_instance(kind: type, content: tuple[Any, ...]) -> Any:
     if base in _BUILTIN and any(type(one) is not base for one in content):
         # Otherwise a few bytes could ask for `bytes(10**12)` or `list(range(10**12))`.
         raise ValueError(f"content of type {base.__name__} expected")
+    if kind in _BUILTIN and hasattr(kind, "__len__"):
+        # As a part, it could be referenced and copied any number of times.
+        raise ValueError("a subclass expected")
+    if issubclass(base, BaseExceptionGroup | SyntaxError) and any(
+        type(one) not in (list, tuple) for one in content[1:2]
+    ):
+        raise ValueError("a list or tuple of details expected")
     made = base.__new__(kind, *content)
     if base in (list, dict, set, bytearray) or issubclass(base, BaseException):
         base.__init__(made, *content)

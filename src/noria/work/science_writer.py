@@ -39,6 +39,8 @@ class ScienceWriter(SharingWriter):
         super().__init__(class_name, reference, seen, complete)
         self.guest = guest
         self.buffers = buffers
+        self.has_times = False
+        """Whether the data may lead to results with a named time zone."""
         self._is_in_form = False
         """The parts of a form are copies and stay together, so that a table is one buffer."""
         self._uses_steps = False
@@ -89,6 +91,8 @@ class ScienceWriter(SharingWriter):
         codec.write_array(self, array, self.byte_array if is_inline else write_view)
 
     def _form(self, value: object, form: Form) -> None:
+        if form[0] in ("zoned", "timestamp") and type(form[2]) is str:
+            self.has_times = self._uses_steps = True
         if self._is_in_form:
             codec.write_form(self, value, form)
             return

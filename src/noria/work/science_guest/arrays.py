@@ -18,6 +18,8 @@ DTYPE: Final = re.compile(
 )
 """The element types whose bytes mean the same on every machine."""
 
+POLYNOMIALS: Final = ("Polynomial", "Chebyshev", "Hermite", "HermiteE", "Laguerre", "Legendre")
+
 DIMENSIONS_MAX: Final = 32
 ELEMENTS_MAX: Final = (1 << 31) - 1
 """The largest index in the sandbox."""
@@ -136,6 +138,10 @@ def form_of(value: Any) -> Form | None:
         if value.dtype.kind != "O" or not holds_scalars(value):
             raise UnencodableValue("object arrays cannot be sent", "use a list or a numeric dtype")
         return Objects(value).form
+    if kind is np.poly1d:
+        return "poly1d", value.coeffs, value.variable
+    if kind.__name__ in POLYNOMIALS:
+        return "polynomial", kind.__name__, value.symbol, value.coef, value.domain, value.window
     if value is np.ma.masked:
         return ("masked constant",)
     if kind is np.ma.MaskedArray:
@@ -181,6 +187,17 @@ def _masked(data: Any, mask: Any, fill: Any) -> Any:
     return masked.MaskedArray(data, mask, fill_value=None if is_default else fill)
 
 
+def _poly1d(coefficients: Any, variable: Any) -> Any:
+    expect(is_array(coefficients, "iufc", 1) and type(variable) is str, "coefficients and a variable")
+    return library("numpy").poly1d(coefficients, variable=variable)
+
+
+def _polynomial(name: Any, symbol: Any, *numbers: Any) -> Any:
+    expect(type(name) is str and name in POLYNOMIALS and type(symbol) is str, "a basis and a symbol")
+    expect(all(is_array(one, "iufc", 1) for one in numbers), "coefficients, a domain and a window")
+    return getattr(library("numpy.polynomial"), name)(*numbers, symbol=symbol)
+
+
 def _checked(array: Any) -> Any:
     expect(is_array(array), "an array")
     return array
@@ -188,6 +205,9 @@ def _checked(array: Any) -> Any:
 
 MAKERS: Final[Makers] = {
     "dtype": lambda array: _checked(array).dtype,
+    "scalar type": lambda array: _checked(array).dtype.type,
+    "poly1d": _poly1d,
+    "polynomial": _polynomial,
     "matrix": lambda array: _checked(array).view(library("numpy").matrix),
     "recarray": lambda array: _checked(array).view(library("numpy").recarray),
     "row": lambda array: _checked(array)[()],

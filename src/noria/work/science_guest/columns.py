@@ -158,6 +158,7 @@ def _periods(ordinals: Any, frequency: Any) -> Any:
 def _intervals(left: Any, right: Any, closed: Any) -> Any:
     left, right = index_of(left), index_of(right)
     expect(left.dtype.kind in "iufMm" and left.dtype == right.dtype, "bounds of one type")
+    expect(type(closed) is str, "a side")
     return library("pandas").arrays.IntervalArray.from_arrays(left, right, closed)
 
 

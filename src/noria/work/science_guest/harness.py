@@ -45,6 +45,10 @@ def _write_other(self: Encoder, value: object) -> None:
         codec.write_array(self, value, self.byte_array)
     elif form := codec.form_of(value) or (package_of(kind) in LIBRARIES and records.form_of(value)):
         codec.write_form(self, value, form)
+    elif package_of(kind) == "pandas" and isinstance(value, dict | list):
+        self.write(dict(value) if isinstance(value, dict) else list(value))
+    elif kind is type and issubclass(value, library("numpy").generic):  # type: ignore[arg-type]
+        codec.write_form(self, value, ("scalar type", library("numpy").empty(0, value)))
     elif is_library_class(kind) and not isinstance(value, BaseException):
         raise refusal(kind)
     else:

@@ -44,7 +44,7 @@ def _image(mode: Any, size: Any, pixels: Any, palette: Any, info: Any) -> Any:
     image = library("PIL.Image").frombytes(mode, size, pixels)
     if palette is not None:
         colours, colour_mode = palette
-        expect(type(colours) is bytes and colour_mode in ("RGB", "RGBA"), "a palette")
+        expect(type(colours) is bytes and colour_mode in {"RGB", "RGBA"}, "a palette")
         image.putpalette(colours, colour_mode)
     image.info = info
     return image

@@ -104,4 +104,10 @@ def unpickle(data: bytes, values: tuple[Any, ...]) -> Any:
     """Rebuild a library's object in the sandbox. The pickle refers to `values` by position."""
     unpickler = _Unpickler(io.BytesIO(data))
     unpickler.values = values
-    return unpickler.load()
+    try:
+        return unpickler.load()
+    except (AttributeError, ImportError, LookupError, TypeError, ValueError) as error:
+        raise UnencodableValue(
+            f"the runtime cannot rebuild a library's object ({type(error).__name__}: {error})",
+            "create it inside the function, or install the runtime's version of the library",
+        ) from error

@@ -30,7 +30,9 @@ def form_of(value: Any) -> Form | None:
 
 def _sparse(own: Any, family: Any, shape: Any, data: Any, indices: Any) -> Any:
     stored = STORED_AS[own]
-    expect(family in ("array", "matrix") and is_shape(shape), "a sparse type and a shape")
+    expect(
+        type(family) is str and family in ("array", "matrix") and is_shape(shape), "a sparse type and a shape"
+    )
     expect(is_array(data, "biufc", {"bsr": 3, "dia": 2}.get(stored, 1)), "numbers")
     expect(type(indices) is list and all(is_array(one, "i", 1) for one in indices), "indices")
     if stored == "coo":

@@ -103,7 +103,7 @@ def cost_of(form: Form) -> int:
     """Return how many containers a form counts as for the work that grows with its parts."""
     name = form[0]
     if name in ("frame", "multi-index"):
-        return 4 * len(form[1]) if type(form[1]) is list else form[1].shape[-1] // 16
+        return int(form[1].shape[1]) // 16 if is_array(form[1], dimensions=2) else 4 * len(form[1])
     if name == "regular index" and (match := FREQUENCY.fullmatch(form[3])) and match[2]:
         # pandas checks these frequencies row by row.
         return 8 * len(form[1])
