@@ -29,6 +29,8 @@ REFUSAL_SECONDS: Final = 30.0
 REFUSALS_KEPT: Final = 1000
 PROGRESS_SECONDS: Final = 0.1
 PARENT_CHECK_SECONDS: Final = 1.0
+STACK_BYTES: Final = 258 << 20
+"""With this much stack, the sandbox need not start a thread for each unit."""
 OUT_OF_MEMORY_SCORE: Final = b"500"
 """Makes the OOM killer choose a worker before the program that owns the pool."""
 
@@ -42,12 +44,24 @@ def main() -> None:
     descriptor, pool, cache, engine, memory_bytes, compiler_bytes = sys.argv[1:]
     # The pool handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    threading.Thread(target=_end_with_pool, args=(int(descriptor), int(pool)), daemon=True).start()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:  # noqa: PTH123
         file.write(OUT_OF_MEMORY_SCORE)
-    with suppress(ChannelClosed):
-        _Worker(Channel(int(descriptor)), cache, engine, int(memory_bytes), int(compiler_bytes)).serve()
+
+    def serve() -> None:
+        threading.stack_size(0)
+        try:
+            _Worker(Channel(int(descriptor)), cache, engine, int(memory_bytes), int(compiler_bytes)).serve()
+        except ChannelClosed:
+            os._exit(0)
+        except BaseException as error:
+            print(f"{type(error).__name__}: {error}", file=sys.stderr, flush=True)
+        finally:
+            os._exit(1)
+
+    threading.stack_size(STACK_BYTES)
+    threading.Thread(target=serve, daemon=True).start()
+    _end_with_pool(int(descriptor), int(pool))
 
 
 def _end_with_pool(descriptor: int, pool: int) -> None:

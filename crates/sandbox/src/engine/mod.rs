@@ -14,7 +14,10 @@
 //! wall-clock time, run units in a worker process and kill it. An enclave cannot do that, so its engine alone has
 //! such checks: see [`Interrupt`].
 
+mod pages;
+mod recycling;
 mod reserved;
+mod stack;
 pub(crate) mod state;
 mod wasmi;
 mod wasmtime;

@@ -3,9 +3,9 @@
 use std::any::Any;
 use std::fs::File;
 use std::hash::{Hash, Hasher};
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{mem, thread};
 
 use cranelift_codegen::timing::{Pass, Profiler, set_thread_profiler};
 use wasmtime::{
@@ -13,7 +13,9 @@ use wasmtime::{
     OptLevel, ResourceLimiter, Store, Strategy, Trap, TypedFunc, UpdateDeadline, Val,
 };
 
+use super::recycling::Recycler;
 use super::reserved::Reservations;
+use super::stack::with_guest_stack;
 use super::state::{End, MEMORY_MAX, Run, define_imports};
 use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
 use crate::float_mode;
@@ -69,7 +71,9 @@ impl Wasmtime {
         if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
             return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
         }
-        Ok(Arc::new(Program { kind: self.kind, instance }))
+        // The other engines always use new pages, so that they also cross-check the recycling.
+        let recycler = (self.kind == EngineKind::Wasmtime).then(Recycler::new);
+        Ok(Arc::new(Program { kind: self.kind, instance, recycler }))
     }
 
     fn failed(&self, error: &Error) -> CompileError {
@@ -278,18 +282,20 @@ fn link(linker: &mut Linker<State>) -> Result<(), Error> {
 struct Program {
     kind: EngineKind,
     instance: InstancePre<State>,
+    recycler: Option<Recycler>,
 }
 
 impl Compiled for Program {
     fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
-        // Guest code needs a larger stack than the caller's thread has.
-        thread::scope(|scope| {
-            let thread = thread::Builder::new()
-                .name("unit".into())
-                .stack_size(THREAD_STACK)
-                .spawn_scoped(scope, || self.prepare(files)?.run(unit))
-                .map_err(|error| MachineError::NoMemory(error.to_string()))?;
-            thread.join().unwrap_or_else(|_| Err(MachineError::Engine("the engine panicked".into())))
+        with_guest_stack(|| match &self.recycler {
+            Some(recycler) => recycler.run(
+                || self.prepare(files),
+                |instance| {
+                    instance.files = files.clone();
+                    instance.run(unit)
+                },
+            ),
+            None => self.prepare(files)?.run(unit),
         })
     }
 
@@ -309,6 +315,7 @@ impl Compiled for Program {
             Ok(UpdateDeadline::Continue(1))
         });
         let instance = self.instance.instantiate(&mut store).map_err(|error| end(Err(error), store.data_mut()));
+        store.data_mut().memory = instance.as_ref().ok().and_then(|instance| instance.get_memory(&mut store, "memory"));
         match store.data_mut().run.take_failure() {
             Some(failure) => Err(failure),
             None => Ok(Instance { kind: self.kind, store, unused: Some(instance), files: files.clone(), interrupt }),
@@ -367,6 +374,15 @@ impl Instance {
         mem::replace(&mut self.store.data_mut().run, idle).finish(&end, left)
     }
 
+    /// The exported memory, which is empty if there is none.
+    pub(super) fn memory(&self) -> &[u8] {
+        self.store.data().memory.map(|memory| memory.data(&self.store)).unwrap_or_default()
+    }
+
+    pub(super) fn memory_mut(&mut self) -> &mut [u8] {
+        self.store.data().memory.map(|memory| memory.data_mut(&mut self.store)).unwrap_or_default()
+    }
+
     /// Calls the program. Returns how it ended, and the final counter.
     fn start(&mut self, instance: wasmtime::Instance, granted: i64) -> Result<(End, i64), MachineError> {
         let mut store = &mut self.store;
@@ -378,7 +394,6 @@ impl Instance {
         }
         counter.set(&mut store, Val::I64(at_start)).map_err(engine_failed)?;
         store.data_mut().counter = Some(counter);
-        store.data_mut().memory = instance.get_memory(&mut store, "memory");
 
         let mut result = Ok(());
         for name in [START_EXPORT, "_start"] {

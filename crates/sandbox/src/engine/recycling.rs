@@ -1,0 +1,151 @@
+//! Spares consecutive units of a program their page faults, which cost more than a short unit itself.
+//!
+//! Every unit gets a new instance, with its own globals, tables, segments and exceptions. Only the pages of the initial
+//! memory are recycled. After a unit, the kernel lists the written pages; they are restored from an instance that never
+//! runs, and their page tables move to the next instance. If a step fails, the next unit gets new pages.
+//!
+//! wasmtime's pooling allocator has a similar reset, but it restores only 32 regions and skips swapped pages.
+
+use std::mem;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use rustix::mm::{MprotectFlags, MremapFlags, mprotect, mremap_fixed};
+use rustix::param::page_size;
+
+use super::{Instance, MachineError, pages};
+use crate::unit::Outcome;
+
+/// The most written memory that a process keeps between units.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+/// The most by which the kept memory that a unit left unchanged may exceed the memory that it changed. Otherwise one
+/// large unit would slow down all later ones.
+const UNCHANGED_BYTES_MAX: usize = 2 << 20;
+
+/// The program that ran last, and its next instance. Nobody waits for this lock, which a fork can leave locked.
+static LATEST: Mutex<Option<(u64, Option<Spare>)>> = Mutex::new(None);
+static KERNEL_REFUSES: AtomicBool = AtomicBool::new(false);
+
+/// Recycles the pages of one loaded program.
+pub(super) struct Recycler {
+    program: u64,
+    is_unsuitable: AtomicBool,
+}
+
+struct Spare {
+    instance: Instance,
+    original: Original,
+}
+
+impl Recycler {
+    pub(super) fn new() -> Self {
+        static PROGRAMS: AtomicU64 = AtomicU64::new(0);
+        Self { program: PROGRAMS.fetch_add(1, Ordering::Relaxed), is_unsuitable: AtomicBool::new(false) }
+    }
+
+    /// Calls `run` with an unused instance that `prepare` has made, now or after the previous unit.
+    pub(super) fn run(
+        &self,
+        prepare: impl Fn() -> Result<Instance, MachineError>,
+        run: impl FnOnce(&mut Instance) -> Result<Outcome, MachineError>,
+    ) -> Result<Outcome, MachineError> {
+        let (mut used, original) = match self.exchange(None).filter(|(program, _)| *program == self.program) {
+            Some((_, Some(spare))) => (spare.instance, Some(spare.original)),
+            Some((_, None)) => (prepare()?, None),
+            // Recycling would only slow down programs that run once or take turns.
+            None => return run(&mut prepare()?),
+        };
+        let outcome = run(&mut used)?;
+        self.exchange(self.recycle(used, original, prepare));
+        Ok(outcome)
+    }
+
+    fn exchange(&self, spare: Option<Spare>) -> Option<(u64, Option<Spare>)> {
+        LATEST.try_lock().ok()?.replace((self.program, spare))
+    }
+
+    fn recycle(
+        &self,
+        mut used: Instance,
+        original: Option<Original>,
+        prepare: impl Fn() -> Result<Instance, MachineError>,
+    ) -> Option<Spare> {
+        if self.is_unsuitable.load(Ordering::Relaxed) || KERNEL_REFUSES.load(Ordering::Relaxed) {
+            return None;
+        }
+        let original = if original.is_some() { original } else { Original::new(prepare().ok()?) };
+        self.is_unsuitable.store(original.is_none(), Ordering::Relaxed);
+        let original = original?;
+        let mut instance = prepare().ok()?;
+        let memory = used.memory_mut();
+        if original.restore(memory) && original.move_pages(memory, instance.memory_mut()).is_err() {
+            // The failure can leave a hole that another thread has mapped since. Dropping would unmap that too.
+            mem::forget(instance);
+            KERNEL_REFUSES.store(true, Ordering::Relaxed);
+            return None;
+        }
+        Some(Spare { instance, original })
+    }
+}
+
+impl Drop for Recycler {
+    fn drop(&mut self) {
+        if let Ok(mut latest) = LATEST.try_lock() {
+            latest.take_if(|(program, _)| *program == self.program);
+        }
+    }
+}
+
+/// An instance that never runs. Its memory is read-only and consists of the program's file and zeros.
+struct Original {
+    instance: Instance,
+    mappings: Vec<Range<usize>>,
+}
+
+impl Original {
+    /// Returns `None` if the kernel is too old, or if wasmtime copies the program's data instead of mapping it.
+    fn new(mut instance: Instance) -> Option<Self> {
+        let memory = instance.memory_mut();
+        if memory.is_empty() || !pages::private(memory).ok()?.is_empty() {
+            return None;
+        }
+        let mappings = pages::mappings(memory)?;
+        // Read-only memory does not count towards a worker's limit.
+        // SAFETY: the instance owns these pages, and nothing writes to them again.
+        unsafe { mprotect(memory.as_mut_ptr().cast(), memory.len(), MprotectFlags::READ) }.ok()?;
+        Some(Self { instance, mappings })
+    }
+
+    /// Returns true if the initial part of `memory` now equals the original and its pages are worth keeping.
+    fn restore(&self, memory: &mut [u8]) -> bool {
+        let original = self.instance.memory();
+        let Ok(private) = pages::private(&memory[..original.len()]) else { return false };
+        let kept: usize = private.iter().map(Range::len).sum();
+        if kept > KEPT_BYTES_MAX {
+            return false;
+        }
+        let mut changed = 0;
+        for range in private {
+            for (page, wanted) in memory[range.clone()].chunks_mut(page_size()).zip(original[range].chunks(page_size()))
+            {
+                if page != wanted {
+                    page.copy_from_slice(wanted);
+                    changed += page.len();
+                }
+            }
+        }
+        kept - changed <= changed + UNCHANGED_BYTES_MAX
+    }
+
+    /// Moves the page tables of the initial memory. Older kernels move only one mapping per call.
+    fn move_pages(&self, from: &mut [u8], to: &mut [u8]) -> rustix::io::Result<()> {
+        for range in &self.mappings {
+            let (from, to) = (from[range.clone()].as_mut_ptr(), to[range.clone()].as_mut_ptr());
+            let flags = MremapFlags::MAYMOVE | MremapFlags::DONTUNMAP;
+            // SAFETY: both ranges are borrowed exclusively, and both stay mapped with the same contents and protection.
+            unsafe { mremap_fixed(from.cast(), range.len(), range.len(), flags, to.cast()) }?;
+        }
+        Ok(())
+    }
+}
