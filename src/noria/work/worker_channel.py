@@ -52,6 +52,8 @@ HEADER: Final = struct.Struct(">BBQQdIII")
 
 PIECE_BYTES: Final = 1 << 20
 """Maximum bytes per read or write, so that the deadline can be checked in between."""
+SHORT_BYTES: Final = 16 << 10
+"""Shorter parts are read together, because copying them costs less than a system call."""
 
 
 class Frame(NamedTuple):
@@ -99,11 +101,11 @@ class Channel:
             If the optional `deadline`, in `time.monotonic` seconds, passes first.
         """
         parts = (frame.first, frame.second, frame.third)
-        header = HEADER.pack(*frame[:5], *(len(part) for part in parts))
+        lengths = tuple(map(len, parts))
+        header = HEADER.pack(*frame[:5], *lengths)
         # Send a short message in one write. Send long parts separately to avoid copying them.
-        small = b"".join((header, *(part for part in parts if len(part) < PIECE_BYTES)))
-        if all(len(part) < PIECE_BYTES for part in parts):
-            self._write(small, deadline)
+        if max(lengths) < PIECE_BYTES:
+            self._write(b"".join((header, *parts)), deadline)
             return
         for part in (header, *parts):
             self._write(part, deadline)
@@ -123,7 +125,11 @@ class Channel:
         kind, status, number, other, seconds, *lengths = HEADER.unpack(self._read(HEADER.size, deadline))
         if max(lengths) > PART_BYTES_MAX:
             raise MalformedFrame(f"a part of {max(lengths)} bytes; at most {PART_BYTES_MAX} are allowed")
-        parts = [self._read(length, deadline) if length else b"" for length in lengths]
+        if max(lengths) < SHORT_BYTES:
+            body, (first, second, _) = self._read(sum(lengths), deadline), lengths
+            parts = [body[:first], body[first : first + second], body[first + second :]]
+        else:
+            parts = [self._read(length, deadline) for length in lengths]
         return Frame(kind, status, number, other, seconds, *parts)
 
     def _write(self, data: bytes, deadline: float | None) -> None:

@@ -10,7 +10,7 @@ import time
 import weakref
 from collections.abc import Callable
 from concurrent.futures import CancelledError
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass
 from heapq import heappop, heappush
 from typing import Any, Final
 
@@ -105,7 +105,7 @@ class PoolState:
         self.queued_bytes = 0
         self.running: set[UnitFuture[Any]] = set()
         self.closing = False
-        self.counts = PoolStats(workers)
+        self.counts = asdict(PoolStats(workers))
         self.loads: dict[_WorkerThread, Loading] = {}
         self.workers = [_WorkerThread(self) for _ in range(workers)]
         self.threads = [
@@ -133,7 +133,7 @@ class PoolState:
                 left = None if deadline is None else deadline - time.monotonic()
                 if left is not None and left <= 0:
                     raise QueueFull(
-                        f"{self.counts.queued} units with {self.queued_bytes} bytes of input are queued; "
+                        f"{self.counts['queued']} units with {self.queued_bytes} bytes of input are queued; "
                         "retry after some have finished"
                     )
                 self.not_full.wait(left)
@@ -150,7 +150,7 @@ class PoolState:
     def has_space(self, size: int) -> bool:
         """Whether an input of this size may join the queue."""
         # An empty queue accepts an input of any size.
-        queued = self.counts.queued
+        queued = self.counts["queued"]
         return not queued or (queued < self.queue_limit and self.queued_bytes + size <= self.queue_bytes)
 
     def forget(self, unit: UnitFuture[Any]) -> None:
@@ -174,7 +174,7 @@ class PoolState:
     def stats(self) -> PoolStats:
         """Return the current counters."""
         with self.lock:
-            return replace(self.counts, running=len(self.running))
+            return PoolStats(**self.counts | {"running": len(self.running)})
 
     def process_ids(self) -> list[int]:
         """Return the ids of the live worker processes."""
@@ -241,10 +241,8 @@ class PoolState:
 
     def count(self, **changes: float) -> None:
         """Increment the named counters."""
-        counts: Any = self.counts
-        self.counts = replace(
-            counts, **{name: getattr(counts, name) + more for name, more in changes.items()}
-        )
+        for name, more in changes.items():
+            self.counts[name] += more
 
 
 class _WorkerThread:

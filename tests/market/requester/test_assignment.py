@@ -3,6 +3,7 @@
 from typing import Any
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -327,3 +328,13 @@ def test_a_report_of_work_expires(driver: Driver) -> None:
     assert driver.assignment.is_at_work
     driver.now += WORK_SECONDS
     assert not driver.assignment.is_at_work
+
+
+def test_a_longer_queue_batches_more_messages(driver: Driver) -> None:
+    driver.assignment.on_welcome(msgspec.structs.replace(WELCOME, workers=1))
+    delays = []
+    for _ in range(60):
+        driver.add()
+        delays.append(driver.assignment.poll_delay())
+    assert delays == sorted(delays)
+    assert 0 == delays[1] < delays[2] < delays[-1] < 0.03

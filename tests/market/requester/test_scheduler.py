@@ -344,3 +344,12 @@ async def test_a_cancelled_unit_ends_without_being_ordered() -> None:
     with pytest.raises(CancelledError):
         wanted.future.result()
     assert not any(assignment.replicas for assignment in harness.assignments)
+
+
+@pytest.mark.parametrize(
+    ("rooms", "expected"), [([0], False), ([1, 0], True), ([1, 1], False), ([1, 0, 1], False)]
+)
+def test_only_a_lack_of_room_saturates(rooms: list[int], expected: bool) -> None:
+    scheduler = Scheduler(2, 0, local_runs=None, spawn=asyncio.ensure_future)
+    scheduler.assignments.update({k: FakeAssignment(k, scheduler, room) for k, room in enumerate(rooms)})
+    assert scheduler.is_saturated is expected

@@ -258,7 +258,7 @@ class WorkRequestHandler:
     async def _check_program(self, assignment: Assignment, units: Sequence[Unit]) -> list[Refused]:
         program = ProgramId(Hash32(assignment.record.program))
         problem = self._uploads.refused(program)
-        if not problem and await asyncio.to_thread(self._uploads.program, program) is None:
+        if not problem and not await self._uploads.has_program(program):
             problem = "the program's module is missing: upload it first"
         if not problem:
             return []

@@ -287,6 +287,10 @@ class UploadStore:
             found = self._sources[program] = ProgramSource(program, path)
         return found
 
+    async def has_program(self, program: ProgramId) -> bool:
+        """Return whether a program's module is present, without blocking the event loop."""
+        return program in self._sources or await asyncio.to_thread(self.program, program) is not None
+
     def refused(self, program: bytes) -> str:
         """Return the reason why the sandbox rejected a program; empty if no rejection is cached."""
         return self._refused.get(program, "")

@@ -40,6 +40,8 @@ UNITS_PER_WORKER: Final = 2
 RATE_SAMPLES: Final = 64
 BATCHING_SECONDS: Final = 0.01
 """How long messages to a busy miner are batched."""
+BATCHING_SECONDS_PER_UNIT: Final = 0.0004
+"""A long queue allows longer batching: this much per unit and worker, less than a Python unit takes."""
 REORDER_SECONDS: Final = 0.25
 """Delay before repeating an order that the miner refused temporarily."""
 WORK_SECONDS: Final = 30.0
@@ -396,7 +398,9 @@ class AssignmentState:
         return backoff if backoff > 0 else self._batching_delay(len(self._replicas) - len(self._to_order))
 
     def _batching_delay(self, units: int) -> float:
-        return BATCHING_SECONDS if units > UNITS_PER_WORKER * self._workers else 0.0
+        if units <= UNITS_PER_WORKER * self._workers:
+            return 0.0
+        return max(BATCHING_SECONDS, BATCHING_SECONDS_PER_UNIT * units / max(1, self._workers))
 
     def next_replicas(self) -> list[Replica]:
         """Return the oldest queued replicas that fit in one order."""

@@ -168,7 +168,9 @@ class JobRunner:
             unit.on_error(JobClosed(self.problem or "the job is over: create a new executor"))
             return
         self.scheduler.add(unit)
-        self.scheduler.fill()
+        # A pass visits every unit in flight, so skip it while no miner can take another.
+        if not self.scheduler.is_saturated:
+            self.scheduler.fill()
 
     def stop(self, unit: WorkUnit) -> None:
         """Cancel a unit, even if it is running."""

@@ -115,6 +115,12 @@ class Scheduler:
         return len(self._table)
 
     @property
+    def is_saturated(self) -> bool:
+        """Whether there are enough miners, but too few of them have room for a new unit."""
+        usable = self._table.usable()
+        return sum(assignment.room() > 0 for assignment in usable) < self.replicas <= len(usable)
+
+    @property
     def is_running_locally(self) -> bool:
         """Whether a local re-execution is in progress."""
         return any(state.local_running for state in self._table.active)
