@@ -99,7 +99,7 @@ def measure_units(calls: int) -> list[tuple[str, str, str]]:
             f"{statistics.median(starts) * 1000:,.0f} ms",
             "≤ 300 ms",
         ),
-        ("trivial unit in the worker, median", f"{statistics.median(inside) * 1000:.1f} ms", "≤ 8 ms"),
+        ("trivial unit in the worker, median", f"{statistics.median(inside) * 1000:.2f} ms", "≤ 1 ms"),
         ("trivial unit, CPU time of worker and pool", f"{cpu / calls * 1000:.1f} ms", ""),
         ("round trip of a single call, median", f"{statistics.median(alone) * 1000:.1f} ms", ""),
         ("map, calls per second", f"{rate:,.0f}", "≥ 200"),

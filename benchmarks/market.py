@@ -118,7 +118,7 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
             "≤ 40 ms",
         ),
         ("trivial units per second, 1 replica", f"{rates[1]:,.0f}", "≥ 100"),
-        ("trivial units per second, 2 replicas", f"{rates[2]:,.0f}", "≥ 100"),
+        ("trivial units per second, 2 replicas", f"{rates[2]:,.0f}", "≥ 200"),
         ("`map` with automatic chunking, calls per second", f"{joined:,.0f}", ""),
     ]
 

@@ -1,4 +1,4 @@
-"""Recycled pages carry nothing from one unit to the next. `crates/sandbox/tests/recycling.rs` has more cases."""
+"""Recycled pages carry nothing from one unit to the next. The sandbox crate tests more cases."""
 
 import subprocess
 import sys
@@ -55,9 +55,8 @@ def litter(count: int) -> tuple[bool, int]:
 def test_python_units_do_not_depend_on_their_predecessors(
     runtime: str, request: pytest.FixtureRequest
 ) -> None:
-    if runtime != "python":
-        request.getfixturevalue("science")
-    with LocalExecutor(1, runtime=runtime, progress=False) as executor:
+    installed = None if runtime == "python" else request.getfixturevalue("science")
+    with LocalExecutor(1, runtime=installed, progress=False) as executor:
         first = executor.submit(litter, 10)
         assert first.result()[0] is False
         for count in (0, 100, 3_000, 50_000, 1):

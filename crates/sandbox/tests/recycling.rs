@@ -231,7 +231,9 @@ fn the_scan_reports_scattered_zero_and_swapped_pages() {
         }
         let (memory, page) = (new_pages(2000), page_size());
         let expected: Vec<_> = (0..1000).map(|index| 2 * index * page..(2 * index + 1) * page).collect();
-        expected[1..].iter().for_each(|range| memory[range.start] = 1);
+        for range in &expected[1..] {
+            memory[range.start] = 1;
+        }
         // SAFETY: the pages belong to this test, which does not access them afterwards.
         unsafe {
             memory.as_ptr().read_volatile();

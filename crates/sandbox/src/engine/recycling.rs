@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rustix::mm::{MprotectFlags, MremapFlags, mprotect, mremap_fixed};
+use rustix::mm::{Advice, MprotectFlags, MremapFlags, madvise, mprotect, mremap_fixed};
 use rustix::param::page_size;
 
 use super::{Instance, MachineError, pages};
@@ -78,8 +78,13 @@ impl Recycler {
         self.is_unsuitable.store(original.is_none(), Ordering::Relaxed);
         let original = original?;
         let mut instance = prepare().ok()?;
-        let memory = used.memory_mut();
-        if original.restore(memory) && original.move_pages(memory, instance.memory_mut()).is_err() {
+        let (from, to) = (used.memory_mut(), instance.memory_mut());
+        let Some((changed, unchanged)) = original.restore(from) else { return Some(Spare { instance, original }) };
+        if unchanged > changed + UNCHANGED_BYTES_MAX {
+            // Start afresh, and without transparent huge pages, which would have this effect after every unit.
+            // SAFETY: this advice changes no contents.
+            unsafe { madvise(to.as_mut_ptr().cast(), to.len(), Advice::LinuxNoHugepage) }.ok();
+        } else if original.move_pages(from, to).is_err() {
             // The failure can leave a hole that another thread has mapped since. Dropping would unmap that too.
             mem::forget(instance);
             KERNEL_REFUSES.store(true, Ordering::Relaxed);
@@ -117,13 +122,14 @@ impl Original {
         Some(Self { instance, mappings })
     }
 
-    /// Returns true if the initial part of `memory` now equals the original and its pages are worth keeping.
-    fn restore(&self, memory: &mut [u8]) -> bool {
+    /// Makes the initial part of `memory` equal to the original, unless too much of it was written. Returns the bytes of
+    /// private pages that had changed and that had not.
+    fn restore(&self, memory: &mut [u8]) -> Option<(usize, usize)> {
         let original = self.instance.memory();
-        let Ok(private) = pages::private(&memory[..original.len()]) else { return false };
+        let private = pages::private(&memory[..original.len()]).ok()?;
         let kept: usize = private.iter().map(Range::len).sum();
         if kept > KEPT_BYTES_MAX {
-            return false;
+            return None;
         }
         let mut changed = 0;
         for range in private {
@@ -135,7 +141,7 @@ impl Original {
                 }
             }
         }
-        kept - changed <= changed + UNCHANGED_BYTES_MAX
+        Some((changed, kept - changed))
     }
 
     /// Moves the page tables of the initial memory. Older kernels move only one mapping per call.
