@@ -51,8 +51,8 @@ def widen_numpy() -> None:
         (np.ufunc, "reduceat", {2: "indices"}),
     ):
         set_method(owner, name, narrowing(getattr(owner, name), parameters))
-    for name in ("bincount", "count_nonzero"):
-        setattr(np, name, widening(getattr(np, name)))
+    np.bincount = widening(narrowing(np.bincount, {0: "x"}))
+    np.count_nonzero = widening(np.count_nonzero)
     np._core.arrayprint._typelessdata[0] = np.int64
     converters = np.lib._iotools.StringConverter._mapper
     converters[:] = [row for row in converters if row[0] is not np.long]
