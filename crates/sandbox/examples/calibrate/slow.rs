@@ -97,6 +97,14 @@ fn memory() -> Vec<Case> {
         262_143,
         1,
     );
+    // A read maps the kernel's shared page of zeros, so the write faults again.
+    let body = touching.body.replace("(i32.const 1)", "(i32.load8_u (local.get $i))");
+    cases.push(Case {
+        name: "first touch of pages, reading before writing".into(),
+        body,
+        whole: true,
+        ..touching.clone()
+    });
     cases.push(Case { whole: true, ..touching });
     cases.push(case(
         "growing by a page and touching it",
