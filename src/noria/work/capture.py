@@ -32,6 +32,7 @@ from noria.work.buffers import Buffers
 from noria.work.capture_classes import add_class_metadata, visit_class
 from noria.work.capture_functions import PLAIN_MODULES, add_function_metadata, bind, visit_function
 from noria.work.capture_libraries import relocated, visit_library_object
+from noria.work.capture_toolz import visit_cytoolz
 from noria.work.data_writer import DataWriter, Seen, SharingWriter
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -307,6 +308,8 @@ class FunctionCapture:
             return self.module(value, needed_by)
         if isinstance(value, FunctionType):
             return visit_function(self, value, needed_by)
+        if (number := visit_cytoolz(self, value, needed_by)) is not None:
+            return number
         if isinstance(value, type):
             return visit_class(self, value, needed_by)
         recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)

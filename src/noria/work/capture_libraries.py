@@ -30,6 +30,12 @@ if TYPE_CHECKING:
 UNPICKLE: Final = (container.IMPORT, "noria_work.science_guest.loader", "unpickle")
 CAPTURED: Final = (type, FunctionType, ModuleType, MappingProxyType, type(functools.cache(len)))
 """The types that `pickle` refuses or sends only by name."""
+EXPERIMENTAL: Final = {
+    "IterativeImputer": "enable_iterative_imputer",
+    "HalvingGridSearchCV": "enable_halving_search_cv",
+    "HalvingRandomSearchCV": "enable_halving_search_cv",
+}
+"""The classes that scikit-learn exports only after the import of these modules."""
 
 
 class LibraryVersionDiffers(UserWarning):
@@ -68,10 +74,14 @@ def visit_library_object(graph: FunctionCapture, value: object, needed_by: str) 
 
 
 def relocated(step: container.Step) -> container.Step:
-    """Correct an import of the array namespace in SciPy's objects, which version 1.18 moved."""
+    """Correct an import of an object that the runtime has in another module."""
     if step[0] != container.IMPORT:
         return step
-    return step[0], step[1].replace("scipy._lib.array_api_", "scipy._external.array_api_"), step[2]
+    _, module, path = step
+    if module.startswith("sklearn.") and path in EXPERIMENTAL:
+        module = f"sklearn.experimental.{EXPERIMENTAL[path]}"
+    # SciPy 1.18 moved the array namespace that its objects refer to.
+    return container.IMPORT, module.replace("scipy._lib.array_api_", "scipy._external.array_api_"), path
 
 
 def _has_encoding(value: object) -> bool:

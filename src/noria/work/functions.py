@@ -13,8 +13,8 @@ A function is sent as source text and copied data, never as pickled code::
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
@@ -142,7 +142,7 @@ class CapturedFunction:
         """
         arguments = positional, named or {}
         if not self._guest.is_science:
-            with suppress(UnencodableValue):
+            with _suppress_refusal():
                 part, classes = self._arguments(arguments, Buffers())
                 archive.check_size(len(self._head) + len(part))
                 return Call((self._head, part), classes)
@@ -254,7 +254,7 @@ def capture(
     if not callable(function):
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
     if not guest.is_science:
-        with suppress(CannotTravel):
+        with _suppress_refusal():
             return _capture(function, first, guest)
     return _capture(function, first, guest.with_science())
 
@@ -285,6 +285,16 @@ def _capture(function: Callable[..., Any], first: FirstCall | None, guest: Guest
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
     return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, first))
+
+
+@contextmanager
+def _suppress_refusal() -> Iterator[None]:
+    """Suppress a refusal by the `python` runtime, except for size, whose limit both runtimes share."""
+    try:
+        yield
+    except UnencodableValue as error:
+        if error.reason.startswith("the encoding is longer"):
+            raise
 
 
 def _too_large(error: DataTooLarge) -> archive.ArchiveTooLarge:
