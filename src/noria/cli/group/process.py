@@ -72,6 +72,8 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
     }[autostart]
     if state.event == "alone":
         warn(f"{state.text}; if their addresses changed, join again with a member's current invitation")
+        if member.science:
+            say("At their first start, the others take minutes to fetch and compile python-science.")
         say(f"{member.name} is running on this machine and keeps dialling the others. {restart}")
     else:
         say(f"{member.name} is running here and has {count_of(miner_count(member.url), 'miner')}. {restart}")
