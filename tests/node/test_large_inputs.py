@@ -59,6 +59,7 @@ def large_units(monkeypatch: pytest.MonkeyPatch) -> None:
         cut = -len(DATA_SET)
         work.keep(batch.batch, batch.units, [(data[:cut], data[cut:]) for data in batch.inputs])
 
+    monkeypatch.setattr(input_transfer, "_PRIVATE", random.Random(0))
     monkeypatch.setattr(harness, "units_of", units_of)
     monkeypatch.setattr("noria.chain.genesis_work.GenesisBatch.keep", keep)
 
@@ -236,7 +237,9 @@ def test_a_relay_cannot_suppress_a_block(tmp_path: Path, seconds: int) -> None:
             proposer, node, block = await unpublished(network)
             relay = network.memory.connect("relay")
             relay.serve(TOPICS.chunk, false_chunk)
-            async with asyncio.timeout(2 * input_transfer.SLOW_SECONDS):
+            for number in range(11):
+                network.memory.connect(f"accomplice{number}").serve(TOPICS.chunk, false_chunk)
+            async with asyncio.timeout(3):
                 assert await node.chain.process_gossip_block(message(block), "relay") == Accepted()
             assert bool(blamed(node, relay.peer_id)) == (not seconds)
             assert not blamed(node, proposer.peer)

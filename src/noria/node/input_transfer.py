@@ -25,20 +25,23 @@ from noria.network.errors import Refusal, TransportError
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.node.peer_penalties import PeerPenalties
+from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, blob_id
 
 DOWNLOAD_SECONDS: Final = 20.0
 PEERS_AT_ONCE: Final = 4
+"""Number of delivering peers from which a download tries no further ones."""
 REQUESTS_PER_PEER: Final = 4
 SLOW_SECONDS: Final = 1.0
 """Time after which another peer is also asked for an outstanding chunk."""
-PAUSE_SECONDS: Final = 0.25
-"""Delay before the next peer replaces one that has failed."""
+PAUSE_SECONDS: Final = 0.5
+"""Time between two searches for further peers."""
 POLL_SECONDS: Final = 0.05
 SENDERS_MAX: Final = 64
 """Number of senders with a download from which those that have disconnected lose theirs."""
 
+_PRIVATE: Final = random.SystemRandom()
 _log = structlog.get_logger(__name__)
 
 
@@ -100,7 +103,10 @@ class InputTransfer:
 
 
 class _Download:
-    """Asks the connected peers in turn until all chunks have arrived. A peer may get them at any time."""
+    """Asks the sender, and then the other peers in turn, again and again: they may get the chunks later.
+
+    Another peer must deliver one chunk before it counts or reserves any, so silent peers hold up nobody.
+    """
 
     def __init__(
         self, transport: TransportProtocol, protocol: str, penalties: PeerPenalties, ids: Sequence[BlobId]
@@ -109,58 +115,65 @@ class _Download:
         self._due = dict.fromkeys(ids, -math.inf)  # The time from which each missing chunk may be requested.
         self._found: dict[BlobId, bytes] = {}
         self._next: deque[PeerId] = deque()
-        self._asking: set[PeerId] = set()
+        self._asking: dict[PeerId, float] = {}  # The time of each peer's last delivery.
         self._complete = asyncio.Event()
+        self._now = asyncio.get_running_loop().time
 
     async def run(self, sender: PeerId) -> dict[BlobId, bytes]:
-        self._next.append(sender)
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(self._ask_in_turn()) for _ in range(PEERS_AT_ONCE)]
+        tasks = BackgroundTasks("input")
+        try:
+            tasks.spawn(self._use(sender, is_sender=True))
+            tasks.spawn(self._search(tasks))
             await self._complete.wait()
-            for task in tasks:
-                task.cancel()
+        finally:
+            await tasks.stop()
         return self._found
 
-    async def _ask_in_turn(self) -> None:
-        while self._due:
+    async def _search(self, tasks: BackgroundTasks) -> None:
+        while True:
+            await asyncio.sleep(PAUSE_SECONDS)
             if not self._next:
                 peers = [info.peer for info in self._transport.peers() if info.peer not in self._asking]
-                self._next.extend(random.SystemRandom().sample(peers, len(peers)))
-            if self._next:
-                peer = self._next.popleft()
-                self._asking.add(peer)
-                asked: set[BlobId] = set()
-                failed = asyncio.Event()
-                await asyncio.gather(*(self._ask(peer, asked, failed) for _ in range(REQUESTS_PER_PEER)))
-                self._asking.remove(peer)
-            await asyncio.sleep(PAUSE_SECONDS)
+                self._next.extend(_PRIVATE.sample(peers, len(peers)))
+            for _ in range(min(len(self._next), PEERS_AT_ONCE - self._delivering())):
+                tasks.spawn(self._use(self._next.popleft(), is_sender=False))
 
-    async def _ask(self, peer: PeerId, asked: set[BlobId], failed: asyncio.Event) -> None:
-        while self._due and not failed.is_set():
-            now = asyncio.get_running_loop().time()
-            free = [name for name, due in self._due.items() if due <= now and name not in asked]
-            if not free:
+    def _delivering(self) -> int:
+        return sum(self._now() - last < SLOW_SECONDS for last in self._asking.values())
+
+    async def _use(self, peer: PeerId, *, is_sender: bool) -> None:
+        self._asking[peer] = -math.inf
+        if is_sender or (
+            self._due
+            and await self._request(peer, _PRIVATE.choice(list(self._due)))
+            and self._delivering() <= PEERS_AT_ONCE
+        ):
+            asked: set[BlobId] = set()
+            await asyncio.gather(*(self._ask(peer, asked) for _ in range(REQUESTS_PER_PEER)))
+        del self._asking[peer]
+
+    async def _ask(self, peer: PeerId, asked: set[BlobId]) -> None:
+        """Request chunks one by one, until the peer fails or has been asked for all missing ones."""
+        while left := [name for name in self._due if name not in asked]:
+            name = min(left, key=self._due.__getitem__)
+            if self._due[name] > self._now():
                 await asyncio.sleep(POLL_SECONDS)
                 continue
-            name = min(free, key=self._due.__getitem__)
             asked.add(name)
-            before, self._due[name] = self._due[name], now + SLOW_SECONDS
-            if (chunk := await self._request(peer, name)) is None:
-                failed.set()
-                if name in self._due:
-                    self._due[name] = before
-            elif name in self._due:
-                self._found[name] = chunk
-                del self._due[name]
-                if not self._due:
-                    self._complete.set()
+            self._due[name] = self._now() + SLOW_SECONDS
+            if not await self._request(peer, name):
+                return
 
-    async def _request(self, peer: PeerId, name: BlobId) -> bytes | None:
+    async def _request(self, peer: PeerId, name: BlobId) -> bool:
         try:
             chunk = await self._transport.request(peer, self._protocol, name)
         except TransportError:
-            return None
+            return False
         if blob_id(chunk) != name:
             self._penalties.apply(peer, INVALID_DATA_PENALTY, f"its chunk does not match {name.hex()}")
-            return None
-        return chunk
+            return False
+        self._found[name], self._asking[peer] = chunk, self._now()
+        self._due.pop(name, None)
+        if not self._due:
+            self._complete.set()
+        return True
