@@ -77,8 +77,8 @@ def test_a_package_finds_its_files_and_is_uploaded_once(site, monkeypatch):
         assert made.submit(shop.facts).result() == shop.facts()
         assert made.submit(abs, -1).result() == 1
         data = RuntimeChoice(None, ["shop"]).bundle
-        for assignment in [each for miner in network.miners for each in miner.assignments.values()]:
-            assert sum(data in blob for blob in assignment.blobs.values()) <= 1
+        stores = [each.blobs.values() for miner in network.miners for each in miner.assignments.values()]
+        assert [sum(data in blob for blob in store) for store in stores] == [1, 1]
 
 
 def test_a_bundle_has_no_dates_or_hidden_files(site):
@@ -123,3 +123,11 @@ def test_dask_computes_on_an_executor(science):
     with LocalExecutor(1, packages=["dask"]) as made:
         assert dask.compute(dask.delayed(lambda x: x + 1)(dask.delayed(pow)(2, 5)), scheduler=made) == (33,)
         assert da.arange(100_000, chunks=-1).sum().compute(scheduler=made) == 4_999_950_000
+
+
+def test_cytoolz_travels_as_toolz(science):
+    from cytoolz import complement, compose, curry, first, juxt
+
+    function = juxt(compose(str, curry(pow, exp=2), first), complement(len))
+    with LocalExecutor(1, runtime=science) as made:
+        assert made.submit(function, [3]).result() == ("9", False)

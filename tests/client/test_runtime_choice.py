@@ -1,16 +1,21 @@
 """Executors choose the runtime, or say at once why they cannot use it."""
 
 import asyncio
+from dataclasses import replace
 from itertools import repeat
 
 import numpy as np
 import pytest
 
 from noria import LocalExecutor
+from noria.client import job_thread
 from noria.client.base_executor import UnitsWithoutWeight
+from noria.client.calls import PreparedFunction
 from noria.client.chain_setup import ProgramUnknown
 from noria.client.receipt_files import verify_receipt_file
+from noria.client.runtime_choice import RuntimeChoice
 from noria.market.requester.errors import NoMachine
+from noria.work.archive import ArchiveTooLarge
 from noria.work.functions import CannotTravel
 from noria.work.runtimes import SCIENCE, RuntimeMissing, UnknownRuntime, local, pinned
 from noria.work.workers import ProgramSource
@@ -125,6 +130,33 @@ def test_arrays_reach_each_miner_once(scientific, received, tmp_path):
             assert made.submit(tasks.pick, index, *many).result() == list(range(20))
         check_traffic(sum(each.nbytes for each in many))
     assert sum(file.stat().st_size for file in tmp_path.glob("jobs.sqlite*")) < data.nbytes / 4
+
+
+def test_chunks_stay_small_enough_for_weight(plain):
+    plain.access.facts = replace(plain.access.facts, input_limit=2 << 20)
+    function = PreparedFunction(len, RuntimeChoice(SCIENCE, ()))
+
+    def chunk(calls, size):
+        return made._inputs.chunk(function, [(np.full(size, n, "u1"),) for n in range(calls)], 1)
+
+    with executor() as made:
+        for calls, size in ((100, 1000), (3, 1 << 19), (2, 3 << 20)):
+            assert len(chunk(calls, size).archive) > calls * size
+        for calls, size in ((15, 1 << 16), (4, 1 << 19)):
+            with pytest.raises(ArchiveTooLarge):
+                chunk(calls, size)
+
+
+def test_queued_calls_count_shared_data_once(plain, monkeypatch):
+    monkeypatch.setattr(job_thread, "fund", lambda *_: asyncio.Event().wait())
+    made = executor()
+    try:
+        for data in [bytes(100_000)] * 5 + [b"x" * 100_000]:
+            made.submit(data.count, 0)
+        assert made._job_thread._waiting_bytes // 100_000 == 2
+    finally:
+        made.shutdown(stop_running=True)
+    assert made._job_thread._waiting_bytes == 0
 
 
 def test_a_job_keeps_its_first_runtime(plain):

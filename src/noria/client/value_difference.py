@@ -60,7 +60,7 @@ class _Comparer:
         if kind is not type(second):
             return mismatch
         if kind is float:
-            cause = ROUNDING if math.isclose(first, second, rel_tol=TOLERANCES[8]) else ""
+            cause = ROUNDING if first and math.isclose(first, second, rel_tol=TOLERANCES[8]) else ""
             same = _same_float(first, second) or cause in self.ignored
             return None if same else Mismatch(place, first, second, cause)
         if kind is complex:
