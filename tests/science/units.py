@@ -1,0 +1,19 @@
+"""Run functions in units, in this process."""
+
+from noria._core import Sandbox
+from noria.work.folders import compiled_folder
+from noria.work.functions import capture, decode_result
+
+FUEL_LIMIT = 1 << 43
+
+
+def load(runtime):
+    sandbox = Sandbox(compiled_folder())
+    return sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
+
+
+def run(program, function, *arguments):
+    call = capture(function).call(arguments)
+    outcome = program.run(call.archive, FUEL_LIMIT)
+    assert outcome.status == 0, outcome.log[-2000:].decode(errors="replace")
+    return decode_result(outcome.output, call.classes)
