@@ -26,6 +26,7 @@ from noria.client.local_executor import LocalExecutor
 from noria.client.network_executor import Executor
 from noria.client.sklearn_tasks import stays_here
 from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
+from noria.market.requester.errors import BudgetSpent
 
 try:
     from joblib import parallel as joblib_parallel
@@ -143,6 +144,8 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         if out.cancelled():
             self._runner.check_open()
         results, error = out.result()
+        if isinstance(error, BudgetSpent):
+            error.add_note("One budget covers the whole parallel_config block: set a larger one there.")
         if error is not None:
             raise error
         return results

@@ -179,7 +179,7 @@ def test_a_block_is_one_job(miners: World) -> None:
 def test_the_budget_covers_all_calls_of_the_block(miners: World) -> None:
     budget = 4 * UNIT_FUEL_MAX * PRICE
     results: list[Any] = []
-    with on_miners(budget=budget) as config, pytest.raises(BudgetSpent):
+    with on_miners(budget=budget) as config, pytest.raises(BudgetSpent, match="whole parallel_config block"):
         results.extend(Parallel()([delayed(tasks.spin)(100_000)]) for _ in range(100))
     assert len(results) > 1
     assert int(config["backend"].executor.stats().spent) <= budget
