@@ -30,7 +30,7 @@ from noria.work.runtimes.errors import (
     SnapshotDiffers,
     os_failure,
 )
-from noria.work.runtimes.memory import require_memory
+from noria.work.runtimes.memory import release_free_memory, require_memory
 from noria.work.runtimes.progress import Progress, stderr_progress
 from noria.work.runtimes.snapshot import build
 
@@ -315,6 +315,7 @@ def compile_(runtime: Runtime, report: Progress) -> None:
         report("compiling", 1.0)
         return
     require_memory(pinned(runtime.name))
+    release_free_memory()
 
     def show() -> None:
         stage, done, total = sandbox.progress()
