@@ -32,6 +32,7 @@ FAIL_WITH_64_BITS = {
         "test_randomstate::test_integer_dtype": "expects random numbers of type long",
         "test_randomstate::test_integer_repeat": "hashes random numbers as 32-bit words",
     },
+    "scipy": {"test_peak_finding::TestPeakWidths::test_exceptions": "a scalar is refused with TypeError"},
     "pandas": {"test_resampler_grouper::test_resample_no_columns": "expects a list's integers as intp"},
     "sklearn": {"test_sparsefuncs::test_count_nonzero": "expects bincount to return intp"},
 }

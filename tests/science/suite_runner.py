@@ -15,6 +15,8 @@ UNAVAILABLE = (
     "scipy._lib._fpumode",
 )
 """Modules that only tests use. A test that calls one of them is skipped."""
+COSTLY = ("slow", "single_cpu")
+"""The markers of tests that are left out. Some need more memory than a unit has."""
 UNUSED_PLUGINS = (
     *("cacheprovider", "debugging", "faulthandler", "junitxml", "logging"),
     *("stepwise", "threadexception", "tmpdir", "unraisableexception"),
@@ -84,7 +86,7 @@ class Plugin:
             node = sys.modules["pytest"].Module.from_parent(session, path=Path(f"/{name}.py"), nodeid=name)
             node._getobj = lambda name=name: with_fixtures(name)
             for item in session.genitems(node):
-                if not item.get_closest_marker("slow"):
+                if not any(map(item.get_closest_marker, COSTLY)):
                     functions.setdefault(item.nodeid.partition("[")[0], []).append(item)
         session.items = [item for items in functions.values() for item in spread(items, self.cases)]
         session.testscollected = len(session.items)
