@@ -844,3 +844,25 @@ class HttpSession:
 
         A complete response is (status, Date, Age, Retry-After, certificate's hash, content, reusable).
         """
+
+@final
+class ModelImport:
+    """The conversion of a model with these `noria.work.models.source.Settings`. Failures raise `ValueError`.
+
+    ``read`` takes a name from `tensors`, and returns the tensor's encoding and all its bytes. Its exceptions pass through.
+    """
+
+    def __init__(self, settings: object) -> None: ...
+    @property
+    def blob_bytes(self) -> int: ...
+    @property
+    def context_max(self) -> int: ...
+    def tensors(self) -> list[tuple[str, int, int]]:
+        """Return the GGUF name, rows and columns of each required tensor."""
+    def convert(self, read: Callable[[str], tuple[str, bytes]]) -> bytes:
+        """Return the model blob."""
+    def float_losses(self, read: Callable[[str], tuple[str, bytes]], tokens: list[int]) -> list[float]:
+        """Return the unconverted model's loss, in nats, for each token after the first."""
+
+def model_losses(blob: bytes, tokens: list[int]) -> list[float]:
+    """Return a model blob's loss, in nats, for each token after the first, or raise `ValueError`."""

@@ -9,6 +9,7 @@ mod context;
 mod encode;
 mod error;
 mod fuel;
+pub mod import;
 mod kernel;
 mod matrix;
 mod memory;

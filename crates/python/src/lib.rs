@@ -9,6 +9,7 @@ mod enclave;
 mod engine;
 mod errors;
 mod fetch;
+mod model_import;
 mod network;
 mod sandbox;
 mod statetest;
@@ -31,5 +32,6 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     sandbox::register(module)?;
     enclave::register(module)?;
     fetch::register(module)?;
+    model_import::register(module)?;
     network::register(module)
 }
