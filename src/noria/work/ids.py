@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import struct
+from pathlib import Path
 from typing import Final, NewType
 
+from noria._core import BLAKE3_LEAF_BYTES, blake3_leaf, blake3_root
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import HASH_BYTES, UINT64_MAX, Hash32
 
@@ -38,6 +40,18 @@ def program_id(module: bytes) -> ProgramId:
 def blob_id(data: bytes) -> BlobId:
     """Return ``H("noria/blob/1" ‖ bytes)`` for data of any length."""
     return BlobId(blake3(BLOB_TAG + data))
+
+
+def id_of_file(tag: bytes, path: Path) -> Hash32:
+    """Return ``H(tag ‖ content)`` without holding the whole file in memory."""
+    with path.open("rb") as file:
+        first = tag + file.read(BLAKE3_LEAF_BYTES - len(tag))
+        if not file.peek(1):
+            return blake3(first)
+        leaves = [blake3_leaf(0, first, False)]
+        while piece := file.read(BLAKE3_LEAF_BYTES):
+            leaves.append(blake3_leaf(len(leaves), piece, False))
+    return Hash32(blake3_root(b"".join(leaves)))
 
 
 def unit_id(program: ProgramId, input_id: BlobId, fuel_limit: int) -> UnitId:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
@@ -15,10 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
-from noria._core import BLAKE3_LEAF_BYTES, CacheFailure, MachineFailure, Sandbox, blake3_leaf, blake3_root
-from noria.primitives.types import Hash32
+from noria._core import CacheFailure, MachineFailure, Sandbox
+from noria.primitives.file_lock import wait_for_lock
 from noria.work.folders import compiled_folder, runtimes_folder
-from noria.work.ids import PROGRAM_TAG, ProgramId, program_id
+from noria.work.ids import PROGRAM_TAG, ProgramId, id_of_file, program_id
 from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.errors import (
@@ -94,14 +92,7 @@ def installed(name: str = "python", folder: Path | None = None) -> Runtime:
 
 def program_id_of_file(path: Path) -> ProgramId:
     """Compute `program_id` piece by piece, because a runtime can have hundreds of megabytes."""
-    with path.open("rb") as file:
-        first = file.read(BLAKE3_LEAF_BYTES - len(PROGRAM_TAG))
-        if not file.peek(1):
-            return program_id(first)
-        leaves = [blake3_leaf(0, PROGRAM_TAG + first, False)]
-        while piece := file.read(BLAKE3_LEAF_BYTES):
-            leaves.append(blake3_leaf(len(leaves), piece, False))
-    return ProgramId(Hash32(blake3_root(b"".join(leaves))))
+    return ProgramId(id_of_file(PROGRAM_TAG, path))
 
 
 def ensure_installed(name: str = "python") -> Runtime:
@@ -246,18 +237,10 @@ def locked(pin: RuntimePin, folder: Path, report: Progress) -> Iterator[None]:
     if folder.stat().st_uid != os.geteuid():
         raise FolderUnusable(f"{folder} belongs to another user; set NORIA_CACHE to your own folder")
     with (folder / f"{pin.name}.lock").open("a") as lock:
-        ends = time.monotonic() + LOCK_SECONDS
-        while True:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError as error:
-                if time.monotonic() > ends:
-                    raise InstallBusy(
-                        f"another process has been installing {pin.name} for an hour; stop it and try again"
-                    ) from error
-            report("waiting for another installation", -1.0)
-            time.sleep(0.2)
+        if not wait_for_lock(lock, LOCK_SECONDS, lambda: report("waiting for another installation", -1.0)):
+            raise InstallBusy(
+                f"another process has been installing {pin.name} for an hour; stop it and try again"
+            )
         yield
 
 

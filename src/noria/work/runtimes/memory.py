@@ -13,11 +13,17 @@ from noria.work.runtimes.errors import InsufficientMemory
 CONTAINER_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
 
 
-def require_memory(pin: RuntimePin) -> None:
-    """Raise `InsufficientMemory` if the machine or its container is too small for the runtime."""
+def total_memory_bytes() -> int:
+    """Return the memory of the machine, or the limit of its container if that is lower."""
     total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     with suppress(OSError, ValueError):
         total = min(total, int(CONTAINER_LIMIT.read_text()))
+    return total
+
+
+def require_memory(pin: RuntimePin) -> None:
+    """Raise `InsufficientMemory` if the machine or its container is too small for the runtime."""
+    total = total_memory_bytes()
     # The kernel reserves part of a machine's nominal memory.
     if total < 0.95 * pin.memory_bytes:
         raise InsufficientMemory(
