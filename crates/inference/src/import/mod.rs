@@ -10,7 +10,7 @@ mod rotary;
 pub use encoding::Encoding;
 pub use perplexity::integer_losses;
 
-use crate::kernel/plain::COLUMNS;
+use crate::kernel::COLUMNS;
 use crate::{CACHE_BYTES_MAX, CONTEXT_MAX, InvalidModel, Operator, Plan, Tensor, encode};
 
 /// The settings that a model's maker publishes beside the weights.
