@@ -44,9 +44,11 @@ impl Factor {
     /// `sum · peak · self`, rounded once, for a sum of magnitude below 2⁴² and a peak of at most 2³¹.
     #[inline(always)]
     pub fn apply(self, sum: i64, peak: u32) -> i32 {
-        // The two powers of two make the upper word of the product its quotient by 2²⁹.
-        let multiplier = i64::from(self.mantissa) * (i64::from(peak) << 15);
-        let upper = ((i128::from(sum * (1 << 20)) * i128::from(multiplier)) >> 64) as i64;
+        // Vector instructions multiply unsigned 32-bit numbers, so the product is made positive and split.
+        let positive = (sum * i64::from(self.mantissa) + (1 << 58)) as u64;
+        let (high, low) = (u64::from((positive >> 29) as u32), positive % (1 << 29));
+        let peak = u64::from(peak);
+        let upper = (high * peak + ((low * peak) >> 29)) as i64 - (peak << 29) as i64;
         saturate(round(upper >> (self.exponent % Self::EXPONENTS), 1))
     }
 }

@@ -108,12 +108,16 @@ unsafe fn add_block<L: Lanes, const N: usize>(weights: impl Fn(usize) -> L::Pair
     // SAFETY: the caller has detected the instructions. `L` is plain integers, and two of it fit `Sums`.
     unsafe {
         let mut lanes = [core::mem::zeroed::<L>(); N];
-        for pair in 0..PAIRS {
-            let weights = weights(pair);
-            for index in 0..N {
-                lanes[index] = lanes[index].add_products(weights, &inputs[index].as_chunks().0[pair]);
-            }
+        // The compiler does not unroll so long a loop, although that is faster.
+        macro_rules! add_pairs {
+            ($($pair:literal)*) => {$(
+                let pair = weights($pair);
+                for index in 0..N {
+                    lanes[index] = lanes[index].add_products(pair, &inputs[index].as_chunks().0[$pair]);
+                }
+            )*};
         }
+        add_pairs!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
         for index in 0..N {
             let [wrapped, upper] = &mut *(&raw mut sums[index]).cast::<[L; 2]>();
             *wrapped = wrapped.add(lanes[index]);
