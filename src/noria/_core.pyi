@@ -511,7 +511,8 @@ class InvalidProgram(NoriaError):
 
     ``kind`` is a stable name: ``"not-webassembly"``, ``"invalid"``, ``"feature"``, ``"limit"``, ``"import"``,
     ``"reserved-export"`` (outside the determinism profile), ``"not-a-command"`` (no ``_start``, or an import that
-    the host lacks), ``"unsupported"`` (by this engine), ``"compiler"``.
+    the host lacks), ``"unsupported"`` (by this engine), ``"compiler"``, ``"blobs"`` (an invalid section
+    ``noria.blobs`` or model).
     """
 
 class CacheFailure(NoriaError):
@@ -519,6 +520,43 @@ class CacheFailure(NoriaError):
 
 class MachineFailure(NoriaError):
     """This machine could not run a unit (out of memory, or an engine bug). This is never a unit's result."""
+
+class BlobMissing(MachineFailure):
+    """A blob that the program names is missing or damaged on this machine."""
+
+@final
+class ModelPlan:
+    """The sizes and prices in a model's file. May raise `OSError`, or `ValueError` for an invalid model."""
+
+    def __new__(cls, path: str | PathLike[str]) -> ModelPlan: ...
+    @property
+    def vocabulary(self) -> int: ...
+    @property
+    def weights(self) -> int: ...
+    @property
+    def context_max(self) -> int: ...
+    @property
+    def context_bytes(self) -> int:
+        """The memory of a context with `context_max` tokens."""
+    @property
+    def prices(self) -> tuple[int, int, int, int, int]:
+        """Fuel per step, new token, step with scores, scored position and pair of positions."""
+    def fuel(self, length: int, tokens: int, last: int) -> int:
+        """Return the price of a step that follows ``length`` tokens, without that of the host call."""
+
+@final
+class ModelContext:
+    """Runs a model outside the sandbox, with one of `model_kernels` or the fastest. Errors as for `ModelPlan`."""
+
+    def __new__(cls, path: str | PathLike[str], kernel: str | None = None) -> ModelContext: ...
+    def step(self, tokens: Sequence[int], last: int) -> bytes:
+        """Return the bytes that ``noria.model_step`` would write, or raise `ValueError`."""
+
+def model_kernels() -> list[str]:
+    """Return the names of the integer kernels that this processor can run."""
+
+def attachments(module: bytes) -> list[tuple[str, bytes, int]]:
+    """Return the name, id and size of each blob that a module needs. May raise `InvalidProgram`."""
 
 @final
 class Outcome:
@@ -544,11 +582,22 @@ class Program:
     @property
     def id(self) -> bytes:
         """``H("noria/program/1" ‖ module bytes)``."""
-    def run(self, input: bytes, fuel_limit: int, job_key: bytes | None = None) -> Outcome:
+    @property
+    def context_bytes(self) -> int:
+        """The memory of its model's largest context; 0 without a model."""
+    def run(
+        self,
+        input: bytes,
+        fuel_limit: int,
+        job_key: bytes | None = None,
+        on_output: Callable[[int, bytes, int], object] | None = None,
+    ) -> Outcome:
         """Run one unit with the GIL released. May raise `MachineFailure`.
 
         Only fuel limits the run. For a time limit, run the unit in a process that can be killed.
         With ``job_key``, the input is sealed and the outcome is that of an enclave. May then raise `SealBroken`.
+        Otherwise ``on_output`` receives the offset, bytes and fuel of each part (``docs/sandbox.md``), possibly in
+        another thread. An exception in it ends the unit and is raised here.
         """
 
 @final
@@ -565,15 +614,23 @@ class Sandbox:
     def __new__(cls, cache_dir: str | PathLike[str], engine: str = "wasmtime") -> Sandbox: ...
     @property
     def engine(self) -> str: ...
-    def load(self, module: bytes, files: Mapping[str, bytes] | None = None) -> Program:
+    def load(
+        self,
+        module: bytes,
+        files: Mapping[str, bytes] | None = None,
+        blobs: str | PathLike[str] | None = None,
+    ) -> Program:
         """Validate, instrument and compile a module, or load it from the cache.
 
         ``files`` maps paths below ``/`` to the contents that the program can read. Compiling a large module
         takes about a minute and releases the GIL. If another process is compiling the same module, this call
         waits for it. May raise `InvalidProgram`, `CacheFailure`, or `ValueError` for an invalid path.
+
+        A module that names blobs needs the folder ``blobs`` instead of ``files``. Each blob's file name is its id
+        in hexadecimal. May then raise `BlobMissing`.
         """
     def load_cached(self, program_id: bytes, files: Mapping[str, bytes] | None = None) -> Program | None:
-        """Return the program with this ID if it is already compiled. This does not need the module."""
+        """Return the program with this ID if it is already compiled and has no blobs."""
     def progress(self) -> tuple[str, int, int]:
         """Return (stage, compiled functions, total functions) of a `load` that runs in another thread.
 

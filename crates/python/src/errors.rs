@@ -34,6 +34,7 @@ create_exception!(
 );
 create_exception!(_core, CacheFailure, NoriaError, "The cache of compiled code cannot be used.");
 create_exception!(_core, MachineFailure, NoriaError, "This machine failed; never the result of a unit.");
+create_exception!(_core, BlobMissing, MachineFailure, "A blob of the program is missing or damaged here.");
 create_exception!(_core, NetworkError, NoriaError, "A network operation failed: (kind, message).");
 
 /// Add every exception to the module.
@@ -57,6 +58,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("InvalidProgram", py.get_type::<InvalidProgram>())?;
     module.add("SealBroken", py.get_type::<SealBroken>())?;
     module.add("CacheFailure", py.get_type::<CacheFailure>())?;
+    module.add("BlobMissing", py.get_type::<BlobMissing>())?;
     module.add("MachineFailure", py.get_type::<MachineFailure>())?;
     module.add("NetworkError", py.get_type::<NetworkError>())
 }
@@ -120,6 +122,7 @@ pub fn load(error: LoadError) -> PyErr {
         LoadError::Profile(error) => return profile(error),
         LoadError::Machine(error) => return machine(error),
         LoadError::Cache(error) => return CacheFailure::new_err(error.to_string()),
+        LoadError::Blobs(_) => "blobs",
         LoadError::Compile(CompileError::Unsupported { .. }) => "unsupported",
         LoadError::Compile(CompileError::NotACommand(_)) => "not-a-command",
         LoadError::Compile(CompileError::Failed { .. }) => "compiler",
@@ -140,7 +143,10 @@ pub fn snapshot(error: SnapshotError) -> PyErr {
 
 /// Convert a failure of the host machine.
 pub fn machine(error: MachineError) -> PyErr {
-    MachineFailure::new_err(error.to_string())
+    match error {
+        MachineError::Blob(message) => BlobMissing::new_err(message),
+        _ => MachineFailure::new_err(error.to_string()),
+    }
 }
 
 /// Convert a failure to seal or unseal.

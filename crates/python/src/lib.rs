@@ -9,6 +9,7 @@ mod enclave;
 mod engine;
 mod errors;
 mod fetch;
+mod model;
 mod model_import;
 mod network;
 mod sandbox;
@@ -29,6 +30,7 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     child::register(module)?;
     statetest::register(module)?;
     engine::register(module)?;
+    model::register(module)?;
     sandbox::register(module)?;
     enclave::register(module)?;
     fetch::register(module)?;

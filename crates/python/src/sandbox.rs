@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use noria_enclave::run::OpenUnit;
 use noria_enclave::sealing::SealedUnit;
 use noria_sandbox::gemm::Kernel;
 use noria_sandbox::snapshot::{self, Constant, Data, Hosted, Recipe, Word};
 use noria_sandbox::wasi::Files;
-use noria_sandbox::{EngineKind, FUEL_MAX, INSTRUMENTER_VERSION, MemoryLimits, TableLimits};
+use noria_sandbox::{EngineKind, FUEL_MAX, INSTRUMENTER_VERSION, MemoryLimits, TableLimits, Unit};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
@@ -45,11 +45,23 @@ impl Program {
         convert::bytes(py, self.0.id())
     }
 
-    #[pyo3(signature = (input, fuel_limit, job_key = None))]
-    fn run(&self, py: Python<'_>, input: PyBackedBytes, fuel_limit: u64, job_key: Option<&[u8]>) -> PyResult<Outcome> {
+    #[getter]
+    fn context_bytes(&self) -> usize {
+        self.0.context_bytes()
+    }
+
+    #[pyo3(signature = (input, fuel_limit, job_key = None, on_output = None))]
+    fn run(
+        &self,
+        py: Python<'_>,
+        input: PyBackedBytes,
+        fuel_limit: u64,
+        job_key: Option<&[u8]>,
+        on_output: Option<Py<PyAny>>,
+    ) -> PyResult<Outcome> {
         let key = job_key.map(enclave::job_key).transpose()?;
         let outcome = py.detach(|| {
-            let Some(key) = &key else { return self.0.run(Arc::from(&*input), fuel_limit).map_err(errors::machine) };
+            let Some(key) = &key else { return self.run_unsealed(Arc::from(&*input), fuel_limit, on_output) };
             let sealed = SealedUnit::parse(self.0.id(), input.to_vec(), fuel_limit).map_err(errors::seal)?;
             OpenUnit::new(key, sealed).map_err(errors::seal)?.run(|unit| self.0.run_unit(unit)).map_err(errors::machine)
         })?;
@@ -59,6 +71,26 @@ impl Program {
             log: convert::bytes(py, outcome.log).unbind(),
             fuel: outcome.fuel,
         })
+    }
+}
+
+impl Program {
+    /// Runs a unit. An exception in `on_output` ends it and becomes the error.
+    fn run_unsealed(
+        &self,
+        input: Arc<[u8]>,
+        fuel_limit: u64,
+        on_output: Option<Py<PyAny>>,
+    ) -> PyResult<noria_sandbox::Outcome> {
+        let Some(on_output) = on_output else { return self.0.run(input, fuel_limit).map_err(errors::machine) };
+        let (raise, raised) = mpsc::channel();
+        let listener = move |offset: usize, data: &[u8], fuel: u64| {
+            let called = Python::attach(|py| on_output.call1(py, (offset, PyBytes::new(py, data), fuel)).map(drop));
+            called.map_err(|error| raise.send(error)).is_ok()
+        };
+        let unit = Unit { program_id: self.0.id(), input, fuel_limit, seed: None };
+        let outcome = self.0.run_streaming(&unit, Some(Box::new(listener)));
+        outcome.map_err(|error| raised.try_recv().unwrap_or_else(|_| errors::machine(error)))
     }
 }
 
@@ -80,13 +112,20 @@ impl Sandbox {
         self.0.engine().name()
     }
 
-    #[pyo3(signature = (module, files = None))]
+    #[pyo3(signature = (module, files = None, blobs = None))]
     fn load(
         &self,
         py: Python<'_>,
         module: PyBackedBytes,
         files: Option<HashMap<String, PyBackedBytes>>,
+        blobs: Option<PathBuf>,
     ) -> PyResult<Program> {
+        if let Some(folder) = blobs {
+            if files.is_some() {
+                return Err(PyValueError::new_err("a program's blobs are its only files; pass `files` or `blobs`"));
+            }
+            return py.detach(|| self.0.load_with_blobs(&module, &folder)).map(Program).map_err(errors::load);
+        }
         let files = file_system(files)?;
         py.detach(|| self.0.load(&module, files)).map(Program).map_err(errors::load)
     }
@@ -143,6 +182,12 @@ fn inspect<'py>(py: Python<'py>, module: PyBackedBytes) -> PyResult<Bound<'py, P
     fields.set_item("relaxed_simd", info.relaxed_simd)?;
     fields.set_item("initial_beyond_limit", info.initial_beyond_limit)?;
     Ok(fields)
+}
+
+#[pyfunction]
+fn attachments<'py>(py: Python<'py>, module: PyBackedBytes) -> PyResult<Vec<(String, Bound<'py, PyBytes>, u64)>> {
+    let blobs = py.detach(|| noria_sandbox::attachments::attachments(&module)).map_err(errors::load)?;
+    Ok(blobs.into_iter().map(|blob| (blob.name, convert::bytes(py, blob.id), blob.size)).collect())
 }
 
 #[pyfunction]
@@ -208,6 +253,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Sandbox>()?;
     module.add_function(wrap_pyfunction!(instrument, module)?)?;
     module.add_function(wrap_pyfunction!(inspect, module)?)?;
+    module.add_function(wrap_pyfunction!(attachments, module)?)?;
     module.add_function(wrap_pyfunction!(gemm_kernel, module)?)?;
     module.add_function(wrap_pyfunction!(take_snapshot, module)?)
 }

@@ -6,6 +6,7 @@
 //! [`Sandbox`] compiles the result once per machine and runs its units. [`engine`] contains the engines, [`wasi`] is
 //! the program's only interface to the host, and [`cache`] shares compiled code between processes.
 
+pub mod attachments;
 pub mod cache;
 pub mod engine;
 mod float_mode;
@@ -21,6 +22,7 @@ mod scan;
 pub mod snapshot;
 pub mod unit;
 pub mod wasi;
+pub mod weights;
 
 pub use engine::{CompileError, EngineKind, MachineError};
 pub use info::{Export, ExternKind, Import, MemoryLimits, ModuleInfo, TableLimits};

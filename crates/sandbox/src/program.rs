@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use noria_crypto::B256;
 
+use crate::attachments::{self, attachments};
 use crate::cache::{BuildError, Cache, CacheError};
-use crate::engine::{CompileError, Compiled, Engine, EngineKind, Instance, MachineError, Wasmtime};
+use crate::engine::{CompileError, Compiled, Engine, EngineKind, Instance, Listener, MachineError, Wasmtime};
 use crate::float_mode;
 use crate::info::{Import, ModuleInfo};
 use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with};
@@ -54,6 +55,9 @@ pub enum LoadError {
     /// The engine cannot run it.
     #[error(transparent)]
     Compile(#[from] CompileError),
+    /// The section `noria.blobs`, or the model that it names, is invalid.
+    #[error("{0}")]
+    Blobs(String),
     /// This machine failed.
     #[error(transparent)]
     Machine(#[from] MachineError),
@@ -110,24 +114,47 @@ impl Sandbox {
     /// Loads a module with `files` as its file system, compiling it unless it is cached.
     ///
     /// # Errors
-    /// [`LoadError`] if the module is outside the profile, cannot run on this engine, or the cache fails.
+    /// [`LoadError`] if the module is outside the profile, names blobs or cannot run on this engine, or the cache fails.
     pub fn load(&self, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
-        let loaded = self.load_unfinished(module, files);
+        if !attachments(module)?.is_empty() {
+            let reason = "the program needs a model, which cannot be uploaded with it; use `noria serve-model`";
+            return Err(MachineError::Blob(reason.into()).into());
+        }
+        let id = program_id(module);
+        self.load_as(id, &self.key(&id), module, files)
+    }
+
+    /// Loads a module with the blobs that it names. Each is a file in `folder` whose name is its id in hexadecimal.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load), and [`MachineError::Blob`] if a blob is missing or does not match its id.
+    pub fn load_with_blobs(&self, module: &[u8], folder: &Path) -> Result<Program, LoadError> {
+        let (id, blobs) = (program_id(module), attachments(module)?);
+        if blobs.is_empty() {
+            return self.load(module, Arc::default());
+        }
+        let files = attachments::open(&id, &blobs, folder)?;
+        // `load_cached` must not find this code: without its blobs, it would give other results.
+        let key = B256::new(blake3::derive_key("noria/compiled-with-blobs/1", &self.key(&id).0));
+        self.load_as(id, &key, module, Arc::new(files))
+    }
+
+    fn load_as(&self, id: B256, key: &B256, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
+        let loaded = self.load_unfinished(id, key, module, files);
         self.progress.enter(Stage::Idle);
         loaded
     }
 
-    fn load_unfinished(&self, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
+    fn load_unfinished(&self, id: B256, key: &B256, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
         self.progress.expect(0);
         self.progress.enter(Stage::Loading);
-        let id = program_id(module);
         let waiting = || self.progress.enter(Stage::Waiting);
-        let entry = self.cache.get_or_build(&self.key(&id), waiting, || self.build(module))?;
+        let entry = self.cache.get_or_build(key, waiting, || self.build(module))?;
         self.progress.enter(Stage::Loading);
         self.ready(id, entry, files)
     }
 
-    /// Loads a program by id, or returns `None` if it is not cached.
+    /// Loads a program by id, or returns `None` if it is not cached or has blobs.
     ///
     /// # Errors
     /// [`LoadError`] if the cache fails.
@@ -141,6 +168,10 @@ impl Sandbox {
     /// # Errors
     /// As [`load`](Self::load).
     pub fn export(&self, module: &[u8]) -> Result<Vec<u8>, LoadError> {
+        if !attachments(module)?.is_empty() {
+            let what = "programs with a model in an enclave".into();
+            return Err(CompileError::Unsupported { engine: self.kind, what }.into());
+        }
         let entry = self.cache.get_or_build(&self.key(&program_id(module)), || (), || self.build(module));
         self.progress.enter(Stage::Idle);
         let (entry, mut code) = (entry?, Vec::new());
@@ -240,6 +271,13 @@ impl Program {
         self.id
     }
 
+    /// The size of the model's largest context, which a unit needs in addition to the guest's memory.
+    #[must_use]
+    pub fn context_bytes(&self) -> usize {
+        let plan = self.files.weights.as_ref().map(|weights| weights.model.plan());
+        plan.map_or(0, |plan| plan.context_max * plan.cache_bytes_per_token())
+    }
+
     /// Runs the program on `input` with at most `fuel_limit` fuel.
     ///
     /// # Errors
@@ -253,10 +291,18 @@ impl Program {
     /// # Errors
     /// As [`run`](Self::run).
     pub fn run_unit(&self, unit: &Unit) -> Result<Outcome, MachineError> {
+        self.run_streaming(unit, None)
+    }
+
+    /// Runs a unit and passes its output to `listener` as it is written. Listening does not change the outcome.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_streaming(&self, unit: &Unit, listener: Option<Listener>) -> Result<Outcome, MachineError> {
         // A thread that starts for this unit inherits the caller's mode.
         float_mode::check().map_err(MachineError::FloatMode)?;
         match &self.compiled {
-            Some(compiled) => compiled.run(unit, &self.files),
+            Some(compiled) => compiled.run(unit, &self.files, listener),
             None => Ok(Outcome { status: Status::TooLarge, output: Vec::new(), log: Vec::new(), fuel: 0 }),
         }
     }

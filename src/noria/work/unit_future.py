@@ -10,7 +10,7 @@ from typing import Generic, Protocol, TypeVar
 from noria.work.ids import BlobId, UnitId, blob_id, unit_id
 from noria.work.receipts import Status
 from noria.work.sealing import JobKey
-from noria.work.worker_handle import Outcome, ProgramSource, Worker
+from noria.work.worker_handle import OnOutput, Outcome, ProgramSource, Worker
 
 T = TypeVar("T")
 
@@ -66,6 +66,9 @@ class UnitFuture(Future[T], Generic[T]):
         For an `EnclavePool`: the job whose key opens the sealed input.
     job_key
         For a `WorkerPool`: the key that opens the sealed input.
+    on_output
+        For a `WorkerPool`: a pool thread calls it once for each part of the output, in order, while the unit
+        runs. The parts may end before the output does. An exception in it stops and fails the unit.
 
     Attributes
     ----------
@@ -82,6 +85,7 @@ class UnitFuture(Future[T], Generic[T]):
         *,
         job: int | None = None,
         job_key: JobKey | None = None,
+        on_output: OnOutput | None = None,
     ) -> None:
         super().__init__()
         self.program = program
@@ -89,6 +93,8 @@ class UnitFuture(Future[T], Generic[T]):
         self.fuel_limit = fuel_limit
         self.job = job
         self.job_key = job_key
+        self.on_output = on_output
+        self.streamed_bytes = 0
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
         # The pool's lock guards the following fields.
@@ -138,7 +144,7 @@ class UnitFuture(Future[T], Generic[T]):
             seconds=outcome.seconds,
             log=outcome.log,
         )
-        self.input = b""
+        self.input, self.on_output = b"", None
         try:
             result = conclude(outcome)
         except Exception as error:
@@ -149,5 +155,5 @@ class UnitFuture(Future[T], Generic[T]):
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error. Only the pool calls this."""
-        self.input, self.conclude = b"", None
+        self.input, self.conclude, self.on_output = b"", None, None
         self.set_exception(error)

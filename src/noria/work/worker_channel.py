@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 RUN: Final = 1
 """Pool: run a unit. ``number`` is the fuel limit, ``other`` 1 if the worker may ask for a fresh process;
 parts: program id, path of the module, input. For a sealed unit, a worker process gets the job key after the
-program id, and an enclave gets the job's number instead of the path."""
+program id, and an enclave gets the job's number instead of the path. A worker process also accepts a zero
+byte and the folder of blobs after the path, and ``status`` 1 as a request for `OUTPUT`."""
 PROGRESS: Final = 2
 """Worker: a program is being loaded. ``number`` of ``other`` functions are compiled; parts: stage."""
 RUNNING: Final = 3
@@ -27,7 +28,7 @@ FRESH: Final = 5
 REFUSED: Final = 6
 """Worker: the program cannot run, or an enclave refuses the request. Parts: kind, message."""
 MISSING: Final = 7
-"""Worker: the module's file is missing or wrong. Parts: empty, message."""
+"""Worker: the module's file or a blob is missing or wrong. Parts: empty, message."""
 CACHE: Final = 8
 """Worker: the cache of compiled code cannot be used. Parts: empty, message."""
 FAILED: Final = 9
@@ -43,6 +44,8 @@ FETCH: Final = 13
 Enclave: bytes for the server; or, with ``status`` 1, the page's facts, content and signature."""
 RELAY: Final = 14
 """Node: bytes from the server for slot ``status``; none at the end of the stream. The reply is `FETCH`."""
+OUTPUT: Final = 15
+"""Worker: the unit has written at offset ``other``, after ``number`` fuel. Parts: the new output."""
 
 PART_BYTES_MAX: Final = 256 << 20
 """Maximum size of one part of a message, such as a unit's input."""

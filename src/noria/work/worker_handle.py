@@ -35,24 +35,33 @@ COMPILER_BYTES: Final = 192 << 20
 STDERR_TAIL_BYTES: Final = 2000
 """The number of bytes read from the end of a dead worker's standard error."""
 
+OnOutput = Callable[[int, bytes, int], object]
+"""Receives the offset and bytes of a running unit's new output, and the fuel used before that write."""
+
 
 class ProgramMissing(ValueError):
-    """The file of a `ProgramSource` is missing or contains a different module."""
+    """The module or a blob of a `ProgramSource` is missing or does not match its id."""
 
 
 class WorkerLost(Exception):
     """A worker died, hung or failed, so its unit's outcome is unknown."""
 
 
+class ListenerFailed(Exception):
+    """Carries an error of ``on_output``, so that the pool cannot mistake it for a timeout or a refusal."""
+
+
 @dataclass(frozen=True, slots=True)
 class ProgramSource:
     """A program's id and the path of its module as delivered.
 
-    Workers read the file only if the cache has no compiled code for the program.
+    Workers read the file only if the cache has no compiled code for the program, or if it has blobs.
+    `blobs` is their folder, in which each file's name is its blob id in hexadecimal.
     """
 
     id: ProgramId
     path: Path
+    blobs: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +143,9 @@ class UnitOrder(Protocol):
     fuel_limit: int
     job: int | None
     job_key: JobKey | None
+    on_output: OnOutput | None
+    streamed_bytes: int
+    is_stopping: bool
 
 
 class Worker(Protocol):
@@ -171,7 +183,7 @@ class WorkerProcess:
 
     def __init__(self, settings: WorkerSettings) -> None:
         self.settings = settings
-        self._loaded: set[ProgramId] = set()
+        self._loaded: set[tuple[ProgramId, Path | None]] = set()
         with ExitStack() as undo:
             try:
                 ours, theirs = socket.socketpair()
@@ -244,12 +256,21 @@ class WorkerProcess:
             If the unit's job key does not open it.
         """
         program = unit.program
-        is_loaded = program.id in self._loaded
+        is_loaded = (program.id, program.blobs) in self._loaded
         limit = self.settings.unit_seconds if is_loaded else self.settings.load_seconds
         path = os.fsencode(program.path)
+        if program.blobs is not None:
+            path += b"\0" + os.fsencode(program.blobs.absolute())
         first = program.id + (unit.job_key.secret if unit.job_key else b"")
+        streams = int(unit.on_output is not None)
         request = Frame(
-            messages.RUN, 0, unit.fuel_limit, int(may_be_replaced), first=first, second=path, third=unit.input
+            messages.RUN,
+            streams,
+            unit.fuel_limit,
+            int(may_be_replaced),
+            first=first,
+            second=path,
+            third=unit.input,
         )
         try:
             deadline = time.monotonic() + limit
@@ -261,9 +282,14 @@ class WorkerProcess:
                     loading(Loading(stage if stage in STAGES else "loading", answer.number, answer.other))
                 elif answer.kind == messages.RUNNING:
                     loading(None)
-                    self._loaded.add(program.id)
+                    self._loaded.add((program.id, program.blobs))
                     is_loaded, limit = True, self.settings.unit_seconds
                     deadline = time.monotonic() + limit
+                elif answer.kind == messages.OUTPUT:
+                    # The channel checks the deadline only when it has to wait.
+                    if time.monotonic() > deadline:
+                        raise TimeoutError
+                    _pass_on(unit, answer)
                 else:
                     return outcome_of(answer)
         except TimeoutError:
@@ -293,6 +319,16 @@ class WorkerProcess:
         last_line = lines[-1] if lines else ""
         last_line = mask_unprintable(last_line)[:300]
         return f"a worker ended with exit code {code}" + (f": {last_line}" if last_line else "")
+
+
+def _pass_on(unit: UnitOrder, part: Frame) -> None:
+    """Deliver a part, unless an earlier attempt has done so. Every attempt writes the same parts."""
+    if unit.on_output is not None and part.other == unit.streamed_bytes and not unit.is_stopping:
+        unit.streamed_bytes += len(part.first)
+        try:
+            unit.on_output(part.other, part.first, part.number)
+        except BaseException as error:
+            raise ListenerFailed(error) from None
 
 
 def _start(settings: WorkerSettings, descriptor: int, stderr: IO[bytes]) -> subprocess.Popen[bytes]:

@@ -36,7 +36,7 @@ OUT_OF_MEMORY_SCORE: Final = b"500"
 
 
 class _Missing(Exception):
-    """The module's file is missing or wrong."""
+    """The module's file or a blob is missing or wrong."""
 
 
 def main() -> None:
@@ -89,9 +89,14 @@ class _Worker:
         self.memory_bytes = memory_bytes
         self.compiler_bytes = compiler_bytes
         self.sandbox: _core.Sandbox | None = None
-        self.programs: OrderedDict[bytes, _core.Program] = OrderedDict()
+        self.programs: OrderedDict[tuple[bytes, str], _core.Program] = OrderedDict()
         self.refusals: dict[bytes, tuple[float, _core.NoriaError]] = {}
-        _limit_memory(memory_bytes)
+        self.context_bytes = 0
+        self.limit_memory()
+
+    def limit_memory(self) -> None:
+        """Allow a unit's memory and its model's context, whose buffers grow by a quarter at a time."""
+        _limit_memory(self.memory_bytes + self.context_bytes * 5 // 4)
 
     def serve(self) -> None:
         """Answer one request after another."""
@@ -112,22 +117,33 @@ class _Worker:
         """Run a unit."""
         self.start()
         program_id, job_key = request.first[:32], request.first[32:] or None
-        program = self.programs.get(program_id)
+        path, _, blobs = os.fsdecode(request.second).partition("\0")
+        # An uploaded copy of an installed model's program must not find the model loaded.
+        key = program_id, blobs
+        program = self.programs.get(key)
         if program is None:
-            program, compiled = self.load(program_id, request.second.decode(errors="surrogateescape"))
-            if compiled and request.other and _peak_memory_bytes() > self.compiler_bytes:
+            program, compiled = self.load(program_id, path, blobs)
+            # Mapped weights raise the peak too, and a fresh process would only verify them again.
+            if compiled and not blobs and request.other and _peak_memory_bytes() > self.compiler_bytes:
                 return Frame(messages.FRESH)
-            self.programs[program_id] = program
+            self.programs[key] = program
             if len(self.programs) > PROGRAMS_KEPT:
                 self.programs.popitem(last=False)
             self.channel.send(Frame(messages.RUNNING))
-        self.programs.move_to_end(program_id)
+        self.programs.move_to_end(key)
+        if program.context_bytes != self.context_bytes:
+            self.context_bytes = program.context_bytes
+            self.limit_memory()
         begin = time.perf_counter()
-        outcome = program.run(request.third, request.number, job_key)
+        on_output = self.send_output if request.status else None
+        outcome = program.run(request.third, request.number, job_key, on_output)
         seconds = time.perf_counter() - begin
         return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
 
-    def load(self, program_id: bytes, path: str) -> tuple[_core.Program, bool]:
+    def send_output(self, offset: int, data: bytes, fuel: int) -> None:
+        self.channel.send(Frame(messages.OUTPUT, 0, fuel, offset, first=data))
+
+    def load(self, program_id: bytes, path: str, blobs: str) -> tuple[_core.Program, bool]:
         """Return a program, and whether it had to be compiled."""
         assert self.sandbox is not None
         program = self.sandbox.load_cached(program_id)
@@ -146,7 +162,9 @@ class _Worker:
         if _core.blake3(b"noria/program/1" + module) != program_id:
             raise _Missing(f"{path} is not program {program_id.hex()}; install it again")
         try:
-            return self.compile(module), True
+            return self.compile(module, blobs), True
+        except _core.BlobMissing as error:
+            raise _Missing(str(error)) from None
         except (_core.InvalidProgram, _core.CacheFailure) as error:
             # Cache the failure, so that queued units of the same program do not each repeat it.
             if len(self.refusals) >= REFUSALS_KEPT:
@@ -154,7 +172,7 @@ class _Worker:
             self.refusals[program_id] = (time.monotonic(), error.with_traceback(None))
             raise
 
-    def compile(self, module: bytes) -> _core.Program:
+    def compile(self, module: bytes, blobs: str) -> _core.Program:
         """Compile a program, or wait for another process to do so, and report progress."""
         assert self.sandbox is not None
         stop = threading.Event()
@@ -163,9 +181,9 @@ class _Worker:
         # The compiler may need more memory than a unit.
         _limit_memory(None)
         try:
-            return self.sandbox.load(module)
+            return self.sandbox.load(module, blobs=blobs or None)
         finally:
-            _limit_memory(self.memory_bytes)
+            self.limit_memory()
             stop.set()
             reporter.join()
 

@@ -21,7 +21,7 @@ from noria.work.ids import InvalidFuelLimit
 from noria.work.receipts import Status
 from noria.work.unit_future import UnitFuture
 from noria.work.worker_channel import PART_BYTES_MAX
-from noria.work.worker_handle import Loading, Outcome, Worker, WorkerLost, WorkerProcess
+from noria.work.worker_handle import ListenerFailed, Loading, Outcome, Worker, WorkerLost, WorkerProcess
 
 LOGGER: Final = logging.getLogger("noria.workers")
 
@@ -277,6 +277,9 @@ class _WorkerThread:
                     self.discard(unit)
             except WorkerLost as reason:
                 lost.append(str(reason))
+                self.discard(unit)
+            except ListenerFailed as reason:
+                (error,) = reason.args
                 self.discard(unit)
             except Exception as reason:
                 error = reason

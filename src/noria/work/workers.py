@@ -25,6 +25,7 @@ from noria.work.sealing import JobKey
 from noria.work.unit_future import UnitFuture, UnitRecord
 from noria.work.worker_handle import (
     Loading,
+    OnOutput,
     Outcome,
     ProgramMissing,
     ProgramSource,
@@ -105,7 +106,8 @@ class WorkerPool:
     load_seconds
         The timeout for starting a worker and compiling a program.
     memory_bytes
-        The limit on a worker's private memory while a unit runs, at least `MEMORY_BYTES_MIN`.
+        The limit on a worker's private memory while a unit runs, at least `MEMORY_BYTES_MIN`. A model's
+        context is added to it.
 
     Raises
     ------
@@ -154,6 +156,7 @@ class WorkerPool:
         priority: int = 0,
         wait_seconds: float | None = None,
         job_key: JobKey | None = None,
+        on_output: OnOutput | None = None,
     ) -> UnitFuture[Outcome]:
         """Queue a unit.
 
@@ -172,6 +175,8 @@ class WorkerPool:
         job_key
             The key of a sealed input. The outcome then equals an enclave's, without the signature. The unit
             fails with `SealBroken` if the key does not open it.
+        on_output
+            Receives the output while the unit runs; see `UnitFuture`.
 
         Returns
         -------
@@ -189,7 +194,7 @@ class WorkerPool:
             If the input or the fuel limit is out of range.
         """
         return self.put(
-            UnitFuture(program, input, fuel_limit, _identity, job_key=job_key),
+            UnitFuture(program, input, fuel_limit, _identity, job_key=job_key, on_output=on_output),
             priority=priority,
             wait_seconds=wait_seconds,
         )

@@ -14,11 +14,13 @@
 //! wall-clock time, run units in a worker process and kill it. An enclave cannot do that, so its engine alone has
 //! such checks: see [`Interrupt`].
 
+mod model_step;
 mod pages;
 mod recycling;
 mod reserved;
 mod stack;
 pub(crate) mod state;
+mod streaming;
 mod wasmi;
 mod wasmtime;
 
@@ -35,6 +37,7 @@ use crate::unit::{Outcome, Unit};
 use crate::wasi::Files;
 
 pub(crate) use self::state::define_imports;
+pub use self::streaming::Listener;
 pub use self::wasmi::Wasmi;
 pub(crate) use self::wasmtime::snapshot_settings;
 pub use self::wasmtime::{Instance, Interrupt, THREAD_STACK, Wasmtime};
@@ -149,7 +152,7 @@ pub trait Compiled: Send + Sync {
     ///
     /// # Errors
     /// [`MachineError`] if this machine fails. A retry or another machine may succeed.
-    fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError>;
+    fn run(&self, unit: &Unit, files: &Arc<Files>, listener: Option<Listener>) -> Result<Outcome, MachineError>;
 
     /// Creates an instance before its unit is known.
     ///
@@ -195,7 +198,10 @@ pub enum MachineError {
     /// The native stack overflowed before the program reached the protocol's stack limit.
     #[error("the native stack overflowed before the protocol's stack limit; this is a bug in the engine")]
     Stack,
-    /// An [`Interrupt`] stopped the unit.
+    /// A blob of the program is missing or damaged on this machine.
+    #[error("{0}")]
+    Blob(String),
+    /// An [`Interrupt`] or a [`Listener`] stopped the unit.
     #[error("the unit was interrupted")]
     Interrupted,
     /// These bits of the floating-point control register are not the default.

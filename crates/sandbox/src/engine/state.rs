@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use noria_crypto::B256;
 
-use crate::engine::{EngineKind, MachineError};
+use super::model_step::{StepFailure, UnitContext};
+use super::streaming::Stream;
+use crate::engine::{EngineKind, Listener, MachineError};
 use crate::instrument::{fuel_of, set_fuel, stack_of, with_fuel};
 use crate::unit::{Outcome, Status, Unit};
 use crate::wasi::{Files, Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
@@ -16,6 +18,8 @@ pub(super) const MEMORY_MAX: usize = MEMORY_MAX_PAGES as usize * 65_536;
 /// The state of one run: its host, its fuel limit, and the reason if the host stopped it.
 pub(super) struct Run {
     host: Host,
+    context: Option<UnitContext>,
+    stream: Option<Stream>,
     limit: i64,
     stop: Option<Stop>,
     failure: Option<MachineError>,
@@ -30,10 +34,12 @@ pub(super) enum End {
 }
 
 impl Run {
-    pub(super) fn new(unit: &Unit, files: &Arc<Files>, engine: EngineKind) -> Self {
+    pub(super) fn new(unit: &Unit, files: &Arc<Files>, engine: EngineKind, listener: Option<Listener>) -> Self {
         Self {
             host: Host::new(&unit.seed.unwrap_or_else(|| unit.id()), unit.input.clone(), files.clone())
                 .with_kernel(engine.kernel()),
+            context: files.weights.as_ref().map(|weights| UnitContext::new(weights, engine)),
+            stream: listener.map(Stream::new),
             limit: unit.fuel_limit.min(FUEL_MAX).cast_signed(),
             stop: None,
             failure: None,
@@ -42,7 +48,14 @@ impl Run {
 
     /// The state of an instance that has no unit.
     pub(super) fn idle(files: &Arc<Files>) -> Self {
-        Self { host: Host::new(&B256::ZERO, Arc::default(), files.clone()), limit: 0, stop: None, failure: None }
+        Self {
+            host: Host::new(&B256::ZERO, Arc::default(), files.clone()),
+            context: None,
+            stream: None,
+            limit: 0,
+            stop: None,
+            failure: None,
+        }
     }
 
     /// Removes and returns the recorded machine failure.
@@ -55,7 +68,7 @@ impl Run {
         with_fuel(self.limit)
     }
 
-    /// Performs a host call. Returns the new counter and the error number, which is `None` if the program must stop.
+    /// Performs a host call. Returns the new counter and the result, which is `None` if the program must stop.
     pub(super) fn call(
         &mut self,
         function: Function,
@@ -65,17 +78,45 @@ impl Run {
     ) -> (i64, Option<i32>) {
         let limit = self.limit.cast_unsigned();
         let mut meter = Meter::new(self.limit.saturating_sub(fuel_of(counter)).max(0).cast_unsigned(), limit);
-        let answer = self.host.call(function, arguments, &mut GuestMemory::new(memory), &mut meter);
+        let answer = self.answer(function, arguments, &mut GuestMemory::new(memory), &mut meter);
         // -1 represents any amount beyond the limit.
         let left = limit.checked_sub(meter.used()).map_or(-1, u64::cast_signed);
         let counter = set_fuel(counter, left);
         match answer {
-            Ok(errno) => (counter, Some(i32::from(errno.number()))),
+            Ok(result) => (counter, Some(result)),
             Err(stop) => {
                 self.stop = Some(stop);
                 (counter, None)
             }
         }
+    }
+
+    fn answer(
+        &mut self,
+        function: Function,
+        arguments: &[u64; HOST_PARAMETERS_MAX],
+        memory: &mut GuestMemory<'_>,
+        meter: &mut Meter,
+    ) -> Result<i32, Stop> {
+        if let (Function::ModelStep, Some(context)) = (function, &mut self.context) {
+            let length = context.step(std::array::from_fn(|index| arguments[index] as u32), memory, meter);
+            return length.map_err(|failure| match failure {
+                StepFailure::Stop(stop) => stop,
+                StepFailure::Machine(failure) => self.abandon(failure),
+            });
+        }
+        let fuel_on_entry = meter.used();
+        let errno = self.host.call(function, arguments, memory, meter)?;
+        if self.stream.as_mut().is_some_and(|stream| !stream.after_call(function, &self.host, fuel_on_entry)) {
+            return Err(self.abandon(MachineError::Interrupted));
+        }
+        Ok(errno.number().into())
+    }
+
+    /// Ends the program without a result.
+    fn abandon(&mut self, failure: MachineError) -> Stop {
+        self.fail(failure);
+        Stop::Trap
     }
 
     /// Whether a memory may grow to `desired` bytes.

@@ -14,7 +14,7 @@ use wasmi::{
 use wasmi_core::LimiterError;
 
 use super::state::{End, Run, define_imports};
-use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
+use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError};
 use crate::STACK_MAX;
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, INSTRUMENTER_VERSION, NanRule, Options, START_EXPORT};
@@ -211,8 +211,8 @@ struct Program {
 }
 
 impl Compiled for Program {
-    fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
-        let run = Run::new(unit, files, EngineKind::Wasmi);
+    fn run(&self, unit: &Unit, files: &Arc<Files>, listener: Option<Listener>) -> Result<Outcome, MachineError> {
+        let run = Run::new(unit, files, EngineKind::Wasmi, listener);
         let granted = run.granted();
         let mut store = Store::new(self.linker.engine(), State { run, counter: None, memory: None });
         store.limiter(|state| state);

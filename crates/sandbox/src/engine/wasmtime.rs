@@ -17,7 +17,7 @@ use super::recycling::Recycler;
 use super::reserved::Reservations;
 use super::stack::with_guest_stack;
 use super::state::{End, MEMORY_MAX, Run, define_imports};
-use super::{CompileError, Compiled, Engine, EngineKind, MachineError};
+use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError};
 use crate::float_mode;
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
@@ -286,16 +286,16 @@ struct Program {
 }
 
 impl Compiled for Program {
-    fn run(&self, unit: &Unit, files: &Arc<Files>) -> Result<Outcome, MachineError> {
+    fn run(&self, unit: &Unit, files: &Arc<Files>, listener: Option<Listener>) -> Result<Outcome, MachineError> {
         with_guest_stack(|| match &self.recycler {
             Some(recycler) => recycler.run(
                 || self.prepare(files),
                 |instance| {
                     instance.files = files.clone();
-                    instance.run(unit)
+                    instance.run_streaming(unit, listener)
                 },
             ),
-            None => self.prepare(files)?.run(unit),
+            None => self.prepare(files)?.run_streaming(unit, listener),
         })
     }
 
@@ -362,9 +362,13 @@ impl Instance {
     /// # Errors
     /// [`MachineError`] if this machine fails or the instance has already run a unit.
     pub fn run(&mut self, unit: &Unit) -> Result<Outcome, MachineError> {
+        self.run_streaming(unit, None)
+    }
+
+    fn run_streaming(&mut self, unit: &Unit, listener: Option<Listener>) -> Result<Outcome, MachineError> {
         let instance = self.unused.take().ok_or_else(|| MachineError::Engine("an instance was used twice".into()))?;
         float_mode::check().map_err(MachineError::FloatMode)?;
-        let run = Run::new(unit, &self.files, self.kind);
+        let run = Run::new(unit, &self.files, self.kind, listener);
         let granted = run.granted();
         let idle = mem::replace(&mut self.store.data_mut().run, run);
         let (end, left) = match instance {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::errno::Errno;
+use crate::weights::Weights;
 
 /// Maximum length of a path, in bytes.
 pub const PATH_MAX: u32 = 4096;
@@ -28,6 +29,8 @@ pub(super) enum Node {
 #[derive(Debug)]
 pub struct Files {
     nodes: Vec<Node>,
+    /// The one file that has no path: only `noria.model_step` reads it.
+    pub(crate) weights: Option<Weights>,
 }
 
 /// An error while building a file system.
@@ -46,7 +49,7 @@ pub enum FilesError {
 
 impl Default for Files {
     fn default() -> Self {
-        Self { nodes: vec![Node::Directory { parent: ROOT, entries: BTreeMap::new() }] }
+        Self { nodes: vec![Node::Directory { parent: ROOT, entries: BTreeMap::new() }], weights: None }
     }
 }
 

@@ -73,6 +73,7 @@ macro_rules! host_functions {
             SockShutdown "wasi_snapshot_preview1" "sock_shutdown" (i32, i32) -> i32;
             GemmF64 "noria" "gemm_f64" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
             GemmF32 "noria" "gemm_f32" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
+            ModelStep "noria" "model_step" (i32, i32, i32, i32) -> i32;
         }
     };
 }
@@ -126,7 +127,7 @@ macro_rules! define {
                 match self { $(Self::$variant => &[$(parameter!($parameter)),*]),* }
             }
 
-            /// Whether it returns an error number (`i32`); otherwise it returns nothing.
+            /// Whether it returns an `i32`, usually an error number; otherwise it returns nothing.
             #[must_use]
             pub fn has_result(self) -> bool {
                 match self { $(Self::$variant => has_result!($result)),* }

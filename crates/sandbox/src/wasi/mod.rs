@@ -15,7 +15,7 @@
 //! | sleeping | `poll_oneoff` completes clock subscriptions immediately, without advancing the clocks |
 //! | other functions | have their preview 1 signature and return `ENOSYS` |
 //!
-//! The module `noria` adds [matrix products](crate::gemm).
+//! The module `noria` adds [matrix products](crate::gemm) and the steps of an [attached model](crate::attachments).
 //!
 //! The host charges for a call before running it ([`price`]). It does not trust guest pointers and lengths: it checks
 //! bounds, limits counts and never allocates a size chosen by the guest.
@@ -213,6 +213,8 @@ impl Host {
 
             Function::GemmF64 => gemm::<f64>(self.kernel, arguments, memory, meter),
             Function::GemmF32 => gemm::<f32>(self.kernel, arguments, memory, meter),
+            // The program has no model. Otherwise the unit's context would have received the call.
+            Function::ModelStep => Err(Stop::Trap.into()),
 
             Function::FdAdvise
             | Function::FdAllocate
