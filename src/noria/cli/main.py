@@ -21,6 +21,7 @@ from noria.cli import (
     job,
     mine,
     miner,
+    model,
     network,
     node,
     oracle,
@@ -58,6 +59,7 @@ app.command("send", epilog=send.EXAMPLES)(send.send)
 app.command("run", epilog=run.EXAMPLES)(run.run)
 app.add_typer(job.app, name="job")
 app.add_typer(program.app, name="program")
+app.add_typer(model.app, name="model")
 app.command("price", epilog=price.EXAMPLES)(price.price)
 app.add_typer(wallet.app, name="wallet")
 app.add_typer(receipt.app, name="receipt")

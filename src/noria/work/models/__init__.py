@@ -1,0 +1,1 @@
+"""Language models: their conversion to integers, the store of installed models, and built-in names."""
