@@ -18,7 +18,13 @@ from hypothesis.internal.conjecture import providers
 from noria._core import Engine
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec import ChainSpec, dev_spec
+from noria.work.models.builtin import BUILT_IN, resolve_model
+from noria.work.models.download import download
+from noria.work.models.errors import HubUnreachable
+from noria.work.models.machine import writing
+from noria.work.models.store import InstalledModel, ModelStore
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
+from tests.tiny_model import install_tiny
 
 GENESIS_TIMESTAMP = 1_700_000_000
 REPOSITORY = Path(__file__).resolve().parent.parent
@@ -47,6 +53,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if "science" in getattr(item, "fixturenames", ()) or item.get_closest_marker("science"):
         item.add_marker("science")
         item.add_marker("slow")
+    if "real_model_folder" in getattr(item, "fixturenames", ()) or item.get_closest_marker("model"):
+        item.add_marker("model")
+        item.add_marker("slow")
 
 
 def pytest_collection_finish() -> None:
@@ -60,7 +69,7 @@ def own_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Nothing that tests do is found in the user's own folders: wallet, jobs, the network started last."""
     home = tmp_path_factory.mktemp("user")
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("XDG_DATA_HOME", "XDG_STATE_HOME"):
+        for name in ("XDG_DATA_HOME", "XDG_STATE_HOME", "NORIA_MODELS"):
             patch.setenv(name, str(home / name.lower()))
         yield
 
@@ -114,6 +123,33 @@ def science() -> Runtime:
         if os.environ.get("CI"):
             raise
         pytest.skip(str(problem))
+
+
+@pytest.fixture(scope="session")
+def tiny_model() -> InstalledModel:
+    """A model with random weights, installed as ``tiny`` in this session's store."""
+    return install_tiny(ModelStore())
+
+
+@pytest.fixture(scope="session")
+def real_model_folder() -> Path:
+    """SmolLM2's published files in the user's cache; the test is skipped if the hub is unreachable."""
+    try:
+        return download(BUILT_IN["smollm2"])
+    except HubUnreachable as problem:
+        pytest.skip(str(problem))
+
+
+@pytest.fixture(scope="session")
+def real_model(real_model_folder: Path, tmp_path_factory: pytest.TempPathFactory) -> InstalledModel:
+    """SmolLM2, installed as ``smollm2`` in this session's store. All pytest workers share one import."""
+    own = tmp_path_factory.getbasetemp()
+    shared = (own.parent if "PYTEST_XDIST_WORKER" in os.environ else own) / "real-model"
+    with writing(shared, None):
+        model = resolve_model("smollm2", ModelStore(shared / "store"))
+    return ModelStore().install(
+        model.module(), lambda blob, size, path: path.hardlink_to(model.folder / blob.hex()), name=model.name
+    )
 
 
 @pytest.fixture(scope="session")
