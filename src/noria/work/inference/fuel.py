@@ -14,9 +14,9 @@ CHECK_BATCH: Final = 512
 """The number of known tokens that the guest scores in one step."""
 
 UNIT_FUEL: Final = 120_000
-PROMPT_TOKEN_FUEL: Final = 400
-ANSWER_TOKEN_FUEL: Final = 250_000
-STOP_BYTE_FUEL: Final = 300
+PROMPT_TOKEN_FUEL: Final = 700
+ANSWER_TOKEN_FUEL: Final = 400_000
+STOP_BYTE_FUEL: Final = 450
 """For each byte of a stop string, and for comparing one byte of the answer with one stop string."""
 
 
