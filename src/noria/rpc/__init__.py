@@ -2,7 +2,8 @@
 
 from noria.rpc.backend import Backend, DevAccounts, FinalityTags
 from noria.rpc.config import InvalidRpcConfig, RpcConfig
-from noria.rpc.server import CannotListen, RpcServer
+from noria.rpc.http_server import CannotListen
+from noria.rpc.server import RpcServer
 
 __all__ = [
     "Backend",

@@ -22,9 +22,9 @@ from noria._core import (
 )
 from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
+from noria.primitives.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc import errors
 from noria.rpc.errors import RpcError
-from noria.rpc.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc.registry import Method, Registry
 
 _log = structlog.get_logger(__name__)

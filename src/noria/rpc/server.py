@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-import errno
-import math
-import socket
 import time
 from types import TracebackType
 from typing import Final, Self
 
-import uvicorn
 from starlette.middleware.cors import CORSMiddleware
 from starlette.types import ASGIApp
 
@@ -21,19 +16,14 @@ from noria.rpc.context import Services
 from noria.rpc.dispatch import Dispatcher
 from noria.rpc.feed import ChainFeed
 from noria.rpc.filters import Filters
-from noria.rpc.http_protocol import BoundedHttpProtocol, bounded
+from noria.rpc.http_server import HttpServer
 from noria.rpc.methods import registry_for
 from noria.rpc.origins import HostGate
 from noria.rpc.registry import Registry
 from noria.rpc.workers import Workers
 
-_BACKLOG: Final = 1_024
 _WILDCARDS: Final = ("0.0.0.0", "::", "")
 _LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
-
-
-class CannotListen(OSError):
-    """The server cannot bind its address."""
 
 
 class RpcServer:
@@ -76,18 +66,13 @@ class RpcServer:
         dispatcher = Dispatcher(
             methods, self._config.max_batch, self._config.max_response_bytes, self._config.request_seconds
         )
-        self._app = _guarded(RpcApp(services, dispatcher), self._config)
-        self._socket: socket.socket | None = None
-        self._server: uvicorn.Server | None = None
-        self._tasks: list[asyncio.Task[None]] = []
+        app = _guarded(RpcApp(services, dispatcher), self._config)
+        self._http = HttpServer(app, self._config, self._filters.expire)
 
     @property
     def port(self) -> int:
         """The bound port."""
-        if self._socket is None:
-            raise RuntimeError("the RPC server is not running")
-        port: int = self._socket.getsockname()[1]
-        return port
+        return self._http.port
 
     @property
     def http_url(self) -> str:
@@ -115,49 +100,18 @@ class RpcServer:
         CannotListen
             If the port is in use, the address is not local, or permission is denied.
         """
-        self._socket = _listen(self._config.host, self._config.port)
-        # Avoid `uvicorn.Server.serve`, which installs process-wide signal handlers.
-        self._server = uvicorn.Server(self._uvicorn_config())
-        self._server.config.load()
-        self._server.lifespan = self._server.config.lifespan_class(self._server.config)
+        self._http.bind()
         self._workers.start()
         self._feed.start()
-        await self._server.startup(sockets=[self._socket])
-        loop = asyncio.get_running_loop()
-        self._tasks = [
-            loop.create_task(self._server.main_loop(), name="rpc-ticks"),
-            loop.create_task(self._sweep(), name="rpc-sweep"),
-        ]
+        await self._http.start()
 
     async def stop(self) -> None:
         """Stop listening, let requests in progress finish within the time limit, end all connections."""
-        if self._server is None or self._socket is None:
+        if not self._http.is_serving:
             return
-        server, listener = self._server, self._socket
-        self._server = None
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._end_connections(server)
-        listener.close()
+        await self._http.stop()
         await self._feed.stop()
         await self._workers.stop(self._config.shutdown_seconds)
-        self._socket = None
-
-    async def _end_connections(self, server: uvicorn.Server) -> None:
-        # Like `uvicorn.Server.shutdown`, but without polling.
-        for listening in server.servers:
-            listening.close()
-        state = server.server_state
-        for connection in list(state.connections):
-            connection.shutdown()
-        if state.tasks:
-            _, late = await asyncio.wait(list(state.tasks), timeout=self._config.shutdown_seconds)
-            for task in late:
-                task.cancel()
-            await asyncio.gather(*late, return_exceptions=True)
-        for connection in list(state.connections):
-            connection.transport.abort()
 
     async def __aenter__(self) -> Self:
         """Start the server."""
@@ -169,39 +123,6 @@ class RpcServer:
     ) -> None:
         """Stop the server."""
         await self.stop()
-
-    def _uvicorn_config(self) -> uvicorn.Config:
-        config = self._config
-        return uvicorn.Config(
-            self._app,
-            interface="asgi3",
-            http=bounded(config.max_header_bytes, config.max_body_bytes),  # type: ignore[arg-type] # any factory of protocols will do
-            ws="websockets-sansio",
-            ws_max_size=config.max_websocket_message_bytes,
-            # Compression would let a small message grow in memory, and costs more than it saves.
-            ws_per_message_deflate=False,
-            lifespan="off",
-            log_config=None,
-            # uvicorn logs client errors at lower levels. The dispatcher logs server faults.
-            log_level="critical",
-            access_log=False,
-            proxy_headers=False,
-            server_header=False,
-            date_header=False,
-            # uvicorn's limit is exclusive.
-            limit_concurrency=config.max_connections + 1,
-            timeout_keep_alive=math.ceil(config.idle_connection_seconds),
-        )
-
-    async def _sweep(self) -> None:
-        """Periodically close stalled connections and remove idle filters."""
-        limit = self._config.header_seconds
-        while self._server is not None:
-            await asyncio.sleep(min(limit / 2, 5.0))
-            self._filters.expire()
-            for connection in list(self._server.server_state.connections if self._server else ()):
-                if isinstance(connection, BoundedHttpProtocol) and connection.is_stuck(limit):
-                    connection.transport.abort()
 
     def _shown_host(self) -> str:
         host = self._config.host
@@ -226,24 +147,3 @@ def _guarded(app: ASGIApp, config: RpcConfig) -> ASGIApp:
         return guarded
     own = () if config.host in _WILDCARDS else (_in_url(config.host),)
     return HostGate(guarded, {*LOCAL_HOSTS, *own, *config.allowed_hosts})
-
-
-def check_address(host: str, port: int) -> None:
-    """Raise `CannotListen` unless a server could listen on this address now."""
-    _listen(host, port).close()
-
-
-def _listen(host: str, port: int) -> socket.socket:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    try:
-        listener = socket.create_server((host, port), family=family, backlog=_BACKLOG)
-    except OSError as error:
-        reasons = {
-            errno.EADDRINUSE: "the port is taken by another program; choose another one, or 0 for any",
-            errno.EACCES: "this user may not listen there; choose a port above 1023",
-            errno.EADDRNOTAVAIL: "this machine has no such address",
-        }
-        reason = reasons.get(error.errno or 0, error.strerror or str(error))
-        raise CannotListen(error.errno, f"cannot listen on {host}:{port}: {reason}") from error
-    listener.setblocking(False)
-    return listener

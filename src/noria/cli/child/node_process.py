@@ -34,8 +34,9 @@ from noria.primitives.amounts import format_amount
 from noria.primitives.times import format_duration
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
+from noria.rpc.http_server import CannotListen
 from noria.rpc.methods.child import child_registry
-from noria.rpc.server import CannotListen, RpcServer
+from noria.rpc.server import RpcServer
 
 PORTS: Final = range(FIRST_PORT, FIRST_PORT + 100)
 FLUSH_SECONDS: Final = 30.0

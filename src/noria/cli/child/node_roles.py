@@ -36,7 +36,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
-from noria.rpc.server import check_address
+from noria.rpc.http_server import check_address
 
 FAUCET_SPARE_WEI: Final = 100 * NOR
 """What the faucet adds for gas and first deposits."""
