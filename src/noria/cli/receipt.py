@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -23,9 +24,17 @@ app = typer.Typer(help="Verify miners' receipts offline.", no_args_is_help=True)
 def verify(
     files: Annotated[
         list[Path],
-        typer.Argument(help="Receipt files from `noria job run --receipts` or `future.receipt.save`."),
+        typer.Argument(
+            help="Files from `noria job run --receipts`, `noria serve-model` or `future.receipt.save`."
+        ),
     ],
     json_output: JsonOption = False,
+    run: Annotated[
+        bool | None,
+        typer.Option(
+            "--run/--no-run", help="Require or skip running a model's unit again.", show_default=False
+        ),
+    ] = None,
 ) -> None:
     """Verify receipt files without a node.
 
@@ -33,17 +42,29 @@ def verify(
     unit it also checks each enclave's quote and signature. Stops with exit code 1 at the first invalid file.
 
     A valid receipt proves which miners signed a result. Evidence that the result is *correct* comes from
-    running the unit again, or from the agreement of several miners.
+    running the unit again, or from the agreement of several miners. If the file holds a model's answer and
+    the model is installed, this command runs the unit again and prints the prompt and the answer.
     """
+    from noria.cli.receipt_rerun import CannotRerun, rerun
     from noria.client.receipt_files import verify_receipt_file
 
     for file in files:
         checked = verify_receipt_file(file)
+        again, remarks = None, []
+        if run or (run is None and checked.input is not None):
+            try:
+                again = rerun(file, checked)
+                remarks = again.lines()
+            except CannotRerun as reason:
+                if run:
+                    raise
+                remarks = [f"the answer itself is NOT checked: {reason}"]
         if json_output:
-            print(json.dumps({"file": str(file), **receipt_values(checked)}))
+            extra = {} if checked.input is None else {"rerun": again and asdict(again)}
+            print(json.dumps({"file": str(file), **receipt_values(checked), **extra}))
         else:
             print(f"{file}: valid")
-            for line in _lines(checked):
+            for line in _lines(checked) + remarks:
                 print(f"  {line}")
 
 

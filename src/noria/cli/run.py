@@ -1,4 +1,4 @@
-"""``noria run``: runs a WebAssembly program or a Python script in the local sandbox."""
+"""``noria run``: runs a WebAssembly program, a Python script or a language model in the local sandbox."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ EXAMPLES: Final = examples(
     "noria run script.py",
     "noria run script.py --function simulate --map inputs.jsonl --output results.jsonl",
     "noria run script.py --map table.csv --text postcode",
+    'noria run smollm2 --prompt "Why is the sky blue?"',
 )
 DEFAULT_FUEL: Final = "1e12"
 MAGIC: Final = b"\0asm"
@@ -25,7 +26,10 @@ MAGIC: Final = b"\0asm"
 
 def run(
     target: Annotated[
-        Path, typer.Argument(help="Python script or WebAssembly program (WASI command).", metavar="FILE")
+        Path,
+        typer.Argument(
+            help="Python script, WebAssembly program (WASI command) or model name.", metavar="FILE"
+        ),
     ],
     input_file: Annotated[
         str | None,
@@ -74,8 +78,17 @@ def run(
     encoding: EncodingOption = None,
     text: TextOption = None,
     decimal: DecimalOption = None,
+    prompt: Annotated[
+        str | None, typer.Option(metavar="TEXT", help="Message for a model; - for standard input.")
+    ] = None,
+    max_tokens: Annotated[int | None, typer.Option(min=1, help="Most tokens in a model's answer.")] = None,
+    seed: Annotated[int, typer.Option(help="Seed of a model's answer.")] = 0,
+    temperature: Annotated[
+        float,
+        typer.Option(min=0, max=2, help="Randomness of a model's answer; 0 takes the likeliest tokens."),
+    ] = 1,
 ) -> None:
-    """Run a Python script or a WebAssembly program locally.
+    """Run a Python script, a WebAssembly program or a model locally.
 
     The sandbox meters the code in fuel and gives it no network or real clock. Results go to standard output;
     the log and a summary go to standard error.
@@ -92,6 +105,19 @@ def run(
 
     limits = UnitLimits(parse_fuel(fuel), seconds)
     input_format = parse_input_format(map_file, encoding, text, decimal)
+    if prompt is not None:
+        if (input_file, map_file, function) != (None, None, "main"):
+            raise BadArgument("a model reads only --prompt: remove --input, --map and --function")
+        from noria.cli.run_model import run_model
+        from noria.client.local_prompt import Sampling
+
+        sampling = Sampling(max_tokens=max_tokens, seed=seed, temperature=temperature)
+        run_model(str(target), prompt, sampling, output, limits, as_json=json_output)
+        return
+    if (max_tokens, seed, temperature) != (None, 0, 1):
+        raise BadArgument("--max-tokens, --seed and --temperature are for models: add --prompt TEXT")
+    if not target.exists() and _is_model(str(target)):
+        raise BadArgument(f"{target} is a model: add --prompt TEXT")
     if is_program(target):
         for given, option in ((map_file is not None, "--map"), (function != "main", "--function")):
             if given:
@@ -134,6 +160,13 @@ def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX) -> in
             f"{option} {text} is not a whole number from 1 to {maximum}, such as 2000000 or 2e9"
         )
     return whole
+
+
+def _is_model(name: str) -> bool:
+    from noria.work.models.builtin import BUILT_IN
+    from noria.work.models.store import ModelStore
+
+    return name in BUILT_IN or any(model.name == name for model in ModelStore().installed())
 
 
 def is_program(target: Path) -> bool:

@@ -24,7 +24,7 @@ from noria.cli.units import (
 from noria.work.receipts import Status
 
 if TYPE_CHECKING:
-    from noria.work.workers import Outcome, UnitFuture
+    from noria.work.workers import Outcome, ProgramSource, UnitFuture
 
 MODULE_BYTES_MAX: Final = 256 << 20
 INPUT_BYTES_MAX: Final = 256 << 20
@@ -43,12 +43,11 @@ def run_program(
         If the program could not run.
     """
     from noria.work.folders import compiled_folder
-    from noria.work.ids import program_id
-    from noria.work.workers import ProgramSource, WorkerPool
+    from noria.work.workers import WorkerPool
 
     module = read_module(path)
     given = read_input(input_file, INPUT_BYTES_MAX)
-    source = ProgramSource(program_id(module), path.resolve())
+    source = _source(module, path.resolve())
     with writer(output) as write:
         with (
             WorkerPool(1, cache=compiled_folder(), wall_seconds=limits.seconds) as pool,
@@ -59,15 +58,35 @@ def run_program(
         if outcome.status == Status.OK and (output is not None or not as_json):
             write(outcome.output)
     if as_json:
-        print(json.dumps(_report(future, outcome, with_output=output is None)))
+        print(json.dumps(unit_report(future, outcome, with_output=output is None)))
     else:
         show_log(outcome.log)
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
-    if outcome.status != Status.OK:
-        status = outcome.status
+    require_ok(path.name, outcome.status)
+
+
+def require_ok(name: str, status: Status) -> None:
+    """Raise `UnitNotOk` for any other status."""
+    if status != Status.OK:
         raise UnitNotOk(
-            status, f"{path.name} ended with status {status:d} ({STATUS_NAMES[status]}): {ADVICE[status]}"
+            status, f"{name} ended with status {status:d} ({STATUS_NAMES[status]}): {ADVICE[status]}"
         )
+
+
+def _source(module: bytes, path: Path) -> ProgramSource:
+    """Locate a program's blobs, if it has any: in an installed model that has them all, or else beside it."""
+    from noria.work.attachments import attachments
+    from noria.work.ids import program_id
+    from noria.work.workers import ProgramSource
+
+    needed = {blob.id for blob in attachments(module)}
+    if not needed:
+        return ProgramSource(program_id(module), path)
+    from noria.work.models.store import ModelStore
+
+    models = ModelStore().installed()
+    folders = (model.folder for model in models if needed <= {model.model_id, model.tokeniser_id})
+    return ProgramSource(program_id(module), path, next(folders, path.parent))
 
 
 def read_module(path: Path) -> bytes:
@@ -81,7 +100,8 @@ def read_module(path: Path) -> bytes:
     return module
 
 
-def _report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: bool) -> dict[str, Any]:
+def unit_report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: bool) -> dict[str, Any]:
+    """Return the JSON fields that describe a finished unit."""
     record = future.record
     assert record is not None
     report: dict[str, Any] = {

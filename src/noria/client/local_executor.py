@@ -20,7 +20,7 @@ from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar, Unpack
 
 from rich.console import Console
 
@@ -37,6 +37,9 @@ from noria.work.folders import compiled_folder
 from noria.work.functions import STANDARD, Call
 from noria.work.runtimes import Runtime, ensure_installed
 from noria.work.workers import PoolStats, ProgramSource, WorkerPool
+
+if TYPE_CHECKING:
+    from noria.client.local_prompt import Prompt, Sampling
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -134,6 +137,35 @@ class LocalExecutor(Executor):
         self._check_open()
         function = PreparedFunction(fn, self._choice)
         return self._start(function.name, partial(function.call, args, kwargs))
+
+    def submit_prompt(self, model: str, prompt: Prompt, **sampling: Unpack[Sampling]) -> CallFuture[str]:
+        """Schedule a language model's answer. Any miner gives the same text for the same options.
+
+        Parameters
+        ----------
+        model
+            The name or id of an installed model. A built-in one is downloaded at its first use.
+        prompt
+            A user's message, or pairs of role and content.
+        sampling
+            ``max_tokens``, ``seed`` (0), ``temperature`` (1), ``top_p`` (1) and ``stop``.
+
+        Raises
+        ------
+        ModelProblem, InvalidRequest
+            If the model is unknown, or the prompt or an option is invalid.
+        RuntimeError
+            After `shutdown`.
+        """
+        from noria.client.local_prompt import LocalPrompt
+
+        self._check_open()
+        local = LocalPrompt(model, prompt, **sampling)
+        index = self._counter.next_index()
+        future = CallFuture(local.installed.source, local.unit.input, self._fuel_limit, local.conclude, index)
+        self._pool.put(future)
+        self._counter.expect(1)
+        return self._track(future, 1)
 
     def map(
         self,
@@ -335,6 +367,9 @@ class LocalExecutor(Executor):
         except BaseException:
             self._counter.end(calls)
             raise
+        return self._track(future, calls)
+
+    def _track(self, future: CallFuture[T], calls: int) -> CallFuture[T]:
         future.add_done_callback(CountOnDone(self._counter, calls))
         if self._bar is not None:
             self._bar.start()

@@ -2,11 +2,13 @@
 
 A file holds the unit's ids and each miner's signed receipt. Once the batches are approved, it also holds the
 Merkle paths to their on-chain roots. For a confidential unit it holds the enclaves' quotes, and no output.
+The receipt of a model's answer also holds the input, so that anybody with the model can run the unit again.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import os
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -72,6 +74,7 @@ class _File(msgspec.Struct):
     own_run: bool
     replicas: list[_Replica]
     output: str | None = None
+    input: str | msgspec.UnsetType = msgspec.UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +124,8 @@ class CheckedFile:
         Whether the requester claims to have re-executed the unit; not verifiable.
     replicas
         The miners' entries.
+    input
+        The input itself, if the file contains it.
     """
 
     function: str
@@ -136,6 +141,7 @@ class CheckedFile:
     output: bytes | None
     own_run: bool
     replicas: tuple[CheckedReplica, ...]
+    input: bytes | None = field(default=None, repr=False)
 
     def lines(self) -> list[str]:
         """Return a printable report."""
@@ -169,10 +175,13 @@ class JobReceipt:
         The function's qualified name.
     settled
         The unit and its verified result.
+    input
+        The unit's input, if the file should contain it. Only the user can then read a new file.
     """
 
     function: str
     settled: VerifiedResult
+    input: bytes | None = field(default=None, repr=False)
 
     @property
     def unit_id(self) -> UnitId:
@@ -240,12 +249,15 @@ class JobReceipt:
             own_run=settled.own_run,
             replicas=[_replica(signed) for signed in settled.replicas],
             output=None if output is None else _text(output),
+            input=msgspec.UNSET if self.input is None else _text(self.input),
         )
         return msgspec.json.format(msgspec.json.encode(file))
 
     def save(self, path: str | Path) -> None:
         """Write the receipt to a file, which `verify_receipt_file` and ``noria receipt verify`` check."""
-        Path(path).write_bytes(self.encode() + b"\n")
+        data, mode = self.encode() + b"\n", 0o666 if self.input is None else 0o600
+        with open(path, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            file.write(data)
 
 
 def verify_receipt_file(path: str | Path) -> CheckedFile:
@@ -302,6 +314,9 @@ def _check(file: _File) -> CheckedFile:
     output = None if file.output is None else parse_data(file.output)
     if output is not None and blob_id(output) != output_id:
         raise ValueError("the output in the file is not the one that was signed")
+    given = None if file.input is msgspec.UNSET else parse_data(file.input)
+    if given is not None and blob_id(given) != input_id:
+        raise ValueError("the input in the file is not the one that was signed")
     genesis_root = _hash(file.genesis_root, "genesis_root")
     job = int(file.job) if file.job.isdecimal() and len(file.job) <= 78 else -1
     replicas = tuple(_check_replica(each) for each in file.replicas)
@@ -329,6 +344,7 @@ def _check(file: _File) -> CheckedFile:
         output=output,
         own_run=file.own_run,
         replicas=replicas,
+        input=given,
     )
 
 
