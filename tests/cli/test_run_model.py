@@ -5,7 +5,6 @@ import json
 from functools import partial
 
 import pytest
-from noria.work.models.store import ModelStore
 
 from noria import LocalExecutor
 from noria._core import Sandbox
@@ -18,6 +17,7 @@ from noria.primitives.keys import PrivateKey
 from noria.work.attachments import attach, attachments
 from noria.work.folders import compiled_folder
 from noria.work.ids import blob_id, unit_id
+from noria.work.models.store import ModelStore
 from noria.work.receipts import Receipt, Status
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.tiny_model import install_tiny

@@ -361,7 +361,7 @@ def test_what_could_not_be_compiled_is_not_tried_again_for_every_unit(
         def load_cached(self, program: bytes) -> None:
             return None
 
-        def load(self, module: bytes) -> None:
+        def load(self, module: bytes, blobs: str | None) -> None:
             self.attempts += 1
             raise CacheFailure("no space left")
 
