@@ -24,6 +24,7 @@ from noria.chain import (
 )
 from noria.consensus import alarms
 from noria.execution import call_cache, transaction_admission
+from noria.market.messages import MODELS_MAX
 from noria.market.miner import assignment, assignment_table, interval_set, journal, settlement, upload_store
 from noria.market.miner import service as miner_service
 from noria.network import blobs, peer_exchange
@@ -179,6 +180,11 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "AssignmentTable._tasks": of(assignment_table, "ASSIGNMENTS_MAX", times=2),
     "UnitScheduler._assignments": of(assignment_table, "ASSIGNMENTS_MAX"),
     "UnitScheduler._tasks": lambda owner, target: (owner.workers + owner._confidential.workers) * 2,
+    "UnitScheduler._model_units": lambda owner, target: owner.workers * 2,
+    "OfferedModels._found": at_most(MODELS_MAX),
+    "OfferedModels._installs": at_most(1),
+    "Streams._units": of(assignment, "UNRELEASED_MAX"),
+    "OutputStream._unsent": at_most(1 << 18),  # The sandbox reports no more writes.
     "EnclaveSupervisor._tasks": at_most(1),
     "Assignment.units": of(assignment, "WINDOW"),
     "Assignment._queue": of(assignment, "WINDOW"),

@@ -99,6 +99,17 @@ def node(
     job_storage_mb: Annotated[
         int | None, typer.Option(help="Storage for requesters' uploads, in MiB.", show_default="4096")
     ] = None,
+    models: Annotated[
+        Path | None, typer.Option(help="Folder of the models to offer.", show_default="your installed models")
+    ] = None,
+    install_models: Annotated[
+        bool | None,
+        typer.Option(
+            "--install-models/--no-install-models",
+            help="Install any model that a local requester sends.",
+            show_default="no",
+        ),
+    ] = None,
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,

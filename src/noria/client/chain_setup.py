@@ -15,7 +15,7 @@ from noria.client.programs import GivenProgram, ProgramTooLarge
 from noria.client.rpc_access import ChainFacts, RpcAccess
 from noria.client.runtime_download import RUNTIME
 from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
-from noria.market.access import ChainAccessError
+from noria.market.access import ChainAccess, ChainAccessError
 from noria.market.contracts import read_floor_price, read_program
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import CONFIDENTIAL_DETAILS
@@ -30,7 +30,7 @@ from noria.market.requester.key_custody import KeyCustody
 from noria.market.requester.local_execution import PoolExecution
 from noria.market.sending import TransactionSender
 from noria.market.typed_data import Domain
-from noria.network.config import TransportConfig
+from noria.network.config import ProtocolSpec, TransportConfig
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
@@ -89,16 +89,7 @@ class Connected:
 
     async def transport(self) -> Transport:
         """Start a peer that dials miners and does not listen."""
-        protocol = work_protocol(self.access.genesis_root)
-        config = TransportConfig(
-            network=self.access.genesis_root.hex(),
-            agent="noria-requester",
-            protocols=(protocol,),
-            listen=(),
-            peers_wanted=0,
-            limits=replace(WORK_LIMITS, pending_connections=DIALS_MAX, connections=DIALS_MAX),
-        )
-        return await Transport.start(secrets.token_bytes(32), config)
+        return await requester_transport(self.access)
 
     def job_contract(self, wallet: Wallet) -> JobContract:
         """Return the job contract, bound to the wallet's account."""
@@ -121,6 +112,20 @@ class Connected:
         """Return a program's royalty in wei per fuel; 0 if it is not published."""
         found = await read_program(self.access, program)
         return 0 if found is None else found.royalty
+
+
+async def requester_transport(access: ChainAccess, *protocols: ProtocolSpec) -> Transport:
+    """Start a peer that does not listen, with the work protocol and any further ones."""
+    protocol = work_protocol(access.genesis_root)
+    config = TransportConfig(
+        network=access.genesis_root.hex(),
+        agent="noria-requester",
+        protocols=(protocol, *protocols),
+        listen=(),
+        peers_wanted=0,
+        limits=replace(WORK_LIMITS, pending_connections=DIALS_MAX, connections=DIALS_MAX),
+    )
+    return await Transport.start(secrets.token_bytes(32), config)
 
 
 async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None) -> Connected:
@@ -216,6 +221,16 @@ def local_execution_for(source: ProgramSource | None, job_key: JobKey | None = N
     return None if source is None else PoolExecution(source, compiled_folder(), job_key=job_key)
 
 
+def claim_rules(facts: ChainFacts, *, is_pinned: bool, public: bool) -> ClaimRules:
+    """Return the rules for the receipts of a job on this chain."""
+    return ClaimRules(
+        weight=WeightRules(facts.number("unit_fuel_max"), facts.number("input_bytes_max")),
+        pinned=is_pinned,
+        public=public,
+        output_bytes_max=facts.number("output_bytes_max"),
+    )
+
+
 async def job_config(connected: Connected, program: JobProgram, settings: JobThreadSettings) -> JobConfig:
     """Combine the user's settings and the chain's parameters into a job's configuration."""
     facts = connected.access.facts
@@ -237,18 +252,12 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         named=settings.named,
         deadline=0 if deadline is None else int(time.time() + deadline) + 1,
     )
-    rules = ClaimRules(
-        weight=WeightRules(facts.number("unit_fuel_max"), facts.number("input_bytes_max")),
-        pinned=program.is_pinned,
-        public=settings.public,
-        output_bytes_max=facts.number("output_bytes_max"),
-    )
     return JobConfig(
         plan=plan,
         sample=settings.choice.sample,
         session_key=PrivateKey.generate(),
         domain=connected.domain,
-        rules=rules,
+        rules=claim_rules(facts, is_pinned=program.is_pinned, public=settings.public),
         protocol=work_protocol(connected.access.genesis_root).name,
         title=settings.title,
         node=connected.access.url,

@@ -1,9 +1,9 @@
 """Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
 The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
-`Collect`, `Read`, `Ask` and `Attest`; each docstring names the response. Only the requester sends requests,
-and it long-polls for results with `Collect`. A `Hello` signed by the job's session key authorises the sending
-peer until another peer sends a valid `Hello`.
+`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Stream` and `Follow`; each docstring names the response. Only
+the requester sends requests, and it long-polls for results with `Collect`. A `Hello` signed by the job's
+session key authorises the sending peer until another peer sends a valid `Hello`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -48,6 +48,9 @@ WORK_SECONDS: Final = 30.0
 DETAILS_BYTES_MAX: Final = 1024
 LOG_BYTES_MAX: Final = 64 << 10
 REASON_CHARACTERS_MAX: Final = 500
+PARTIAL_BYTES_MAX: Final = 8 << 10
+"""Most streamed output of one unit that the requester has not confirmed."""
+MODELS_MAX: Final = 256
 
 CONFIDENTIAL_DETAILS: Final = b"confidential"
 """The `Hello.details` of a job whose units run in an enclave."""
@@ -205,6 +208,22 @@ class BatchOffer(_Message, frozen=True):
     weight: Fuel
 
 
+class Partial(_Message, frozen=True):
+    """Output of a streamed unit from byte `offset`, and the unit's fuel when it wrote the last byte."""
+
+    number: Count
+    offset: Count
+    data: Annotated[bytes, Meta(max_length=PARTIAL_BYTES_MAX)]
+    fuel: Fuel
+
+
+class Position(_Message, frozen=True):
+    """The requester has the first `offset` bytes of a streamed unit's output."""
+
+    number: Count
+    offset: Count
+
+
 # ---------------------------------------------------------------- requests
 
 
@@ -308,6 +327,25 @@ class Read(_Message, frozen=True, tag="read"):
     k: Count
     number: Count
     offset: Count
+
+
+class Models(_Message, frozen=True, tag="models"):
+    """Request the miner's models. Any peer may send it. The response is `ModelList`.
+
+    A miner that installs models on request fetches `install` from the sender.
+    """
+
+    install: Hash | None = None
+
+
+class Stream(Order, frozen=True, tag="stream"):
+    """An `Order` for units whose output the miner sends while they run."""
+
+
+class Follow(Collect, frozen=True, tag="follow"):
+    """A `Collect` that also fetches and confirms streamed output. The response is `Followed`."""
+
+    received: Annotated[list[Position], Meta(max_length=UNITS_MAX)] = []
 
 
 # ---------------------------------------------------------------- responses
@@ -442,12 +480,30 @@ class Piece(_Message, frozen=True, tag="piece"):
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)]
 
 
-WorkRequest: TypeAlias = Ask | Attest | Hello | Put | Order | Collect | Read
-WorkAnswer: TypeAlias = Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece
+class ModelList(_Message, frozen=True, tag="model-list"):
+    """The program ids of a miner's models, and whether it is still busy with `Models.install` or why not."""
+
+    models: Annotated[list[Hash], Meta(max_length=MODELS_MAX)]
+    installing: bool = False
+    problem: Reason = ""
+
+
+class Followed(_Message, frozen=True, tag="followed"):
+    """The status of an assignment, and the unconfirmed output of its streamed units."""
+
+    collected: Collected
+    partials: Annotated[list[Partial], Meta(max_length=UNITS_MAX)]
+
+
+WorkRequest: TypeAlias = Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow
+WorkAnswer: TypeAlias = (
+    Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece | ModelList | Followed
+)
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _REQUESTS: Final[msgspec.msgpack.Decoder[WorkRequest]] = msgspec.msgpack.Decoder(WorkRequest)
 _ANSWERS: Final[msgspec.msgpack.Decoder[WorkAnswer]] = msgspec.msgpack.Decoder(WorkAnswer)
+_PARTIALS: Final = msgspec.msgpack.Decoder(Partial)
 
 
 class MalformedWorkMessage(ValueError):
@@ -467,6 +523,16 @@ def decode_request(data: bytes) -> WorkRequest:
 def decode_answer(data: bytes) -> WorkAnswer:
     """Decode a peer's response; raise `MalformedWorkMessage` if it is invalid."""
     return _decode(_ANSWERS.decode, data)
+
+
+def encode_last_partial(partial: Partial) -> bytes:
+    """Return the `Result.log` of a shortened unit, which repeats the output that may not have arrived."""
+    return _ENCODER.encode(partial)
+
+
+def decode_last_partial(log: bytes) -> Partial:
+    """Decode the log of a shortened unit; raise `MalformedWorkMessage` if it is invalid."""
+    return _decode(_PARTIALS.decode, log)
 
 
 def _decode(decode: Callable[[bytes], T], data: bytes) -> T:

@@ -85,6 +85,10 @@ class NodeConfig:
         Number of processes that run the units of jobs, at most 1,024. 0 means one per core.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
+    models
+        The folder of the models that the miner offers. Defaults to the user's installed models.
+    install_models
+        Whether the miner installs any model that a requester on this machine sends.
     enclave
         Whether the miner also runs confidential jobs. The enclave is simulated if the chain says so.
     pccs
@@ -147,6 +151,8 @@ class NodeConfig:
     keep_blocks_days: int = 20
     log_level: str = "info"
     log_json: bool = False
+    models: Path | None = None
+    install_models: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.

@@ -30,6 +30,7 @@ from noria.market.sending import TransactionSender
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
+from noria.network.model_transfer import ModelFiles
 from noria.network.peer_exchange import PeerExchange
 from noria.network.peers import PeerId
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
@@ -58,6 +59,7 @@ from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import Address, BlsPublicKey
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId
+from noria.work.models.store import ModelStore
 from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:
@@ -347,8 +349,9 @@ class FullNode:
     async def _share_programs(
         self, programs: dict[ProgramId, Path], missing: Sequence[ProgramId], stack: AsyncExitStack
     ) -> None:
-        """Serve the local pinned programs and fetch the missing ones."""
-        server = BlobServer(ProgramFiles(programs))
+        """Serve the local pinned programs and a miner's models, and fetch the missing programs."""
+        files, models = ProgramFiles(programs), ModelStore(self.config.models)
+        server = BlobServer(ModelFiles(models, others=files) if self.config.takes_jobs else files)
         self.transport.serve(BLOBS.name, server.answer)
         stack.callback(server.close)
         if missing and not (self.config.bootstrap or self.config.mdns):

@@ -25,6 +25,7 @@ from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.journal import open_journal
+from noria.market.miner.models import OfferedModels
 from noria.market.miner.service import MinerService
 from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
@@ -42,12 +43,16 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.ids import ProgramId
+from noria.work.models.store import ModelStore
 from noria.work.receipts import WeightRules
+from noria.work.runtimes.memory import total_memory_bytes
 from noria.work.workers import WorkerPool
 
 SECRET_TAG: Final = b"noria/nonces/1"
 MARGIN_EPOCHS: Final = 4
 """Epochs to keep a batch beyond the credit window, because draws use older snapshots."""
+MODEL_MEMORY_SHARE: Final = 0.75
+"""The share of the machine's memory that the weights and contexts of running units may take."""
 
 _log = structlog.get_logger(__name__)
 
@@ -129,6 +134,12 @@ async def start_market(
     signing = ReceiptSigner(
         rules.genesis_root, key, blake3(SECRET_TAG + key.secret), partial(job_weight_rules, chain.execution)
     )
+    models = OfferedModels(
+        ModelStore(config.models),
+        int(MODEL_MEMORY_SHARE * total_memory_bytes()),
+        transport if config.install_models else None,
+    )
+    stack.push_async_callback(models.close)
     service = MinerService(
         access,
         MinerContracts(access, sender),
@@ -145,6 +156,7 @@ async def start_market(
         pinned=frozenset(ProgramId(program) for program in spec.programs),
         roots_in_window=lambda: batches_in_window(chain, key.address),
         enclave=enclave,
+        models=models,
     )
     await service.start()
     stack.push_async_callback(service.stop)

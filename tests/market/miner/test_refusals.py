@@ -23,6 +23,7 @@ from noria.market.messages import (
     Put,
     Quote,
     Read,
+    Stream,
     Unit,
     encode_message,
 )
@@ -295,3 +296,10 @@ async def test_every_request_gets_a_response_or_a_named_rejection(
     assert miner.service.status().problem == ""
     units = [number for active in miner.service.status().assignments for number in active.units]
     await requester.collect(0, cancel=units[:4096])
+
+
+async def test_a_public_job_cannot_stream(miner: Miner, echo: ProgramId) -> None:
+    miner.chain.open(echo)
+    requester = Requester(miner, echo)
+    await requester.hello()
+    assert await declined(miner.ask(Stream(1, 0, [requester.unit(0, b"x")]))) == "malformed"

@@ -12,11 +12,8 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
-import msgspec
-
 from noria.market.contracts import ChainAssignment, Job
 from noria.market.messages import (
-    LOG_BYTES_MAX,
     REASON_CHARACTERS_MAX,
     UNITS_MAX,
     BatchOffer,
@@ -28,10 +25,11 @@ from noria.market.messages import (
     Unit,
 )
 from noria.market.miner.abandoned import AbandonedUnits
-from noria.market.miner.admission import check_unit, inline_bytes, unit_digest
+from noria.market.miner.admission import UNIT_FUEL_MAX, check_unit, inline_bytes, unit_digest
 from noria.market.miner.confidential import AdmittedKeys
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.long_poll import LongPoll
+from noria.market.miner.streams import OutputStream, Streams
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
     FinishedUnit,
@@ -39,12 +37,13 @@ from noria.market.miner.units import (
     ReceiptSigner,
     UnacknowledgedResult,
     UnitStage,
+    sign_receipt,
     unacknowledged_of,
 )
 from noria.market.typed_data import result_commitment
 from noria.primitives.types import Hash32, Signature
 from noria.work.ids import BlobId
-from noria.work.receipts import Receipt
+from noria.work.receipts import Status
 
 WINDOW: Final = 512
 """Most units per assignment that are ordered but not yet released."""
@@ -122,6 +121,7 @@ class Assignment:
         self.durable_earned = record.earned
         self.stale_outputs: list[BlobId] = []
         self.generation = 0
+        self.streams = Streams()
         self._queue: deque[OrderedUnit] = deque()
         self._abandoned = AbandonedUnits()
         self._held: deque[OrderedUnit] = deque()
@@ -151,7 +151,19 @@ class Assignment:
     @property
     def needed(self) -> int:
         """The voucher total in wei that releases the next held result; 0 if no result is held."""
-        return self.record.earned + self._price_of(self._held[0]) if self._held else 0
+        return self.owed + self._price_of(self._held[0]) if self._held else 0
+
+    @property
+    def owed(self) -> int:
+        """Price in wei of all receipts and of the streamed output that has none yet."""
+        return self.record.earned + self.streams.fuel * self.price
+
+    @property
+    def spare_fuel(self) -> int:
+        """The further fuel that the miner can charge now."""
+        if not self._is_accepting:
+            return 0
+        return max(0, self.budget - self.owed) // self.price if self.price else UNIT_FUEL_MAX
 
     def _price_of(self, unit: OrderedUnit) -> int:
         assert unit.finished is not None
@@ -166,7 +178,7 @@ class Assignment:
 
     # ------------------------------------------------------------ orders
 
-    def order(self, unit: Unit) -> Refused | None:
+    def order(self, unit: Unit, *, streamed: bool = False) -> Refused | None:
         """Queue a unit, or return a refusal. Ordering the same unit again has no effect."""
         number, digest = unit.number, unit_digest(unit)
         known = self.units.get(number)
@@ -183,6 +195,7 @@ class Assignment:
         entry = OrderedUnit(
             self, number, unit.fuel_limit, tuple(unit.parts), digest, inline_bytes(unit), unit.sealed
         )
+        entry.stream = OutputStream() if streamed else None
         self.units[number] = entry
         self._inline_bytes += entry.inline_bytes
         self._queue.append(entry)
@@ -231,7 +244,7 @@ class Assignment:
     @property
     def unreleased(self) -> int:
         """Number of started but unreleased units, including abandoned ones."""
-        return self.running + self._unrevealed + len(self._held) + self.abandoned
+        return self.running + self._unrevealed + len(self._held) + self.streams.finished + self.abandoned
 
     def may_begin(self) -> bool:
         """Return whether a queued unit may start."""
@@ -242,6 +255,7 @@ class Assignment:
         unit = self._queue.popleft()
         unit.state, unit.begun_seconds = UnitStage.RUNNING, time.monotonic()
         self.running += 1
+        self.streams.add(unit)
         return unit
 
     def finish(self, unit: OrderedUnit, finished: FinishedUnit) -> None:
@@ -268,7 +282,12 @@ class Assignment:
                 finished.fuel,
                 self._signer.key.address,
             )
-        if unit.commit_first and not unit.reveal_requested:
+        if unit.stream is not None:
+            unit.state = UnitStage.STREAMING
+            if finished.status is not Status.OK:
+                # No output would justify the fuel that it burnt after its last write.
+                self.cancel([unit.number], "cancelled", f"the unit ended with status {finished.status:d}")
+        elif unit.commit_first and not unit.reveal_requested:
             self._unrevealed += 1
             self.notify()
         else:
@@ -318,7 +337,8 @@ class Assignment:
         """Cancel unreleased units and return the running ones, which the caller must stop.
 
         Started units count as unreleased until they are offset. Otherwise a requester could keep the miner
-        working for free by cancelling every unit, even after seeing its result commitment.
+        working for free by cancelling every unit, even after seeing its result commitment. A unit whose
+        output was partly sent gets a receipt for that part at the next `release`.
         """
         running = []
         for number in numbers:
@@ -352,10 +372,13 @@ class Assignment:
         return indices
 
     def _drop(self, unit: OrderedUnit, reason: str, message: str) -> None:
-        del self.units[unit.number]
-        self._inline_bytes -= unit.inline_bytes
         if unit.finished is not None:
             self._discard_output(unit.finished)
+        if (shortened := self.streams.shorten(unit)) is not None:
+            self.units[unit.number] = shortened
+            return
+        del self.units[unit.number]
+        self._inline_bytes -= unit.inline_bytes
         self.failures[unit.number] = Failure(unit.number, reason, message[:REASON_CHARACTERS_MAX])
         self.notify()
 
@@ -369,55 +392,20 @@ class Assignment:
         """Sign receipts, in order, for the results that the budget covers. `released` publishes them."""
         records = []
         while self._can_release_next():
-            unit = self._held[0]
-            records.append(self._receipt(unit))
-            unit.state = UnitStage.RELEASING
+            records.append(self._receipt(self._held[0]))
             self._held.popleft()
-            self._abandoned.offset(unit.spent_seconds)
+        while (unit := self.streams.pop_payable(self.spare_fuel)) is not None:
+            records.append(self._receipt(unit))
+        if self.streams.can_send(self.spare_fuel):
+            self.notify()
         return records
 
     def _receipt(self, unit: OrderedUnit) -> ReceiptRecord:
-        record, finished, signer = self.record, unit.finished, self._signer
-        assert finished is not None
-        record.spent.add(unit.number)
-        weight = self._weight(unit, finished)
-        receipt = Receipt(
-            genesis_root=signer.genesis_root,
-            job=record.job,
-            k=record.k,
-            miner=signer.key.address,
-            index=record.next_index,
-            unit_id=finished.unit,
-            output_id=finished.output_id,
-            status=finished.status,
-            fuel=finished.fuel,
-            weight=weight,
-        )
-        signature = signer.key.sign(receipt.leaf().hash)
-        record.next_index += 1
-        record.earned += finished.fuel * self.price
-        record.fuel += finished.fuel
-        record.weight += weight
-        return ReceiptRecord(
-            index=receipt.index,
-            number=unit.number,
-            digest=unit.digest,
-            unit=finished.unit,
-            input=finished.input,
-            parts=msgspec.msgpack.encode(unit.parts) if weight else b"",
-            fuel_limit=unit.fuel_limit,
-            status=int(finished.status),
-            fuel=finished.fuel,
-            weight=weight,
-            output_id=finished.output_id,
-            nonce=unit.nonce,
-            output=finished.output,
-            output_bytes=finished.output_bytes,
-            log=finished.log[:LOG_BYTES_MAX],
-            milliseconds=finished.milliseconds,
-            signature=signature,
-            enclave_signature=finished.enclave_signature,
-        )
+        assert unit.finished is not None
+        record = sign_receipt(self._signer, self.record, unit, self._weight(unit, unit.finished))
+        unit.state = UnitStage.RELEASING
+        self._abandoned.offset(unit.spent_seconds)
+        return record
 
     def released(self, records: Sequence[ReceiptRecord]) -> None:
         """Make results visible to the requester once their receipts are on disk."""

@@ -21,6 +21,7 @@ from noria.market.miner.confidential import Enclave
 from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.models import OfferedModels
 from noria.market.miner.settlement import Settler
 from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
@@ -71,6 +72,8 @@ class AssignmentTable:
         Returns the time in Unix seconds.
     enclave
         Runs the units of confidential jobs, if the miner has one. The caller closes it.
+    models
+        The installed models, if the miner offers any.
 
     Attributes
     ----------
@@ -96,12 +99,13 @@ class AssignmentTable:
         pinned: frozenset[ProgramId],
         clock: Callable[[], float],
         enclave: Enclave | None = None,
+        models: OfferedModels | None = None,
     ) -> None:
         self._access, self._chain = access, chain
         self._journal, self._uploads, self._archive = journal, uploads, archive
         self._signer, self._domain, self._rules, self._pinned = signer, domain, rules, pinned
         self._clock = clock
-        self.scheduler = UnitScheduler(pool, workers, uploads, self.release, enclave)
+        self.scheduler = UnitScheduler(pool, workers, uploads, self.release, enclave, models)
         self.problem = ""
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
@@ -140,6 +144,8 @@ class AssignmentTable:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         await self.scheduler.close()
         for active in self:
+            self._end_streams(active.assignment, "this miner is shutting down")
+            self.release(active.assignment)
             for unit in active.assignment.units.values():
                 self.scheduler.stop(unit)
             active.assignment.notify()
@@ -380,8 +386,15 @@ class AssignmentTable:
                 reason, message = "cancelled", "a reorganisation removed the job"
             for unit in assignment.cancel(list(assignment.units), reason, message):
                 self.scheduler.stop(unit)
+        elif assignment.streams.is_deserted:
+            self._end_streams(assignment, "the requester stopped polling")
         self.release(assignment)
         self.scheduler.fill()
+
+    def _end_streams(self, assignment: Assignment, message: str) -> None:
+        streamed = [unit.number for unit in assignment.units.values() if unit.stream is not None]
+        for unit in assignment.cancel(streamed, "cancelled", message):
+            self.scheduler.stop(unit)
 
     async def _drop(self, assignment_id: int, generation: int, outputs: Sequence[BlobId]) -> None:
         await asyncio.to_thread(self._drop_outputs, assignment_id, generation, outputs)
@@ -400,10 +413,7 @@ class AssignmentTable:
 def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
     """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch."""
     assignment = active.assignment
-    return (
-        assignment.record.earned - assignment.on_chain.committed > gas_wei
-        or active.settler.has_pending_batches
-    )
+    return assignment.owed - assignment.on_chain.committed > gas_wei or active.settler.has_pending_batches
 
 
 def _placeholders(record: AssignmentRecord, signer: ReceiptSigner) -> tuple[Job, ChainAssignment]:

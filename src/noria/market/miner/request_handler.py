@@ -18,8 +18,12 @@ from noria.market.messages import (
     Attest,
     BlobPart,
     Collect,
+    Follow,
+    Followed,
     Hello,
     MalformedWorkMessage,
+    ModelList,
+    Models,
     Order,
     Ordered,
     Piece,
@@ -28,6 +32,7 @@ from noria.market.messages import (
     Read,
     Refused,
     Stored,
+    Stream,
     Unit,
     Welcome,
     WorkAnswer,
@@ -129,6 +134,9 @@ class WorkRequestHandler:
                     answer: WorkAnswer = self._quote()
                 case Attest():
                     answer = self._enclave().attestation()
+                case Models():
+                    models = self._assignments.scheduler.models
+                    answer = ModelList([]) if models is None else await models.answer(message, request.peer)
                 case Hello():
                     answer = await self._hello(message, request.peer)
                 case Put():
@@ -137,9 +145,13 @@ class WorkRequestHandler:
                 case Order():
                     active = self._authorised(request.peer, message.job, message.k)
                     answer = await self._order(message, active)
+                case Follow():
+                    active = self._authorised(request.peer, message.job, message.k)
+                    answer = await self._follow(message, active)
                 case Collect():
                     active = self._authorised(request.peer, message.job, message.k)
-                    answer = await self._collect(message, active)
+                    is_latest = await self._collect(message, active)
+                    answer = active.assignment.collected(empty=not is_latest)
                 case Read():
                     active = self._authorised(request.peer, message.job, message.k)
                     answer = await self._read(message, active)
@@ -228,17 +240,21 @@ class WorkRequestHandler:
 
     async def _order(self, order: Order, active: ActiveAssignment) -> Ordered:
         assignment = active.assignment
+        if streamed := isinstance(order, Stream):
+            if assignment.job.public or any(unit.sealed for unit in order.units):
+                raise Declined("malformed", "streamed units need a private job and no result commitment")
+            assignment.streams.on_request()
         self._update_voucher(active, order.allow)
         if order.units:
             assignment.flush = False
-        refused = await self._check_program(assignment, order.units)
+        refused = await self._check_program(assignment, order)
         if not refused:
             sizes = await self._sizes(assignment.record.id, order.units)
             for unit in order.units:
                 found = (
                     admission.check_blobs(unit, sizes)
                     or self._check_key(assignment, unit)
-                    or assignment.order(unit)
+                    or assignment.order(unit, streamed=streamed)
                 )
                 if found is not None:
                     refused.append(found)
@@ -255,14 +271,18 @@ class WorkRequestHandler:
             return None
         return Refused(number, KEY_MISSING, "the enclave has no key for this job: send it first")
 
-    async def _check_program(self, assignment: Assignment, units: Sequence[Unit]) -> list[Refused]:
+    async def _check_program(self, assignment: Assignment, order: Order) -> list[Refused]:
         program = ProgramId(Hash32(assignment.record.program))
+        if self._assignments.scheduler.model(assignment) is not None:
+            return []
         problem = self._uploads.refused(program)
+        if isinstance(order, Stream):
+            problem = "this miner does not offer the model: choose another miner"
         if not problem and not await self._uploads.has_program(program):
             problem = "the program's module is missing: upload it first"
         if not problem:
             return []
-        return [Refused(unit.number, "program", problem[:500]) for unit in units]
+        return [Refused(unit.number, "program", problem[:500]) for unit in order.units]
 
     async def _sizes(self, assignment_id: int, units: Sequence[Unit]) -> dict[bytes, int]:
         """Pin the stored blobs that these units reference, and return their sizes in bytes."""
@@ -286,7 +306,15 @@ class WorkRequestHandler:
 
     # ------------------------------------------------------------ results
 
-    async def _collect(self, collect: Collect, active: ActiveAssignment) -> WorkAnswer:
+    async def _follow(self, follow: Follow, active: ActiveAssignment) -> Followed:
+        assignment = active.assignment
+        assignment.streams.on_request(follow.received, follow.wait_milliseconds / 1000)
+        if not await self._collect(follow, active) or self._assignments.problem:
+            return Followed(assignment.collected(empty=True), [])
+        return Followed(assignment.collected(), assignment.streams.partials(assignment.spare_fuel))
+
+    async def _collect(self, collect: Collect, active: ActiveAssignment) -> bool:
+        """Apply a poll and wait for an update; return False if a newer poll has replaced it."""
         assignment = active.assignment
         self._update_voucher(active, collect.allow)
         if indices := assignment.acknowledge(collect.taken):
@@ -305,13 +333,13 @@ class WorkRequestHandler:
             active.wake.set()
         is_latest = await assignment.wait_for_update(collect.wait_milliseconds / 1000, RESEND_SECONDS)
         if not is_latest:
-            return assignment.collected(empty=True)
+            return False
         loop = asyncio.get_running_loop()
         if collect.wait_milliseconds and loop.time() - active.answered_seconds < 2 * GATHER_SECONDS:
             await asyncio.sleep(GATHER_SECONDS)
         active.answered_seconds = loop.time()
         assignment.note = self._note(assignment)
-        return assignment.collected()
+        return True
 
     def _note(self, assignment: Assignment) -> str:
         if assignment.results:

@@ -27,6 +27,7 @@ from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.earnings import Earnings, MarketStatus, report
 from noria.market.miner.journal import MinerJournal
+from noria.market.miner.models import OfferedModels
 from noria.market.miner.request_handler import WorkRequestHandler
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
@@ -71,6 +72,8 @@ class MinerService:
         Returns the time in Unix seconds.
     enclave
         Runs the units of confidential jobs, if the miner has one. The caller closes it.
+    models
+        The installed models, if the miner offers any.
     """
 
     def __init__(
@@ -92,6 +95,7 @@ class MinerService:
         roots_in_window: Callable[[], Set[Hash32] | None] | None = None,
         clock: Callable[[], float] = time.time,
         enclave: Enclave | None = None,
+        models: OfferedModels | None = None,
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
         self._journal, self._archive, self._signer, self._roots_in_window = (
@@ -114,6 +118,7 @@ class MinerService:
             pinned=pinned,
             clock=clock,
             enclave=enclave,
+            models=models,
         )
         self._handler = WorkRequestHandler(
             chain,
@@ -139,6 +144,7 @@ class MinerService:
             If reading the journal or the chain fails.
         """
         self._handler.ask_price = await self._chain.ask_price()
+        await self._refresh_models()
         await self._assignments.start()
         head = await self._access.head()
         self._tasks.spawn(self._follow(head.number))
@@ -171,9 +177,14 @@ class MinerService:
                 continue
             for active in self._assignments:
                 active.wake.set()
+            await self._refresh_models()
             if self._roots_in_window is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
                 last_pruned = number
                 self._tasks.spawn(self._prune_archive())
+
+    async def _refresh_models(self) -> None:
+        if (models := self._assignments.scheduler.models) is not None:
+            await models.refresh()
 
     async def _record_assigned(self, first: int, last: int) -> None:
         for job, k in await self._chain.assigned(max(first, last - HISTORY_BLOCKS), last):

@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import CancelledError, Future
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -17,6 +19,7 @@ import structlog
 from noria.market.messages import INLINE_BYTES_MAX, KEY_MISSING, LOG_BYTES_MAX, BlobPart
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
+from noria.market.miner.models import OfferedModel, OfferedModels
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.market.miner.upload_store import UploadStore
 from noria.primitives.background import BackgroundTasks
@@ -71,6 +74,8 @@ class UnitScheduler:
         Called with the assignment each time one of its units ends.
     enclave
         Runs the units of confidential assignments.
+    models
+        The installed models, whose memory limits how many of their units run at once.
     """
 
     def __init__(
@@ -80,9 +85,11 @@ class UnitScheduler:
         uploads: UploadStore,
         on_unit_done: Callable[[Assignment], None],
         enclave: Enclave | None = None,
+        models: OfferedModels | None = None,
     ) -> None:
         self._uploads, self._on_unit_done = uploads, on_unit_done
-        self.workers, self.enclave = workers, enclave
+        self.workers, self.enclave, self.models = workers, enclave, models
+        self._model_units: dict[OrderedUnit, OfferedModel] = {}
         self._ordinary = _Lane(pool, workers)
         self._confidential = _Lane(pool, 0) if enclave is None else _Lane(enclave.pool, enclave.workers)
         self._assignments: dict[int, Assignment] = {}
@@ -121,6 +128,25 @@ class UnitScheduler:
         keys = assignment.keys
         return keys is not None and (self.enclave is None or keys.signer != self.enclave.signer)
 
+    def model(self, assignment: Assignment) -> OfferedModel | None:
+        """Return the installed model that an assignment runs, if any. An enclave has no models."""
+        if self.models is None or assignment.keys is not None:
+            return None
+        return self.models.get(assignment.record.program)
+
+    def _fitting(self, ready: list[Assignment]) -> list[Assignment]:
+        """Hold back all models while the one whose turn it is lacks memory, so that it cannot starve."""
+        models = {each: model for each in ready if (model := self.model(each)) is not None}
+        if self.models is None or not models:
+            return ready
+        if self.models.fit([*self._model_units.values(), models[min(models, key=_turn)]]):
+            return ready
+        return [each for each in ready if each not in models]
+
+    def _leave_pool(self, unit: OrderedUnit) -> None:
+        self._lane(unit.assignment).in_pool -= 1
+        self._model_units.pop(unit, None)
+
     def _lane(self, assignment: Assignment) -> _Lane:
         return self._ordinary if assignment.keys is None else self._confidential
 
@@ -144,9 +170,9 @@ class UnitScheduler:
                 and self._lane(assignment).has_room
                 and self._uploads.has_output_quota(assignment.record.id)
             ]
-            if not ready:
+            assignment = min(self._fitting(ready), key=_turn, default=None)
+            if assignment is None:
                 return
-            assignment = min(ready, key=lambda each: (each.spent_seconds, each.record.id))
             # An idle assignment does not accumulate a claim to worker time.
             self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
             assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
@@ -155,6 +181,8 @@ class UnitScheduler:
 
     def stop(self, unit: OrderedUnit) -> None:
         """Stop a cancelled unit, even if it is running."""
+        if unit.stream is not None:
+            unit.assignment.spent_seconds += unit.spent_seconds
         if unit.future is not None:
             unit.future.stop()
 
@@ -162,7 +190,10 @@ class UnitScheduler:
         if self.lacks_key(unit.assignment):
             self._fail(unit, KEY_MISSING, "the enclave has restarted: send the job key again")
             return
-        source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
+        if (model := self.model(unit.assignment)) is None:
+            source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
+        else:
+            source, self._model_units[unit] = model.source, model
         if source is None:
             self._fail(unit, "program", "the program's module was evicted: upload it again")
             return
@@ -186,7 +217,7 @@ class UnitScheduler:
         except BlobStoreError as error:
             self._fail(unit, "machine", f"a part of the input cannot be read: {type(error).__name__}")
         except BaseException:
-            self._lane(unit.assignment).in_pool -= 1
+            self._leave_pool(unit)
             raise
         else:
             self._submit(unit, source, data)
@@ -222,7 +253,13 @@ class UnitScheduler:
             )
 
         job = None if unit.assignment.keys is None else unit.assignment.record.job
-        future: UnitFuture[FinishedUnit] = UnitFuture(source, data, unit.fuel_limit, to_finished, job=job)
+        on_output = None
+        if unit.stream is not None:
+            unit.stream.input, unit.stream.input_bytes = blob_id(data), len(data)
+            on_output = partial(self._on_output, unit)
+        future: UnitFuture[FinishedUnit] = UnitFuture(
+            source, data, unit.fuel_limit, to_finished, job=job, on_output=on_output
+        )
         unit.future = future
         future.add_done_callback(lambda done: self._on_future_done(unit, done))
         try:
@@ -231,6 +268,17 @@ class UnitScheduler:
             self._fail(unit, "machine", str(error))
 
     # ------------------------------------------------------------ completion
+
+    def _on_output(self, unit: OrderedUnit, offset: int, data: bytes, fuel: int) -> None:
+        """Pass a unit's write to the event loop, unless that is closed. Runs in a pool thread."""
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._written, unit, offset, data, fuel)
+
+    def _written(self, unit: OrderedUnit, offset: int, data: bytes, fuel: int) -> None:
+        if unit.stream is not None and fuel < unit.fuel_limit:
+            unit.stream.write(offset, data, fuel)
+            if unit.stream.can_send(unit.assignment.spare_fuel):
+                unit.assignment.notify()
 
     def _on_future_done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         """Pass a finished unit to the event loop. Runs in a pool thread."""
@@ -241,7 +289,7 @@ class UnitScheduler:
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
-        self._lane(unit.assignment).in_pool -= 1
+        self._leave_pool(unit)
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
@@ -261,7 +309,7 @@ class UnitScheduler:
         self._reschedule(assignment)
 
     def _fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
-        self._lane(unit.assignment).in_pool -= 1
+        self._leave_pool(unit)
         unit.assignment.fail(unit, reason, message)
         # Defer the call: a series of failures would otherwise recurse through `fill`.
         self._loop.call_soon(self._reschedule, unit.assignment)
@@ -270,3 +318,7 @@ class UnitScheduler:
         if not self._closed:
             self._on_unit_done(assignment)
             self.fill()
+
+
+def _turn(assignment: Assignment) -> tuple[float, int]:
+    return assignment.spent_seconds, assignment.record.id

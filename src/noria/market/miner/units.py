@@ -8,17 +8,20 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
-from noria.market.messages import BlobPart, BytesPart, Result
-from noria.market.miner.journal_records import ReceiptRecord
+import msgspec
+
+from noria.market.messages import LOG_BYTES_MAX, BlobPart, BytesPart, Result
+from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, UnitId
-from noria.work.receipts import Status, WeightRules
+from noria.work.receipts import Receipt, Status, WeightRules
 from noria.work.unit_future import UnitFuture
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
+    from noria.market.miner.streams import OutputStream
 
 NO_NONCE: Final = Hash32(bytes(32))
 NONCE_TAG: Final = b"noria/nonce/1"
@@ -33,6 +36,8 @@ class UnitStage(Enum):
     """The result commitment is available, and the requester has not asked for the reveal."""
     HELD = "held"
     """The result waits for a higher payment voucher or cap."""
+    STREAMING = "streaming"
+    """A streamed unit has ended, and the voucher does not cover all its output yet."""
     RELEASING = "releasing"
     """The journal is writing the receipt."""
 
@@ -72,6 +77,7 @@ class OrderedUnit:
     finished: FinishedUnit | None = None
     nonce: Hash32 = NO_NONCE
     commitment: Hash32 | None = None
+    stream: OutputStream | None = None
 
     @property
     def spent_seconds(self) -> float:
@@ -105,6 +111,52 @@ class ReceiptSigner:
         return blake3(
             NONCE_TAG + self.secret + b"".join(n.to_bytes(32, "big") for n in (job, k, number)) + unit
         )
+
+
+def sign_receipt(
+    signer: ReceiptSigner, record: AssignmentRecord, unit: OrderedUnit, weight: int
+) -> ReceiptRecord:
+    """Sign an assignment's next receipt for a finished unit, and add it to the totals in `record`."""
+    finished = unit.finished
+    assert finished is not None
+    record.spent.add(unit.number)
+    receipt = Receipt(
+        genesis_root=signer.genesis_root,
+        job=record.job,
+        k=record.k,
+        miner=signer.key.address,
+        index=record.next_index,
+        unit_id=finished.unit,
+        output_id=finished.output_id,
+        status=finished.status,
+        fuel=finished.fuel,
+        weight=weight,
+    )
+    signature = signer.key.sign(receipt.leaf().hash)
+    record.next_index += 1
+    record.earned += finished.fuel * (record.price + record.royalty)
+    record.fuel += finished.fuel
+    record.weight += weight
+    return ReceiptRecord(
+        index=receipt.index,
+        number=unit.number,
+        digest=unit.digest,
+        unit=finished.unit,
+        input=finished.input,
+        parts=msgspec.msgpack.encode(unit.parts) if weight else b"",
+        fuel_limit=unit.fuel_limit,
+        status=int(finished.status),
+        fuel=finished.fuel,
+        weight=weight,
+        output_id=finished.output_id,
+        nonce=unit.nonce,
+        output=finished.output,
+        output_bytes=finished.output_bytes,
+        log=finished.log[:LOG_BYTES_MAX],
+        milliseconds=finished.milliseconds,
+        signature=signature,
+        enclave_signature=finished.enclave_signature,
+    )
 
 
 @dataclass(frozen=True, slots=True)

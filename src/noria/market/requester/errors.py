@@ -64,6 +64,14 @@ class MinersUnreachable(JobStalled):
     """None of the job's miners has ever answered this machine."""
 
 
+class MinerLost(JobError):
+    """A miner did not finish a unit that was sent to it alone. Another miner may."""
+
+
+class UnitCancelled(JobError):
+    """The unit was cancelled before any output was sent, so it has no receipt and no price."""
+
+
 def closed_port(host: str, port: int | str, reason: str) -> str:
     """Describe a failed connection to a node or a miner."""
     return f"{host} does not accept connections from this machine on port {port} ({reason})"

@@ -240,6 +240,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch, plan: Ne
         # All nodes share this machine's cores.
         "job_workers = 1",
         "log_json = true",
+        "install_models = true",
     ]
     if plan.enclaves:
         lines.append("enclave = true")
