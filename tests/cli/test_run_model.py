@@ -98,6 +98,13 @@ def test_a_program_finds_its_blobs_in_a_model_or_beside_itself(noria, tiny_model
     assert noria("run", beside.path, "--input", tmp_path / "input").stdout == "A\0\0\0"
 
 
+def test_inspection_lists_blobs_and_refuses_an_invalid_section(noria, tiny_model, tmp_path):
+    assert tiny_model.model_id.hex() in noria("program", "inspect", tiny_model.program_path).stdout
+    (tmp_path / "twice.wasm").write_bytes(attach(tiny_model.module(), []))
+    done = noria("program", "inspect", tmp_path / "twice.wasm")
+    assert (done.returncode, "appears twice" in done.stdout) == (1, True)
+
+
 @pytest.mark.slow
 def test_the_executor_gives_the_same_answer_within_its_fuel_limit(local, tiny_model):
     right = compute(tiny_model, local.unit)

@@ -221,12 +221,14 @@ def examine(module: bytes) -> dict[str, Any]:
     """
     from noria._core import INSTRUMENTER_VERSION, InvalidProgram, instrument
     from noria._core import inspect as inspect_module
+    from noria.work.attachments import attachments
     from noria.work.ids import program_id
 
     start: dict[str, Any] = {"accepted": True, "program": program_id(module).hex(), "bytes": len(module)}
     try:
         info = inspect_module(module)
         instrumented = len(instrument(module))
+        blobs = attachments(module)
     except InvalidProgram as error:
         kind, message = error.args
         offset = re.search(r"offset 0x([0-9a-f]+)", message)
@@ -257,6 +259,7 @@ def examine(module: bytes) -> dict[str, Any]:
         "initial_beyond_limit": info["initial_beyond_limit"],
         "imports": [f"{module}.{name}" for module, name in info["imports"]],
         "exports": [name for name, _ in info["exports"]],
+        "blobs": [{"name": blob.name, "id": blob.id.hex(), "bytes": blob.size} for blob in blobs],
     }
 
 
@@ -285,6 +288,8 @@ def _print(path: Path, found: dict[str, Any]) -> None:
         ", ".join(name.removeprefix("wasi_snapshot_preview1.") for name in found["imports"]) or "none",
     )
     row("exports", ", ".join(found["exports"][:20]) + (" …" if len(found["exports"]) > 20 else "") or "none")
+    for blob in found["blobs"]:
+        row("blob", f"{blob['name']}, {blob['bytes']:,} bytes, {blob['id']}")
     if found["initial_beyond_limit"]:
         row("profile", "accepted, but its initial memory or table is too large: every run ends with status 3")
     elif not found["command"]:
