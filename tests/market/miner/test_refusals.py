@@ -299,7 +299,7 @@ async def test_every_request_gets_a_response_or_a_named_rejection(
 
 
 async def test_a_public_job_cannot_stream(miner: Miner, echo: ProgramId) -> None:
-    miner.chain.open(echo)
+    miner.chain.open(program=echo)
     requester = Requester(miner, echo)
     await requester.hello()
     assert await declined(miner.ask(Stream(1, 0, [requester.unit(0, b"x")]))) == "malformed"

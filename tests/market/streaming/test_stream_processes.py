@@ -6,7 +6,6 @@ import subprocess
 import sys
 
 import pytest
-from noria.work.models.store import ModelStore
 
 from noria.client.chain_setup import connect
 from noria.client.model_market import open_model_job
@@ -15,6 +14,7 @@ from noria.market.requester.errors import MinerLost
 from noria.node.devnet.processes import kill_node, start_nodes
 from noria.primitives.types import NOR
 from noria.work.inference.language_model import LanguageModel
+from noria.work.models.store import ModelStore
 from tests.market.processes import SECONDS, market_of
 from tests.market.streaming.world import ask, new_answer
 from tests.node.networks import network_of, wait_for
@@ -28,13 +28,14 @@ def test_both_sides_survive_being_killed(tmp_path, monkeypatch, tiny_model, pati
         try:
             async with open_model_job(connected, user.wallet, tiny_model, budget=NOR) as job:
                 miner = await job.choose(0, wait_seconds=SECONDS)
-                first = await ask(job, miner, new_answer(answer.model)).result()
+                whole = new_answer(answer.model)
+                first = await ask(job, miner, whole).result()
                 with pytest.raises(MinerLost):
                     await ask(job, miner, answer, lambda: kill_node(network, node)).result()
                 assert 0 < len(answer.tokens) < 100
                 await asyncio.to_thread(start_nodes, network, [node])
                 rest = await ask(job, await job.choose(0, wait_seconds=SECONDS), answer).result()
-                assert answer.running_hash == first.output[-32:]
+                assert answer.tokens == whole.tokens
                 assert job.spent == first.cost + rest.cost
                 return job
         finally:

@@ -1,6 +1,7 @@
 """Streamed units between a real job and real miners: payment, cancellation, faults and lies."""
 
 import asyncio
+import threading
 from dataclasses import replace
 
 import pytest
@@ -11,6 +12,7 @@ from noria.market.contracts import JobState, read_job
 from noria.market.messages import Followed
 from noria.market.miner import streams
 from noria.market.miner.assignment import Assignment
+from noria.market.miner.unit_scheduler import UnitScheduler
 from noria.market.requester.errors import BudgetSpent, JobClosed, MinerLost, NoMiners, UnitCancelled
 from noria.market.requester.streaming import unit_stream
 from noria.market.requester.streaming.assignment import AHEAD_RECORDS
@@ -147,6 +149,7 @@ async def test_another_miner_continues_an_answer(world, monkeypatch, fault):
         elif fault == "silent":
             patch.setattr(unit_stream, "SILENT_SECONDS", 0.01)
             first.tamper = freeze
+            job._assignments[first.address].has_news.set()  # The open poll has the old time limit.
         else:
             patch.setattr(unit_stream, "STALL_SECONDS", 0.0)
             stream.extend()
@@ -306,3 +309,24 @@ async def test_a_unit_that_runs_out_of_fuel_costs_only_its_output(world):
         await stream.result()
     assert job.miners == [miner.address]
     assert job.spent == miner.assignment.owed <= PRICE * unit.fuel_bound_at(len(stream.output))
+
+
+async def test_cancelling_a_running_unit_frees_its_worker(world, monkeypatch):
+    forward, resumed = UnitScheduler._on_output, threading.Event()
+
+    def pause(*write):
+        forward(*write)
+        resumed.wait(60)
+
+    monkeypatch.setattr(UnitScheduler, "_on_output", pause)
+    miner, job, answer = await world.miner(), await world.job(), new_answer(world.model)
+    stream = ask(job, miner.address, answer)
+    await until(lambda: answer.tokens)
+    running = miner.assignment.units[1].future
+    stream.cancel()
+    result = await stream.result()
+    resumed.set()
+    await until(lambda: not miner.assignment.running)
+    assert running.cancelled()
+    assert (result.status, len(answer.tokens), miner.assignment.failures) == (Status.OUT_OF_FUEL, 1, {})
+    assert miner.assignment.owed == result.cost
