@@ -1,7 +1,11 @@
-"""Convert the tokeniser files of a Hugging Face folder to a tokeniser blob."""
+"""Convert the tokeniser files of a Hugging Face folder to a tokeniser blob.
+
+``tokenizer.json`` has two versions. Version 2.0 replaces the ByteLevel step by a pattern and a model flag.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -14,44 +18,46 @@ from noria.work.models.files import read_json, read_start
 
 T = TypeVar("T")
 
+_GPT2_WORDS: Final = r"'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\s\p{L}\p{N}]+|\s+(?!\S)|\s+"
+_LLAMA_WORDS: Final = (
+    r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}{1,3}| ?[^\s\p{L}\p{N}]+[\r\n]*"
+    r"|\s*[\r\n]+|\s+(?!\S)|\s+"
+)
+_DIGIT: Final = r"\p{N}"
+_PRE_TOKENISERS: Final[dict[tuple[str | None, ...], str]] = {
+    (_GPT2_WORDS,): "gpt-2",
+    (_DIGIT, _GPT2_WORDS): "smollm",
+    (_LLAMA_WORDS,): "llama-bpe",
+}
 
-class _Pattern(msgspec.Struct, frozen=True, rename="pascal"):
-    regex: str = ""
+
+class _Regex(msgspec.Struct):
+    pattern: str
 
 
-class _Splitter(msgspec.Struct, frozen=True):
+class _Splitter(msgspec.Struct):
     type: str
     add_prefix_space: bool = False
     use_regex: bool = True
     individual_digits: bool = False
-    pattern: _Pattern | None = None
+    pattern: dict[str, str | _Regex] | None = None
     behavior: str = "Isolated"
     invert: bool = False
-
-
-class _Splitters(_Splitter, frozen=True):
     pretokenizers: tuple[_Splitter, ...] = ()
 
 
-_LLAMA_WORDS: Final = _Pattern(
-    r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}{1,3}| ?[^\s\p{L}\p{N}]+[\r\n]*"
-    r"|\s*[\r\n]+|\s+(?!\S)|\s+"
-)
-_PRE_TOKENISERS: Final[dict[tuple[_Splitter, ...], str]] = {
-    (_Splitters("ByteLevel"),): "gpt-2",
-    (_Splitter("ByteLevel"),): "gpt-2",
-    (_Splitter("Digits", individual_digits=True), _Splitter("ByteLevel")): "smollm",
-    (_Splitter("Split", pattern=_LLAMA_WORDS), _Splitter("ByteLevel", use_regex=False)): "llama-bpe",
-}
+class _Special(msgspec.Struct):
+    id: str
 
 
 class _Piece(msgspec.Struct):
-    id: str
+    special: _Special | None = msgspec.field(name="SpecialToken", default=None)
+    ids: tuple[int, ...] = ()
 
 
 class _Processor(msgspec.Struct):
     type: str
-    single: tuple[dict[str, _Piece], ...] = ()
+    single: tuple[_Piece, ...] = ()
     processors: tuple[_Processor, ...] = ()
 
 
@@ -65,6 +71,7 @@ class _Model(msgspec.Struct):
     vocab: dict[str, int] | list[msgspec.Raw]
     merges: tuple[str | tuple[str, str], ...] = ()
     type: str = "BPE"
+    byte_level: bool = False
     byte_fallback: bool = False
     ignore_merges: bool = False
     continuing_subword_prefix: str | None = None
@@ -75,7 +82,8 @@ class _Tokeniser(msgspec.Struct):
     model: _Model
     added_tokens: tuple[_Token, ...] = ()
     normalizer: _Processor | None = None
-    pre_tokenizer: _Splitters | None = None
+    piece_normalizer: _Processor | None = None
+    pre_tokenizer: _Splitter | None = None
     post_processor: _Processor | None = None
 
 
@@ -120,7 +128,7 @@ def read_tokeniser(folder: Path, rows: int) -> bytes:
     for name in ("config.json", "generation_config.json"):
         named = _optional(folder / name, _Ends).eos_token_id
         ends.update(named if isinstance(named, list) else [named])
-    first = _first_token(tokeniser.post_processor)
+    first = _first_token(tokeniser.post_processor, numbers)
     unused = {number for number, text in enumerate(tokens) if not text}
     return tokeniser_blob(
         tokens,
@@ -128,7 +136,7 @@ def read_tokeniser(folder: Path, rows: int) -> bytes:
         control=unused | {token.id for token in tokeniser.added_tokens if token.special},
         added={token.id for token in tokeniser.added_tokens if not token.special},
         pre_tokeniser=_pre_tokeniser(tokeniser),
-        bos=number_of(first or options.bos_token),
+        bos=number_of(options.bos_token) if first is None else first,
         eos={token for token in ends if token is not None},
         add_bos=first is not None if options.add_bos_token is None else options.add_bos_token,
         chat_template=_chat_template(folder, options),
@@ -141,11 +149,12 @@ def _optional(path: Path, kind: type[T]) -> T:
 
 def _pre_tokeniser(tokeniser: _Tokeniser) -> str:
     """Return GGUF's name for the way in which the tokeniser splits text into words."""
-    if tokeniser.normalizer:
-        raise InvalidTokeniser(f"it needs the normaliser {shown(tokeniser.normalizer.type)}")
-    splitter, model = tokeniser.pre_tokenizer or _Splitters("none"), tokeniser.model
+    if normaliser := tokeniser.normalizer or tokeniser.piece_normalizer:
+        raise InvalidTokeniser(f"it needs the normaliser {shown(normaliser.type)}")
+    splitter, model = tokeniser.pre_tokenizer or _Splitter("none"), tokeniser.model
     steps = splitter.pretokenizers or (splitter,)
-    if (name := _PRE_TOKENISERS.get(steps)) is None:
+    name = _PRE_TOKENISERS.get(tuple(_patterns(steps)))
+    if name is None or not (model.byte_level or steps[-1].type == "ByteLevel"):
         raise InvalidTokeniser(
             f"its pre-tokeniser ({listed(step.type for step in steps)}) is not from GPT-2, SmolLM or Llama 3"
         )
@@ -156,11 +165,28 @@ def _pre_tokeniser(tokeniser: _Tokeniser) -> str:
     return name
 
 
-def _first_token(processor: _Processor | None) -> str | None:
+def _patterns(steps: tuple[_Splitter, ...]) -> Iterator[str | None]:
+    """Yield the patterns whose matches the steps isolate, and None for a step that does anything else."""
+    for step in steps:
+        match step:
+            case _Splitter("ByteLevel", add_prefix_space=False):
+                if step.use_regex:
+                    yield _GPT2_WORDS
+            case _Splitter("Digits", individual_digits=True):
+                yield _DIGIT
+            case _Splitter("Split", behavior="Isolated", invert=False) if step.pattern:
+                regex = step.pattern.get("Regex")
+                yield regex.pattern if isinstance(regex, _Regex) else regex
+            case _:
+                yield None
+
+
+def _first_token(processor: _Processor | None, numbers: dict[str, int]) -> int | None:
     """Return the control token that the post-processor puts before every text."""
     for step in (processor, *processor.processors) if processor else ():
-        if step.single and (piece := step.single[0].get("SpecialToken")):
-            return piece.id
+        if step.single:
+            piece = step.single[0]
+            return numbers.get(piece.special.id) if piece.special else next(iter(piece.ids), None)
     return None
 
 

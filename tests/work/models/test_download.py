@@ -1,0 +1,112 @@
+"""Built-in names, with a local server in the hub's place."""
+
+import hashlib
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from noria.work.models.builtin import BUILT_IN, resolve_model
+from noria.work.models.download import BuiltIn, PinnedFile
+from noria.work.models.errors import DownloadFailed, HubUnreachable, ModelTooLarge, UnknownModel
+from tests.cli.command import noria_here
+
+WEIGHTS = "model.safetensors"
+
+
+class Hub(BaseHTTPRequestHandler):
+    def do_GET(self):
+        hub, name = self.server, self.path.removeprefix("/maker/tiny/resolve/main/")
+        offset = int(self.headers.get("Range", "0").strip("bytes=-"))
+        hub.requests.append((name, offset))
+        if hub.is_silent:
+            self.rfile.read()
+        elif name not in hub.files:
+            self.send_error(404)
+        else:
+            offset *= hub.has_ranges
+            self.send_response(206 if offset else 200)
+            self.send_header("Content-Length", len(hub.files[name]) - offset)
+            self.end_headers()
+            self.wfile.write(hub.files[name][offset : hub.breaks_at])
+
+    def log_message(self, *arguments):
+        pass
+
+
+@pytest.fixture
+def hub(folder, tmp_path, monkeypatch):
+    files = {path.name: path.read_bytes() for path in sorted(folder.iterdir())}
+    pins = tuple(
+        PinnedFile(name, len(data), hashlib.sha256(data).hexdigest()) for name, data in files.items()
+    )
+    monkeypatch.setitem(BUILT_IN, "small", BuiltIn("maker/tiny", "MIT", 10**6, 10**6, pins))
+    with HTTPServer(("127.0.0.1", 0), Hub) as server:
+        vars(server).update(files=files, requests=[], has_ranges=True, breaks_at=None, is_silent=False)
+        monkeypatch.setenv("HF_ENDPOINT", f"http://127.0.0.1:{server.server_port}/")
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        monkeypatch.setenv("NORIA_CACHE", str(tmp_path / "cache"))
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+def test_the_first_use_of_a_name_downloads_each_file_once(hub, store, tiny_model):
+    stages = []
+    model = resolve_model("Small", store, progress=lambda stage, fraction: stages.append(stage))
+    assert (model.name, model.program_id) == ("small", tiny_model.program_id)
+    assert stages[0] == "downloading maker/tiny (1 MB, MIT)"
+    store.remove(model)
+    assert resolve_model("small", store) == model
+    with pytest.raises(UnknownModel):
+        resolve_model("maker/other", store)
+    assert hub.requests == [(name, 0) for name in hub.files]
+
+
+@pytest.mark.parametrize("has_ranges", [True, False])
+def test_a_broken_download_continues(hub, store, tiny_model, has_ranges):
+    hub.breaks_at, hub.has_ranges = 100_000, has_ranges
+    with pytest.raises(HubUnreachable, match="connection broke"):
+        resolve_model("small", store)
+    hub.breaks_at = None
+    assert resolve_model("small", store).program_id == tiny_model.program_id
+    assert (WEIGHTS, 100_000) in hub.requests
+
+
+@pytest.mark.parametrize("ending", [b"", b"1234", b"12345"])
+def test_a_changed_file_is_refused_and_deleted(hub, store, ending):
+    hub.files[WEIGHTS] = hub.files[WEIGHTS][:-4] + ending
+    with pytest.raises(DownloadFailed, match="pinned SHA-256"):
+        resolve_model("small", store)
+    assert not (BUILT_IN["small"].folder / WEIGHTS).exists()
+    assert not store.installed()
+
+
+def test_a_missing_file_and_a_slow_or_silent_hub_are_named(hub, store, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("noria.work.models.download.LIMIT_SECONDS", -1)
+        with pytest.raises(HubUnreachable, match="took more than"):
+            resolve_model("small", store)
+    del hub.files[WEIGHTS]
+    with pytest.raises(HubUnreachable, match=f"{WEIGHTS} .* 404"):
+        resolve_model("small", store)
+    hub.is_silent = True
+    monkeypatch.setenv("HF_HUB_DOWNLOAD_TIMEOUT", "0.05")
+    with pytest.raises(HubUnreachable, match="timed out"):
+        resolve_model("small", store)
+
+
+def test_a_small_machine_is_refused_before_the_download(hub, store, scarce):
+    with pytest.raises(ModelTooLarge, match=scarce):
+        resolve_model("small", store)
+    assert not hub.requests
+
+
+def test_the_commands_repair_a_built_in_model_and_remove_its_download(hub, store, capsys, monkeypatch):
+    monkeypatch.setenv("NORIA_MODELS", str(store.folder))
+    monkeypatch.setenv("NORIA_NODE", f"http://127.0.0.1:{hub.server_port}")
+    resolve_model("small", store).model_path.unlink()
+    assert "small: damaged" in noria_here(capsys, "model", "list").stdout
+    assert "small: installed" in noria_here(capsys, "model", "install", "small").stdout
+    assert noria_here(capsys, "model", "remove", "small").returncode == 0
+    assert not (BUILT_IN["small"].folder / WEIGHTS).exists()
