@@ -33,6 +33,9 @@ class InvalidTransaction(NoriaError):
 class InvalidBlock(NoriaError):
     """A block that breaks a rule. ``args == (kind, message)``; ``kind`` names the rule, e.g. ``"state-root"``."""
 
+class InvalidProof(NoriaError):
+    """Untrusted data that does not match the hash that commits to it, or is incomplete."""
+
 class UnknownBlock(NoriaError):
     """A block hash or number that the store does not hold."""
 
@@ -308,6 +311,22 @@ class Engine:
     def storage(self, block_hash: bytes, address: bytes, slot: bytes) -> bytes: ...
     def proof_json(self, block_hash: bytes, address: bytes, slots: Sequence[bytes]) -> bytes:
         """The ``eth_getProof`` object."""
+    def state_proof(self, block_hash: bytes, address: bytes, slots: Sequence[bytes]) -> list[bytes]:
+        """The trie nodes that `verify_state_proof` needs for an account and these slots."""
+    def call_witness(
+        self,
+        block_hash: bytes,
+        request: bytes,
+        *,
+        gas_cap: int,
+        max_bytes: int,
+        known_codes: Sequence[bytes] = (),
+        block_overrides: bytes | None = None,
+    ) -> tuple[list[bytes], list[bytes]]:
+        """The nodes and codes that a `call` reads, for `CallVerifier`. The nodes include old headers.
+
+        Omits the codes whose hashes are in `known_codes`. Raises `InvalidRequest` above `max_bytes`.
+        """
     # -- read-only execution: `request` is the RPC call object, and overrides are geth's objects, all as JSON
     def call(
         self,
@@ -370,6 +389,12 @@ class Engine:
     @property
     def first_block(self) -> int:
         """Number of the oldest block after genesis: 1 until pruning deletes blocks."""
+    @property
+    def start_block(self) -> int:
+        """Number of the block whose state was downloaded, or 0 if the store began at genesis."""
+    @property
+    def history_start(self) -> int:
+        """Number of the oldest block after genesis that the store has ever held. Pruning does not raise it."""
     def require_block(self, number: int) -> None:
         """Raise `HistoryRemoved` if pruning has deleted the canonical block with this number."""
     def enable_pruning(self) -> None:
@@ -426,6 +451,64 @@ def compact_store(path: str, progress: Callable[[int, int], object]) -> None:
 
     `progress` receives the copied and the total number of records.
     """
+
+# ---------------------------------------------------------------- state download and proven reads
+@final
+class StateTransfer:
+    """Exports and imports an engine's states and old blocks. Every write is atomic and durable."""
+
+    def __new__(cls, engine: Engine) -> StateTransfer: ...
+    def parts(self, block_hash: bytes, request: bytes) -> bytes:
+        """Answer a request from `wanted`. Raises `UnknownBlock` or `InvalidRequest`."""
+    def receipts(self, block_hash: bytes) -> bytes:
+        """A block's receipts for `finish` and `store_older`. Raises `UnknownBlock`."""
+    def begin(self, state_root: bytes) -> None:
+        """Start or resume an import, keeping the stored parts that fit. `Engine.commit` discards it.
+
+        Raises `StoreError` if the engine has blocks after genesis.
+        """
+    def wanted(self, most: int, busy: Sequence[bytes]) -> tuple[list[bytes], bytes] | None:
+        """The positions of up to `most` missing parts that are not `busy`, and the request for them."""
+    def store(self, positions: Sequence[bytes], answer: bytes) -> int:
+        """Store the parts in an answer and return their number, or store none and raise `InvalidProof`."""
+    def millionths(self) -> int:
+        """An estimate of the imported share of the state."""
+    def finish(self, block_rlp: bytes, receipts: bytes, ancestors: Sequence[bytes]) -> None:
+        """Make the trusted block of the imported state the head, and enable pruning.
+
+        `ancestors` are the 256 headers before it, newest first and without genesis. Raises `InvalidProof`
+        for wrong receipts or ancestors, `InvalidBlock` for a wrong body, and `StoreError` for missing parts.
+        """
+    def store_older(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:
+        """Store the blocks before `Engine.first_block` with their receipts, newest first.
+
+        Raises `InvalidProof` for wrong receipts and `InvalidBlock` for wrong blocks.
+        """
+
+@final
+class CallVerifier:
+    """Runs calls without a store. `genesis` is the specification that `Engine` takes."""
+
+    def __new__(cls, genesis: bytes) -> CallVerifier: ...
+    def call(
+        self,
+        header_rlp: bytes,
+        request: bytes,
+        nodes: Sequence[bytes],
+        codes: Sequence[bytes],
+        *,
+        gas_cap: int,
+        block_overrides: bytes | None = None,
+    ) -> CallResult:
+        """`Engine.call` after a trusted header. Raises `InvalidProof` if the call reads a missing item."""
+
+def decode_header(rlp: bytes) -> Header:
+    """Decode a payload header, or raise `InvalidEncoding`."""
+
+def verify_state_proof(
+    state_root: bytes, address: bytes, slots: Sequence[bytes], nodes: Sequence[bytes]
+) -> tuple[Account, list[bytes]]:
+    """Read an account and its slots from trie nodes in any order, or raise `InvalidProof`."""
 
 # ---------------------------------------------------------------- child chains (crates/evm/src/child)
 class _Entry(Protocol):

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use alloy_consensus::Header;
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_rlp::Decodable;
 use alloy_rpc_types_eth::{EIP1186AccountProofResponse, EIP1186StorageProof};
 use alloy_serde::JsonStorageKey;
@@ -257,15 +257,7 @@ impl Engine {
         let (header, raws) = decode_block(rlp)?;
         let reader = self.snapshot()?;
         let parent = known_parent(&reader, header.parent_hash)?;
-        let transactions = crate::transaction::decode_many(&raws.iter().map(AsRef::as_ref).collect::<Vec<_>>())
-            .into_iter()
-            .enumerate()
-            .map(|(index, tx)| {
-                tx.map_err(|error| {
-                    BlockError::invalid("transaction", format!("transaction {index}: {}", error.message))
-                })
-            })
-            .collect::<Result<Vec<_>, _>>()?;
+        let transactions = decode_transactions(&raws)?;
         block::execute(&self.spec, reader, parent.parent(), &header, transactions, system_calls)
     }
 
@@ -374,6 +366,17 @@ pub(crate) fn known_parent(reader: &Reader, hash: B256) -> Result<Sealed, BlockE
         RequestError::Store(store) => BlockError::Store(store),
         _ => BlockError::UnknownParent(hash),
     })
+}
+
+/// Decodes the transactions of a received block and recovers their senders.
+pub(crate) fn decode_transactions(raws: &[Bytes]) -> Result<Vec<Arc<SignedTransaction>>, BlockError> {
+    crate::transaction::decode_many(&raws.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+        .into_iter()
+        .enumerate()
+        .map(|(index, tx)| {
+            tx.map_err(|error| BlockError::invalid("transaction", format!("transaction {index}: {}", error.message)))
+        })
+        .collect()
 }
 
 fn restore(raw: &[u8], sender: Address) -> Result<SignedTransaction, StoreError> {

@@ -173,7 +173,7 @@ impl Engine {
     }
 }
 
-fn outcomes(reader: &Reader, hash: B256, most: usize) -> Result<Vec<Outcome>, RequestError> {
+pub(crate) fn outcomes(reader: &Reader, hash: B256, most: usize) -> Result<Vec<Outcome>, RequestError> {
     let items = reader.receipts(hash)?.ok_or(RequestError::UnknownBlock(hash))?;
     let decode = |mut item: &[u8]| {
         Outcome::decode(&mut item).map_err(|error| StoreError::Damaged(format!("receipt of {hash}: {error}")))

@@ -3,6 +3,7 @@
 pub mod block;
 pub mod block_codec;
 pub mod call;
+pub mod checkpoint;
 pub mod child;
 pub mod engine;
 pub mod errors;
@@ -13,6 +14,7 @@ pub mod json;
 pub mod machine;
 pub mod overlay;
 pub mod precompiles;
+pub mod proven;
 pub mod recorder;
 pub mod snapshot;
 pub mod spec;

@@ -28,6 +28,12 @@ pub struct Header {
     hash: B256,
 }
 
+impl From<PayloadHeader> for Header {
+    fn from(header: PayloadHeader) -> Self {
+        Self { hash: header.hash_slow(), header }
+    }
+}
+
 impl From<Sealed> for Header {
     fn from(sealed: Sealed) -> Self {
         Self { header: sealed.header, hash: sealed.hash }

@@ -9,6 +9,9 @@ use pyo3::types::{PyBytes, PyDict, PyInt};
 
 use crate::errors::length;
 
+/// A Python list of bytes.
+pub type ByteStrings = Vec<Vec<u8>>;
+
 /// Convert exactly 32 bytes to a hash.
 pub fn hash(bytes: &[u8]) -> PyResult<B256> {
     B256::try_from(bytes).map_err(|_| length("hash", 32, bytes.len()))
@@ -27,6 +30,11 @@ pub fn addresses(list: &[PyBackedBytes]) -> PyResult<Vec<Address>> {
 /// Convert a list of hashes.
 pub fn hashes(list: &[PyBackedBytes]) -> PyResult<Vec<B256>> {
     list.iter().map(|bytes| hash(bytes)).collect()
+}
+
+/// Borrow a list of bytes.
+pub fn slices(list: &[PyBackedBytes]) -> Vec<&[u8]> {
+    list.iter().map(|bytes| &bytes[..]).collect()
 }
 
 /// Parse a peer ID.

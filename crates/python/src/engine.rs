@@ -20,8 +20,9 @@ use pyo3::types::{PyBytes, PyInt};
 
 use crate::block::{Account, BlockAttributes, CallResult, Calls, ExecutedBlock, Header, system_calls};
 use crate::child::{self, ChildBlock, EntryFields};
+use crate::convert::{self, ByteStrings};
 use crate::transaction::Transaction;
-use crate::{convert, errors};
+use crate::{errors, proven};
 
 type Topics = Vec<Option<Vec<PyBackedBytes>>>;
 
@@ -30,19 +31,27 @@ type Topics = Vec<Option<Vec<PyBackedBytes>>>;
 pub struct Engine(RwLock<Option<Arc<Chain>>>);
 
 impl Engine {
-    fn chain(&self) -> PyResult<Arc<Chain>> {
+    pub(crate) fn chain(&self) -> PyResult<Arc<Chain>> {
         let guard = self.0.read().unwrap_or_else(std::sync::PoisonError::into_inner);
         guard.clone().ok_or_else(|| errors::StoreError::new_err("the engine is closed"))
     }
 
     /// Run a read with the GIL released.
-    fn read<T: Send>(&self, py: Python<'_>, f: impl FnOnce(&Chain) -> Result<T, RequestError> + Send) -> PyResult<T> {
+    pub(crate) fn read<T: Send>(
+        &self,
+        py: Python<'_>,
+        f: impl FnOnce(&Chain) -> Result<T, RequestError> + Send,
+    ) -> PyResult<T> {
         let chain = self.chain()?;
         py.detach(|| f(&chain)).map_err(errors::request)
     }
 
     /// Run a slow operation of the store with the GIL released.
-    fn store<T: Send>(&self, py: Python<'_>, f: impl FnOnce(&Store) -> Result<T, StoreError> + Send) -> PyResult<T> {
+    pub(crate) fn store<T: Send>(
+        &self,
+        py: Python<'_>,
+        f: impl FnOnce(&Store) -> Result<T, StoreError> + Send,
+    ) -> PyResult<T> {
         self.read(py, |chain| Ok(f(chain.store())?))
     }
 
@@ -267,7 +276,36 @@ impl Engine {
         Ok(convert::bytes(py, self.read(py, |chain| chain.proof_json(hash, address, &slots))?))
     }
 
+    fn state_proof(
+        &self,
+        py: Python<'_>,
+        block_hash: &[u8],
+        address: &[u8],
+        slots: Vec<PyBackedBytes>,
+    ) -> PyResult<ByteStrings> {
+        let (hash, address, slots) = (convert::hash(block_hash)?, convert::address(address)?, convert::hashes(&slots)?);
+        self.read(py, |chain| chain.state_proof(hash, address, &slots))
+    }
+
     // ---------------------------------------------------------------- read-only execution
+
+    #[pyo3(signature = (block_hash, request, *, gas_cap, max_bytes, known_codes = Vec::new(), block_overrides = None))]
+    #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
+    fn call_witness(
+        &self,
+        py: Python<'_>,
+        block_hash: &[u8],
+        request: &[u8],
+        gas_cap: u64,
+        max_bytes: usize,
+        known_codes: Vec<PyBackedBytes>,
+        block_overrides: Option<&[u8]>,
+    ) -> PyResult<(ByteStrings, ByteStrings)> {
+        let (hash, known) = (convert::hash(block_hash)?, convert::hashes(&known_codes)?);
+        let call = proven::parse_call(request, gas_cap, block_overrides).map_err(errors::request)?;
+        let witness = self.read(py, |chain| chain.call_witness(hash, call, known, max_bytes))?;
+        Ok((witness.nodes, witness.codes))
+    }
 
     #[pyo3(signature = (block_hash, request, *, gas_cap, state_overrides = None, block_overrides = None))]
     fn call(
@@ -481,6 +519,16 @@ impl Engine {
     #[getter]
     fn first_block(&self) -> PyResult<u64> {
         Ok(self.peek(Reader::horizon)?.first_block)
+    }
+
+    #[getter]
+    fn start_block(&self) -> PyResult<u64> {
+        self.peek(Reader::start_block)
+    }
+
+    #[getter]
+    fn history_start(&self) -> PyResult<u64> {
+        self.peek(Reader::history_start)
     }
 
     fn require_block(&self, number: u64) -> PyResult<()> {

@@ -15,6 +15,7 @@ create_exception!(_core, InvalidEncoding, NoriaError, "Bytes that are not strict
 create_exception!(_core, InvalidKey, NoriaError, "A key or signature that is not valid on its curve.");
 create_exception!(_core, InvalidTransaction, NoriaError, "A transaction that cannot be accepted: (kind, message).");
 create_exception!(_core, InvalidBlock, NoriaError, "A block that breaks a rule: (kind, message).");
+create_exception!(_core, InvalidProof, NoriaError, "Untrusted data that does not match its hash, or is incomplete.");
 create_exception!(_core, UnknownBlock, NoriaError, "A block that the store does not hold.");
 create_exception!(_core, HistoryRemoved, UnknownBlock, "Pruning has deleted the requested block or state.");
 create_exception!(_core, InvalidRequest, NoriaError, "A malformed request or specification.");
@@ -45,6 +46,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("InvalidKey", py.get_type::<InvalidKey>())?;
     module.add("InvalidTransaction", py.get_type::<InvalidTransaction>())?;
     module.add("InvalidBlock", py.get_type::<InvalidBlock>())?;
+    module.add("InvalidProof", py.get_type::<InvalidProof>())?;
     module.add("UnknownBlock", py.get_type::<UnknownBlock>())?;
     module.add("HistoryRemoved", py.get_type::<HistoryRemoved>())?;
     module.add("InvalidRequest", py.get_type::<InvalidRequest>())?;
@@ -72,6 +74,7 @@ pub fn store(error: Store) -> PyErr {
         Store::Schema { .. } => StoreSchema::new_err(message),
         Store::Truncated { .. } => StoreTruncated::new_err(message),
         Store::Unsettled(_) => StoreUnsettled::new_err(message),
+        Store::Unproven(_) => InvalidProof::new_err(message),
         Store::Full(_) => StoreFull::new_err(message),
         Store::UnknownParent { .. } | Store::UnknownBlock(_) => UnknownBlock::new_err(message),
         Store::StateRemoved { .. } | Store::BlockRemoved { .. } => HistoryRemoved::new_err(message),

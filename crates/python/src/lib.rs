@@ -12,7 +12,9 @@ mod fetch;
 mod model;
 mod model_import;
 mod network;
+mod proven;
 mod sandbox;
+mod state_transfer;
 mod statetest;
 mod transaction;
 
@@ -30,6 +32,8 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     child::register(module)?;
     statetest::register(module)?;
     engine::register(module)?;
+    proven::register(module)?;
+    module.add_class::<state_transfer::StateTransfer>()?;
     model::register(module)?;
     sandbox::register(module)?;
     enclave::register(module)?;

@@ -53,6 +53,7 @@ impl Store {
                     return Err(StoreError::UnknownParent { block: hash, parent: parent_hash, number }.into());
                 }
                 tables.require_state(txn, block.number - 1)?;
+                tables.discard_import(txn)?;
                 tables.write_block(txn, block)?;
                 if !make_head {
                     tables.forks.put(txn, &fork_key(block.parent_hash, block.hash), &[])?;
@@ -69,11 +70,11 @@ impl Store {
 }
 
 impl NewBlock {
-    fn inconsistent(&self, reason: &str) -> StoreError {
+    pub(crate) fn inconsistent(&self, reason: &str) -> StoreError {
         StoreError::Inconsistent { block: self.hash, reason: reason.to_owned() }
     }
 
-    fn check(&self) -> Result<(), StoreError> {
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
         let count = self.transactions.len();
         if self.transaction_hashes.len() != count || self.senders.len() != count || self.receipts.len() != count {
             return Err(self.inconsistent("transactions, their hashes, senders and receipts differ in number"));
@@ -92,7 +93,7 @@ impl NewBlock {
 
 impl Tables {
     /// Writes a block without updating the canonical indices.
-    fn write_block(&self, txn: &mut RwTxn<'_>, block: &NewBlock) -> Result<(), Failure> {
+    pub(crate) fn write_block(&self, txn: &mut RwTxn<'_>, block: &NewBlock) -> Result<(), Failure> {
         let first = self.next_node(txn)?;
         if block.state_root.id & LOCAL == 0 && block.state_root.id >= first {
             return Err(block.inconsistent("the state root is not stored").into());
@@ -161,13 +162,19 @@ impl Tables {
         for &added in &change.added {
             let (number, parent) = self.stored(txn, added)?;
             self.forks.delete(txn, &fork_key(parent, added))?;
-            self.canonical.put(txn, &number, added.as_slice())?;
-            for (index, transaction) in (0u32..).zip(self.hashes_in(txn, added)?) {
-                self.transactions.put(txn, transaction.as_slice(), &encode_location(number, index))?;
-            }
+            self.index_block(txn, added, number)?;
         }
         self.meta.put(txn, "head", hash.as_slice())?;
         Ok(change)
+    }
+
+    /// Enters a stored block into the number and transaction indices.
+    pub(crate) fn index_block(&self, txn: &mut RwTxn<'_>, hash: B256, number: u64) -> Result<(), Failure> {
+        self.canonical.put(txn, &number, hash.as_slice())?;
+        for (index, transaction) in (0u32..).zip(self.hashes_in(txn, hash)?) {
+            self.transactions.put(txn, transaction.as_slice(), &encode_location(number, index))?;
+        }
+        Ok(())
     }
 
     /// The blocks to remove and add to move from the current head to `hash`.

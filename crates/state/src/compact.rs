@@ -85,10 +85,10 @@ type Raw<C = heed::DefaultComparator> = Database<'static, Bytes, Bytes, C>;
 
 impl Tables {
     /// All tables without their codecs, grouped by key order.
-    fn raw(&self) -> ([Raw; 8], [Raw<IntegerComparator>; 2]) {
-        let Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks } = *self;
+    fn raw(&self) -> ([Raw; 9], [Raw<IntegerComparator>; 2]) {
+        let Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks, gaps } = *self;
         (
-            [meta.remap_key_type(), code, headers, bodies, receipts, transactions, extra, forks],
+            [meta.remap_key_type(), code, headers, bodies, receipts, transactions, extra, forks, gaps],
             [nodes.remap_key_type(), canonical.remap_key_type()],
         )
     }

@@ -114,6 +114,12 @@ pub enum StoreError {
     /// The caller asked to prune a store that keeps all history.
     #[error("the store keeps all history; enable pruning first")]
     NotPrunable,
+    /// Untrusted data does not match the hash that commits to it.
+    #[error("{0}")]
+    Unproven(&'static str),
+    /// The store is not ready for this step of an import.
+    #[error("the store cannot start at a checkpoint: {0}")]
+    Import(&'static str),
     /// The store holds no genesis yet.
     #[error("the store has no genesis block yet; write it first")]
     NoGenesis,

@@ -8,6 +8,7 @@
 //! **Store.** [`Store`] keeps nodes, code, headers, bodies, receipts and indices in one LMDB environment. A block is
 //! written by one atomic transaction ([`Store::commit`]), readers see immutable snapshots ([`Store::reader`]).
 //! [`Store::prune`] deletes old states and blocks, and [`compact`] shrinks the file.
+//! [`Store::begin_import`] starts a new store at a state that [`Reader::state_parts`] serves elsewhere.
 //!
 //! ```
 //! use noria_state::{MemoryNodes, NodeBatch, Root, get, update};
@@ -22,12 +23,15 @@
 
 mod batch;
 mod block;
+mod checkpoint;
 mod commit;
 mod compact;
 mod data_file;
 mod directory;
 mod encode;
 mod errors;
+mod graft;
+mod import;
 mod items;
 mod iterate;
 mod lookup;
@@ -39,6 +43,7 @@ mod prune;
 mod reader;
 mod schema;
 mod store;
+mod subtree;
 mod update;
 mod verify;
 mod witness;
@@ -47,6 +52,7 @@ pub use batch::NodeBatch;
 pub use block::{HeadChange, NewBlock, StoredHeader, TransactionLocation};
 pub use compact::compact;
 pub use errors::{StateError, StoreError};
+pub use import::Wanted;
 pub use items::Items;
 pub use iterate::{LeafEntry, Leaves, leaves};
 pub use lookup::{Leaf, get};
@@ -57,6 +63,7 @@ pub use prune::{BLOCKHASH_DEPTH, Horizon};
 pub use reader::Reader;
 pub use schema::SCHEMA_VERSION;
 pub use store::{Options, Store};
+pub use subtree::MAX_PARTS;
 pub use update::{MAX_KEY_BYTES, update};
 pub use verify::{Verified, verify};
 pub use witness::{MAX_NODE_BYTES, WitnessNodes, witness_node};

@@ -7,6 +7,7 @@ use alloy_primitives::{Address, B256};
 use heed::{RoTxn, WithoutTls};
 
 use crate::block::{StoredHeader, TransactionLocation};
+use crate::checkpoint::{HISTORY_START, START_BLOCK};
 use crate::errors::{StateError, StoreError};
 use crate::items::Items;
 use crate::node::{NodeId, NodeSource};
@@ -55,6 +56,16 @@ impl Reader {
     /// The oldest state and block that pruning has left.
     pub fn horizon(&self) -> Result<Horizon, StoreError> {
         self.tables.horizon(&self.txn)
+    }
+
+    /// Number of the block whose state was imported, or 0 if the store began at genesis.
+    pub fn start_block(&self) -> Result<u64, StoreError> {
+        self.tables.meta_number(&self.txn, START_BLOCK, 0)
+    }
+
+    /// Number of the oldest block after genesis that the store has ever held.
+    pub fn history_start(&self) -> Result<u64, StoreError> {
+        self.tables.meta_number(&self.txn, HISTORY_START, 1)
     }
 
     /// Fails if pruning has deleted the state of the block with this number.

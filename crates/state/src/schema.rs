@@ -12,6 +12,7 @@
 //! | `transactions` | transaction hash       | block number u64, index u32; canonical chain only |
 //! | `extra`        | any                    | any |
 //! | `forks`        | parent hash, block hash| empty; blocks outside the canonical chain only |
+//! | `gaps`         | 0, position in a state | hash and node id u64 of a part that an import lacks |
 
 use alloy_primitives::{Address, B256};
 use heed::byteorder::NativeEndian;
@@ -50,6 +51,7 @@ pub(crate) struct Tables {
     pub(crate) transactions: ByBytes,
     pub(crate) extra: ByBytes,
     pub(crate) forks: ByBytes,
+    pub(crate) gaps: ByBytes,
 }
 
 impl Tables {
@@ -86,17 +88,24 @@ impl Tables {
                 named(txn, "transactions")?,
                 named(txn, "extra")?,
                 named(txn, "forks")?,
+                named(txn, "gaps")?,
             );
             Ok::<_, StoreError>(CommitOrAbort::<_, ()>::Commit(tables))
         })?;
-        let (meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks) =
+        let (meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks, gaps) =
             opened.unwrap_commit();
-        Ok(Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks })
+        Ok(Self { meta, nodes, code, headers, bodies, receipts, canonical, transactions, extra, forks, gaps })
     }
 
     /// A hash kept in `meta`.
     pub(crate) fn meta_hash(&self, txn: &RoTxn<'_>, name: &str) -> Result<Option<B256>, StoreError> {
         self.meta.get(txn, name)?.map(|raw| hash_of(raw, name)).transpose()
+    }
+
+    /// A block number kept in `meta`, or `initial`.
+    pub(crate) fn meta_number(&self, txn: &RoTxn<'_>, name: &str, initial: u64) -> Result<u64, StoreError> {
+        let Some(raw) = self.meta.get(txn, name)? else { return Ok(initial) };
+        raw.try_into().map(u64::from_le_bytes).map_err(|_| damaged("pruning record"))
     }
 
     /// The id that the next stored node gets.
@@ -112,10 +121,7 @@ impl Tables {
 
     /// The oldest state and block that pruning has left.
     pub(crate) fn horizon(&self, txn: &RoTxn<'_>) -> Result<Horizon, StoreError> {
-        let number = |name: &str, initial: u64| -> Result<u64, StoreError> {
-            let Some(raw) = self.meta.get(txn, name)? else { return Ok(initial) };
-            raw.try_into().map(u64::from_le_bytes).map_err(|_| damaged("pruning record"))
-        };
+        let number = |name, initial| self.meta_number(txn, name, initial);
         Ok(Horizon { first_state: number("first_state", 0)?, first_block: number("first_block", 1)? })
     }
 

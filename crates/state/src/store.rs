@@ -135,10 +135,10 @@ impl Store {
     /// ([`StoreError::Unsettled`]).
     ///
     /// Has no effect if the store was opened without `sync`, if the system provides no boot id, or if old blocks were
-    /// pruned, because the node could then not rebuild the store.
+    /// pruned or never executed, because the node could then not rebuild the store.
     pub fn defer_sync(&self) -> Result<(), StoreError> {
         let _guard = self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        let complete = self.reader()?.horizon()?.first_block == 1;
+        let complete = self.reader()?.horizon()?.first_block == 1 && self.reader()?.start_block()? == 0;
         if complete && self.shared.options.sync && self.shared.directory.mark_deferred_sync()? {
             self.shared.set_no_sync(FlagSetMode::Enable)?;
         }

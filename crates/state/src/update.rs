@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use alloy_primitives::B256;
+
 use crate::batch::{NodeBatch, Writer};
 use crate::errors::StateError;
 use crate::nibbles::{Nibbles, nibble, pack};
@@ -56,6 +58,15 @@ where
             Root { hash: link.hash(), id: link.id }
         }
     })
+}
+
+/// Builds the subtree of sorted keys, values and auxiliary ids that share `depth` nibbles. Its top node comes last.
+pub(crate) fn build_subtree(entries: &[(&[u8], &[u8], NodeId)], depth: usize) -> (B256, NodeBatch) {
+    let entries: Vec<_> = entries.iter().map(|&(key, value, aux)| Change { key, value, aux }).collect();
+    let empty = NodeBatch::new();
+    let mut pass = Pass { source: &empty, batch: &empty, writer: Writer::after(&empty) };
+    let hash = if let Outcome::New(link) = pass.build(&entries, depth) { link.hash() } else { Root::EMPTY.hash };
+    (hash, pass.writer.made)
 }
 
 /// A write of one entry; an empty value deletes.
