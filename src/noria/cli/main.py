@@ -31,6 +31,7 @@ from noria.cli import (
     run,
     runtime,
     send,
+    serve_model,
     wallet,
 )
 from noria.cli.errors import EXIT_FAILURE, EXIT_INTERRUPTED, describe, report
@@ -60,6 +61,7 @@ app.command("run", epilog=run.EXAMPLES)(run.run)
 app.add_typer(job.app, name="job")
 app.add_typer(program.app, name="program")
 app.add_typer(model.app, name="model")
+app.command("serve-model", epilog=serve_model.EXAMPLES)(serve_model.serve_model)
 app.command("price", epilog=price.EXAMPLES)(price.price)
 app.add_typer(wallet.app, name="wallet")
 app.add_typer(receipt.app, name="receipt")

@@ -1,0 +1,138 @@
+"""The process of ``noria serve-model``: it joins job, gateway and HTTP server, and stops them in order."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+import uvloop
+
+from noria.cli.errors import DEBUG_VARIABLE, one_line
+from noria.cli.formatting import short_amount
+from noria.cli.node_access import connected
+from noria.client.chain_setup import Connected
+from noria.client.inference.app import GatewayApp
+from noria.client.inference.errors import LOGGER
+from noria.client.inference.gateway import Gateway
+from noria.client.inference.settings import CheckerKind, GatewaySettings
+from noria.client.inference.standing_job import StandingJob
+from noria.client.model_market import open_model_job
+from noria.client.wallet import Wallet, open_wallet
+from noria.market.requester.local_execution import PoolExecution
+from noria.market.requester.streaming.job import StreamingJob
+from noria.node.logs import configure_logging
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.types import Address, Wei
+from noria.rpc.config import RpcConfig
+from noria.rpc.http_server import HttpServer, check_address
+from noria.work.folders import compiled_folder
+from noria.work.models.builtin import resolve_model
+from noria.work.models.store import InstalledModel, ModelStore
+from noria.work.runtimes import stderr_progress
+
+HOST: Final = "127.0.0.1"
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """The command's parsed options."""
+
+    node: str | None
+    budget: Wei
+    miners: int
+    named: tuple[Address, ...]
+    max_price: Wei | None
+    port: int
+    max_tokens: int
+    settings: GatewaySettings
+    api_key: str | None = field(repr=False)
+
+
+def serve(name: str, service: Service) -> None:
+    """Serve a model until a signal arrives or its job is cancelled."""
+    configure_logging("error")
+    logging.basicConfig(format="%(message)s")
+    if os.environ.get(DEBUG_VARIABLE) == "1":
+        LOGGER.setLevel(logging.DEBUG)
+    check_address(HOST, service.port)
+    with stderr_progress() as progress:
+        model = resolve_model(name, ModelStore(), progress=progress)
+    with suppress(asyncio.CancelledError):
+        uvloop.run(_serve(model, open_wallet(), service))
+
+
+async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> None:
+    task = asyncio.current_task()
+    assert task is not None
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # Respect `nohup`.
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+    async with connected(service.node) as access, AsyncExitStack() as stack:
+
+        def open_job(budget: int) -> AbstractAsyncContextManager[StreamingJob]:
+            _note(f"looking for miners of {model.name}, with a budget of {short_amount(budget)}")
+            return open_model_job(
+                Connected(access),
+                wallet,
+                model,
+                budget=budget,
+                miners=service.miners,
+                max_price=service.max_price,
+                named=service.named,
+                notify=_note,
+            )
+
+        job, local = (
+            StandingJob(open_job, service.budget, _note),
+            PoolExecution(model.source, compiled_folder()),
+        )
+        stack.callback(local.close)
+        gateway = Gateway(model, job, local, service.settings, _note)
+        app = GatewayApp(gateway, max_tokens=service.max_tokens, api_key=service.api_key)
+        server = HttpServer(app, RpcConfig(host=HOST, port=service.port))
+        server.bind()
+        await server.start()
+        tasks = BackgroundTasks("serve-model", expected=(Exception,))
+        stack.push_async_callback(_close, job, tasks, service.budget)
+        stack.push_async_callback(server.stop)
+        stack.push_async_callback(gateway.stop)
+        _privacy_notice(service.settings)
+        tasks.spawn(local.prepare())
+        tasks.spawn(_announce(job, model.name, f"http://{HOST}:{server.port}/v1"))
+        # The job must outlive the requests.
+        await asyncio.shield(tasks.spawn(job.run()))
+
+
+def _privacy_notice(settings: GatewaySettings) -> None:
+    readers = "answers or checks" if settings.checker is CheckerKind.MINER else "answers"
+    _note(f"privacy: each miner that {readers} a request can read it. No text reaches the chain.")
+    _note("a miner that is caught cheating loses your further orders, but not its bond")
+
+
+async def _announce(job: StandingJob, name: str, url: str) -> None:
+    await job.ready.wait()
+    _note(f"serving {name} until Ctrl-C; the base URL for OpenAI's clients is")
+    print(url, flush=True)
+
+
+async def _close(job: StandingJob, tasks: BackgroundTasks, budget: Wei) -> None:
+    if job.number:
+        _note(f"closing job {job.number}")
+    await tasks.stop()
+    if job.number:
+        _note(
+            f"spent {short_amount(job.spent)} of {short_amount(budget)}. The rest is refunded when the "
+            f"miners have settled; if one does not, run `noria job cancel {job.number}`"
+        )
+
+
+def _note(text: str) -> None:
+    # A closed terminal must not prevent the refund.
+    with suppress(OSError):
+        print(one_line(text), file=sys.stderr, flush=True)

@@ -1,0 +1,1 @@
+"""The gateway of ``noria serve-model``: OpenAI's interface in front of miners whose answers it checks."""

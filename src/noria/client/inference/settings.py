@@ -1,0 +1,36 @@
+"""The user's choices for a gateway. The command line imports this module, so it must stay light."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
+from typing import Final
+
+MAX_TOKENS: Final = 1_024
+"""Default length limit. Small models sometimes repeat themselves until the context or the budget ends."""
+
+
+class CheckMode(StrEnum):
+    """Which answers are checked. `BEFORE` checks all, and withholds their text until then."""
+
+    SAMPLE = "sample"
+    ALL = "all"
+    BEFORE = "before"
+
+
+class CheckerKind(StrEnum):
+    """Who runs a check."""
+
+    MINER = "miner"
+    LOCAL = "local"
+
+
+@dataclass(frozen=True, slots=True)
+class GatewaySettings:
+    """The options of ``noria serve-model``. `concurrency` is the most answers in progress at once."""
+
+    check: CheckMode = CheckMode.SAMPLE
+    checker: CheckerKind = CheckerKind.MINER
+    receipts: Path | None = None
+    concurrency: int = 8
