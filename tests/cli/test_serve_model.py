@@ -10,7 +10,6 @@ from pathlib import Path
 import openai
 import pytest
 
-from noria.market.contracts import JobState
 from tests.cli.command import noria, noria_here
 from tests.market.processes import market_of
 from tests.node.networks import network_of
@@ -87,11 +86,7 @@ def test_import_serve_chat_verify_and_catch_a_smaller_model(tmp_path, monkeypatc
                 assert gateway.wait(200) == 0, log.read_text()
             finally:
                 gateway.kill()
-        job = market.job_of(user)
-        money = market.wait_money(
-            "the refund", lambda money: money.states[job] is JobState.ENDED, seconds=300
-        )
-        assert money.committed[job] < money.put_in[job]
+        assert "it is over, and the rest is paid back" in log.read_text()
 
     assert len({reply.choices[0].message.content for reply in replies}) == 1
     assert "privacy:" in log.read_text()

@@ -141,7 +141,7 @@ def cancel(number: JobArgument = None, node: NodeOption = None, json_output: Jso
             journal.ask_close(stored.id)
             text = _await_end(journal, stored)
         else:
-            text = asyncio.run(_close_orphaned(node, journal, stored))
+            text = asyncio.run(close_orphaned(node, journal, stored))
     print(json.dumps({"job": stored.number, "text": text}) if json_output else text)
 
 
@@ -352,7 +352,7 @@ def _await_end(journal: JobJournal, stored: StoredJob) -> str:
     )
 
 
-async def _close_orphaned(node: str | None, journal: JobJournal, stored: StoredJob) -> str:
+async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJob) -> str:
     """Close an orphaned job, and wait for the refund if it is due soon."""
     from noria.cli.job_store import read_on_chain
     from noria.client.job_recovery import close_orphaned_jobs
@@ -382,7 +382,7 @@ async def _close_orphaned(node: str | None, journal: JobJournal, stored: StoredJ
             if recovered.state != "closing":
                 return f"{name}: {recovered.message}"
             if found is None or last - found.block > REFUND_WAIT_BLOCKS or time.monotonic() > deadline:
-                return f"{name}: {recovered.message}; run this again then, or let the next job do it"
+                return f"{name}: {recovered.message}; run `noria job cancel` or another job then"
             block = found.block
             while block <= last and time.monotonic() < deadline:
                 block = (await access.wait_head(block, POLL_BLOCK_SECONDS)).number

@@ -15,6 +15,8 @@ import uvloop
 
 from noria.cli.errors import DEBUG_VARIABLE, one_line
 from noria.cli.formatting import short_amount
+from noria.cli.job import close_orphaned
+from noria.cli.job_store import opened_journal
 from noria.cli.node_access import connected
 from noria.client.chain_setup import Connected
 from noria.client.inference.app import GatewayApp
@@ -28,7 +30,7 @@ from noria.market.requester.local_execution import PoolExecution
 from noria.market.requester.streaming.job import StreamingJob
 from noria.node.logs import configure_logging
 from noria.primitives.background import BackgroundTasks
-from noria.primitives.types import Address, Wei
+from noria.primitives.types import Address, Hash32, Wei
 from noria.rpc.config import RpcConfig
 from noria.rpc.http_server import HttpServer, check_address
 from noria.work.folders import compiled_folder
@@ -99,7 +101,7 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
         server.bind()
         await server.start()
         tasks = BackgroundTasks("serve-model", expected=(Exception,))
-        stack.push_async_callback(_close, job, tasks, service.budget)
+        stack.push_async_callback(_close, job, tasks, service, access.genesis_root)
         stack.push_async_callback(server.stop)
         stack.push_async_callback(gateway.stop)
         _privacy_notice(service.settings)
@@ -121,15 +123,19 @@ async def _announce(job: StandingJob, name: str, url: str) -> None:
     print(url, flush=True)
 
 
-async def _close(job: StandingJob, tasks: BackgroundTasks, budget: Wei) -> None:
+async def _close(job: StandingJob, tasks: BackgroundTasks, service: Service, chain: Hash32) -> None:
+    """Close the job, and claim its refund if that is due soon."""
     if job.number:
-        _note(f"closing job {job.number}")
+        _note(f"closing job {job.number}; if you interrupt this, `noria job cancel` claims the refund")
+    elif not job.ready.is_set():
+        _note("stopping; if a job was being opened, `noria job cancel` refunds its budget")
     await tasks.stop()
     if job.number:
-        _note(
-            f"spent {short_amount(job.spent)} of {short_amount(budget)}. The rest is refunded when the "
-            f"miners have settled; if one does not, run `noria job cancel {job.number}`"
-        )
+        _note(f"spent {short_amount(job.spent)} of {short_amount(service.budget)}; claiming the rest")
+        with opened_journal() as journal:
+            for stored in journal.leftovers(chain):
+                if stored.number == job.number:
+                    _note(await close_orphaned(service.node, journal, stored))
 
 
 def _note(text: str) -> None:

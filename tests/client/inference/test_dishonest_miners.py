@@ -77,7 +77,7 @@ async def test_a_third_miner_decides_if_this_machine_cannot(serve, honest, small
 async def test_one_word_against_another_bans_nobody(serve, honest, smaller):
     served = await serve(honest, smaller)
     served.local.behaviour = broken
-    with pytest.raises(openai.APIStatusError, match="check_unavailable"):
+    with pytest.raises(openai.APIStatusError, match=r"503.*could confirm"):
         await served.ask()
     assert served.banned == []
 

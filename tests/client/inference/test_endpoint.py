@@ -43,6 +43,7 @@ async def test_equal_requests_have_equal_text_and_nothing_in_common_on_chain(ser
         assert secret not in public
 
 
+@pytest.mark.filterwarnings("ignore:deprecated:DeprecationWarning")
 async def test_models_completions_and_the_stream_helper(serve, honest):
     served = await serve(honest)
     client = served.client
@@ -157,8 +158,10 @@ async def test_a_new_job_gets_only_the_rest_of_the_budget(serve, honest, smaller
 async def test_a_new_job_frees_the_cap_of_a_banned_miner(serve, honest):
     served = await serve(honest, honest, budget=NOR)
     served.job.ban(served.world.miners[0].address, "a test")
-    with pytest.raises(openai.APIStatusError):
+    with pytest.raises(openai.APIStatusError, match="402"):
         await served.ask(max_tokens=480)
+    assert served.completions[0].is_checked
+    assert (await served.ask(max_tokens=4)).usage.completion_tokens == 4
     assert 3 * NOR // 4 < served.job.spent <= NOR
 
 

@@ -11,7 +11,7 @@ from noria.client.inference.checks import Checker, Contribution, Inquiry
 from noria.client.inference.errors import ApiError
 from noria.client.inference.settings import CheckMode
 from noria.client.inference.standing_job import StandingJob
-from noria.market.requester.errors import JobClosed, MinerLost, NoMiners, UnitCancelled
+from noria.market.requester.errors import JobClosed, JobError, MinerLost, NoMiners, UnitCancelled
 from noria.market.requester.streaming.unit_stream import UnitStream
 from noria.market.requester.verified_result import VerifiedResult
 from noria.primitives.types import Address
@@ -77,6 +77,15 @@ class Completion:
 
     async def run(self) -> None:
         """Finish the answer unless it is cancelled, or raise `ApiError` or `JobError`."""
+        try:
+            await self._finish()
+        except JobError:
+            # A miner must not escape all checks by never finishing an answer.
+            if self.contributions:
+                await self._check({})
+            raise
+
+    async def _finish(self) -> None:
         for _ in range(ATTEMPTS_MAX):
             if not self.is_cancelled:
                 await self._attempt()
