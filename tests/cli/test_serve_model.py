@@ -12,7 +12,7 @@ import pytest
 
 from tests.cli.command import noria, noria_here
 from tests.market.processes import market_of
-from tests.node.networks import network_of
+from tests.node.networks import call, network_of, wait_for
 from tests.tiny_model import write_folder
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "inference"
@@ -60,9 +60,11 @@ def test_import_serve_chat_verify_and_catch_a_smaller_model(tmp_path, monkeypatc
     with network_of(tmp_path / "network", units=1) as network, market_of(network, tmp_path) as market:
         assert "1 of the model's 2 layers" in example("cheat.py", "--dir", network.folder, "--model", source)
         market.wait_in_sync()
+        first, *others = network.nodes
+        wait_for("contacts", lambda: all(call(first, "noria_contact", node.address) for node in others), 120)
         user = market.user()
         command = [sys.executable, "-c", PATIENT_NORIA, "serve-model", "tiny", "--port", "0"]
-        command += ["--checker", "local", "--receipts", receipts, "--node", network.folder]
+        command += ["--checker", "local", "--receipts", receipts, "--node", first.rpc_url]
         with (
             log.open("w") as errors,
             subprocess.Popen(

@@ -1,13 +1,13 @@
 from contextlib import AsyncExitStack
 
 import pytest
-from noria.market.requester.streaming.assignment import StreamingAssignment
-from tests.market.streaming.conftest import patience  # noqa: F401
-from tests.market.streaming.world import a_world
 
+from noria.market.requester.streaming.assignment import StreamingAssignment
 from noria.work.models.store import ModelStore
 from tests.client.inference.miners import load
 from tests.client.inference.serving import Served
+from tests.market.streaming.conftest import patience  # noqa: F401
+from tests.market.streaming.world import a_world
 from tests.tiny_model import install_tiny
 
 

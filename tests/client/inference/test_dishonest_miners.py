@@ -6,7 +6,6 @@ from unittest.mock import Mock
 
 import openai
 import pytest
-from tests.market.streaming.world import until
 
 from noria.client.inference import checks
 from noria.client.inference.checks import Checker, Contribution, Inquiry
@@ -19,6 +18,7 @@ from noria.work.models.importer import import_model
 from noria.work.models.store import ModelStore
 from tests.client.inference.miners import Pool, altering, broken, hanging, lazy, load, with_true_hashes
 from tests.client.inference.serving import TOKENS, answer_of, read
+from tests.market.streaming.world import until
 from tests.tiny_model import weights, write_folder, write_safetensors
 
 

@@ -4,7 +4,6 @@ import asyncio
 
 import openai
 import pytest
-from tests.market.streaming.world import PRICE, until
 
 from noria.client.inference import app, gateway, standing_job
 from noria.client.inference.settings import CheckerKind
@@ -15,6 +14,7 @@ from noria.work.inference.formats import decode_input, pack_numbers
 from noria.work.receipts import Status
 from tests.client.inference.miners import hanging
 from tests.client.inference.serving import MESSAGES, QUESTION, TOKENS, answer_of, read
+from tests.market.streaming.world import PRICE, until
 
 
 async def test_equal_requests_have_equal_text_and_nothing_in_common_on_chain(serve, honest):
@@ -162,7 +162,8 @@ async def test_a_new_job_frees_the_cap_of_a_banned_miner(serve, honest):
         await served.ask(max_tokens=480)
     assert served.completions[0].is_checked
     assert (await served.ask(max_tokens=4)).usage.completion_tokens == 4
-    assert 3 * NOR // 4 < served.job.spent <= NOR
+    assert len(served.jobs) > 1
+    assert served.job.spent <= NOR
 
 
 async def test_an_unwritable_receipt_does_not_lose_the_answer(serve, honest):

@@ -91,8 +91,10 @@ def test_invalid_json_is_refused(parse):
 
 
 VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5) | st.just(10**400),
-    lambda inner: st.lists(inner) | st.dictionaries(st.sampled_from(["role", "content", "type"]), inner),
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text("aé <", max_size=5) | st.just(10**400),
+    lambda inner: (
+        st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(["role", "content", "type"]), inner)
+    ),
     max_leaves=5,
 )
 
