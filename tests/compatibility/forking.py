@@ -10,7 +10,7 @@ import pytest
 
 from noria._core import Engine, StoreForeign
 from noria.chain.block_store import BlockStore
-from noria.chain.rules import chain_rules
+from noria.consensus.rules import chain_rules
 from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET
 from noria.market.attestation_registry import read_is_live, register_call

@@ -17,12 +17,12 @@ from typing import Any, Final, cast
 
 from noria._core import Engine
 from noria.chain.block_store import BlockStore
-from noria.chain.rules import chain_rules
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.work_archive import WorkArchive
 from noria.cli.mine_folder import MineFolder
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import open_wallet
+from noria.consensus.rules import chain_rules
 from noria.execution.accounts import Keystore
 from noria.execution.spec import ChainSpec
 from noria.market import contracts

@@ -10,7 +10,7 @@ import pytest
 
 from noria._core import Engine, InvalidBlock, InvalidRequest, StoreForeign
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
-from noria.chain.rules import chain_rules
+from noria.consensus.rules import chain_rules
 from noria.execution.accounts import DevAccount
 from noria.execution.forks import CHILDREN, ENCLAVES, FORKS, ORACLE, Fork
 from noria.execution.spec import ChainSpec, SpecError, dev_spec

@@ -21,11 +21,11 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.contract_view import ContractView
 from noria.chain.import_queue import ReceivedBlock
 from noria.chain.pruning import Pruner, Retention
-from noria.chain.rules import chain_rules
 from noria.chain.slot_clock import SlotClock
 from noria.chain.unit_runner import UnitRunner
 from noria.consensus.blocks import decode_block
 from noria.consensus.payloads import read_payload_header
+from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import InvalidBlock, NotYet
 from noria.consensus.votes import Checkpoint

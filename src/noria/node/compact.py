@@ -17,7 +17,7 @@ from noria._core import Engine, compact_store
 from noria.chain.block_store import BlockStore
 from noria.chain.pruning import Horizon, Pruner, Retention
 from noria.chain.recovery import require_matching_stores
-from noria.chain.rules import chain_rules
+from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS
 from noria.node.errors import NodeError
 from noria.node.node_folder import NodeFolder

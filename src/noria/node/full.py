@@ -16,11 +16,11 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.operation_pool import OperationPool
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain, open_engine
-from noria.chain.rules import chain_rules
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.unit_runner import PoolRunner
 from noria.chain.validator_duties import ValidatorDuties, first_unsigned
 from noria.chain.work_archive import WorkArchive
+from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec

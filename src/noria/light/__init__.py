@@ -1,0 +1,1 @@
+"""Verifies checkpoints and headers without executing blocks. Uses no clock and no socket."""
