@@ -874,7 +874,7 @@ class NetworkNotice:
     @property
     def kind(self) -> str:
         """``"connected"``, ``"identified"``, ``"disconnected"``, ``"banned"``, ``"unbanned"``, ``"listening"``,
-        ``"lagged"`` (notices were lost because the queue was full)."""
+        ``"direct"``, ``"reservation-lost"``, ``"lagged"`` (notices were lost because the queue was full)."""
     @property
     def peer(self) -> str: ...
     @property
@@ -938,6 +938,13 @@ class Network:
     def refuse(self, handle: int, reason: str) -> bool: ...
     def dial(self, address: str) -> int:
         """Dial an address and return the ticket of the outcome."""
+    def dial_through(self, relay: str, peer: str) -> int:
+        """Dial a peer through the relay at an address, and return the ticket of the outcome."""
+    def reserve(self, relay: str) -> int:
+        """Ask the relay at an address for a reservation, and return the ticket of the outcome."""
+    def reservations(self) -> list[str]: ...
+    def relay_for(self, peers: list[str], own_addresses: list[str]) -> None:
+        """Replace the peers that may hold a reservation. Without an address, stop relaying."""
     def disconnect(self, peer: str) -> None: ...
     def score(self, peer: str, delta: float, reason: str) -> None: ...
     def ban(self, peer: str, duration_seconds: float, reason: str) -> None: ...

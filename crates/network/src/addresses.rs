@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use libp2p_core::Multiaddr;
 use libp2p_core::multiaddr::Protocol;
+use libp2p_core::{ConnectedPoint, Multiaddr};
 use libp2p_identity::PeerId;
 
 const EXAMPLE: &str = "/ip4/127.0.0.1/tcp/30400";
@@ -23,6 +23,32 @@ pub fn parse(text: &str) -> Result<Multiaddr, String> {
     let address = text.parse().map_err(|_| format!("invalid address {text:?}: expected the form {EXAMPLE}"))?;
     check(&address)?;
     Ok(address)
+}
+
+/// Parse the address of a relay, which must end in its peer ID.
+pub fn parse_relay(text: &str) -> Result<(PeerId, Multiaddr), String> {
+    let address = parse(text)?;
+    let relay =
+        peer(&address).ok_or_else(|| format!("invalid relay address {address}: append /p2p/<the relay's peer ID>"))?;
+    Ok((relay, address))
+}
+
+/// Whether an address leads through a relay.
+pub fn is_relayed(address: &Multiaddr) -> bool {
+    address.iter().any(|part| part == Protocol::P2pCircuit)
+}
+
+/// The relay's part of a circuit address.
+pub fn relay(address: &Multiaddr) -> Option<Multiaddr> {
+    is_relayed(address).then(|| address.iter().take_while(|part| *part != Protocol::P2pCircuit).collect())
+}
+
+/// The remote address of a connection. For a circuit, that is the relay's address followed by `/p2p-circuit`.
+pub fn remote(endpoint: &ConnectedPoint) -> Multiaddr {
+    match endpoint {
+        ConnectedPoint::Listener { local_addr, .. } if is_relayed(local_addr) => bare(local_addr),
+        _ => bare(endpoint.get_remote_address()),
+    }
 }
 
 /// Parse a peer ID.
@@ -69,12 +95,15 @@ pub fn socket(address: &Multiaddr) -> Option<SocketAddr> {
 }
 
 /// Whether to dial the address that a peer advertises, given the address that it connected from. It needs a unicast IP
-/// address and a port. Only a peer that connected over loopback may advertise a loopback address.
+/// address and a port. Only a peer that connected over loopback may advertise a loopback address. A relayed peer
+/// may advertise none, because its own address is unknown.
 pub fn is_plausible(advertised: &Multiaddr, seen: &Multiaddr) -> bool {
     let real_port = socket(advertised).is_some_and(|socket| socket.port() != 0);
+    let direct = !is_relayed(seen);
     match (ip(advertised), ip(seen)) {
         (Some(advertised), Some(seen)) => {
             real_port
+                && direct
                 && !advertised.is_unspecified()
                 && !advertised.is_multicast()
                 && (!advertised.is_loopback() || seen.is_loopback())

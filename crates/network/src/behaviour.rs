@@ -10,12 +10,14 @@ use libp2p_swarm::NetworkBehaviour;
 use libp2p_swarm::behaviour::toggle::Toggle;
 
 use crate::config::Config;
+use crate::direct_only::DirectOnly;
 use crate::gossip::{self, KnownTopics};
+use crate::relay_server::{self, Allowed};
 use crate::streams::Served;
-use crate::{gossip_watch, ip_limit, pings, streams};
+use crate::{gossip_watch, ip_limit, pings, punching, streams};
 
-/// Two peers may dial each other at once. With a limit of one, each would close the other's connection.
-const CONNECTIONS_PER_PEER: u32 = 2;
+/// A circuit and the three dials of a hole punch. At a lower limit, each end could close a different connection.
+const CONNECTIONS_PER_PEER: u32 = 4;
 
 #[derive(NetworkBehaviour)]
 #[behaviour(prelude = "libp2p_swarm::derive_prelude")]
@@ -27,13 +29,24 @@ pub struct Behaviour {
     pub ping: libp2p_ping::Behaviour,
     pub identify: libp2p_identify::Behaviour,
     pub mdns: Toggle<libp2p_mdns::tokio::Behaviour>,
-    pub gossip: gossip::Behaviour,
+    pub gossip: DirectOnly<gossip::Behaviour>,
     pub gossip_watch: gossip_watch::Behaviour,
+    pub relay_server: Toggle<libp2p_relay::Behaviour>,
+    pub relay_client: libp2p_relay::client::Behaviour,
+    pub punching: punching::Behaviour,
     pub streams: streams::Behaviour,
 }
 
 impl Behaviour {
-    pub fn new(config: &Config, keypair: &Keypair, topics: KnownTopics, served: Served) -> io::Result<Self> {
+    pub fn new(
+        config: &Config,
+        keypair: &Keypair,
+        topics: KnownTopics,
+        served: Served,
+        allowed: Allowed,
+        relay_client: libp2p_relay::client::Behaviour,
+    ) -> io::Result<Self> {
+        let own = keypair.public().to_peer_id();
         let limits = ConnectionLimits::default()
             .with_max_established(Some(config.limits.connections))
             // Reserve a quarter for outbound connections: one attacker may control all inbound ones.
@@ -44,10 +57,11 @@ impl Behaviour {
         let identify = libp2p_identify::Config::new(config.network.clone(), keypair.public())
             .with_agent_version(config.agent.clone())
             .with_push_listen_addr_updates(true)
+            // Peers must not pass on a port that is only open for hole punching.
+            .with_hide_listen_addrs(config.listen.is_empty())
             .with_cache_size(0);
         let mdns = if config.mdns {
-            let peer = keypair.public().to_peer_id();
-            Some(libp2p_mdns::tokio::Behaviour::new(libp2p_mdns::Config::default(), peer)?)
+            Some(libp2p_mdns::tokio::Behaviour::new(libp2p_mdns::Config::default(), own)?)
         } else {
             None
         };
@@ -58,8 +72,11 @@ impl Behaviour {
             ping: libp2p_ping::Behaviour::new(pings::config(Duration::from_secs_f64(config.limits.ping_seconds))),
             identify: libp2p_identify::Behaviour::new(identify),
             mdns: mdns.into(),
-            gossip: gossip::build(config, topics).map_err(io::Error::other)?,
+            gossip: DirectOnly::new(gossip::build(config, topics).map_err(io::Error::other)?),
             gossip_watch: gossip_watch::Behaviour::default(),
+            relay_server: config.relay.as_ref().map(|limits| relay_server::build(own, limits, allowed)).into(),
+            relay_client,
+            punching: punching::Behaviour::new(own, config.hole_punching),
             streams: streams::Behaviour::new(served),
         })
     }

@@ -78,6 +78,33 @@ pub struct Limits {
     pub ping_seconds: f64,
 }
 
+/// The limits of a node that relays for others.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RelayLimits {
+    pub reservations: usize,
+    pub circuits: usize,
+    /// A peer with this many circuits can open no more.
+    pub circuits_per_peer: usize,
+    /// The traffic of one circuit, in both directions together.
+    pub circuit_bytes: u64,
+    pub circuit_seconds: f64,
+    /// Rate of circuit requests. One IP address may use half the rate and a quarter of the burst.
+    pub new_circuits: Budget,
+}
+
+impl RelayLimits {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        check_range("the number of reservations", self.reservations as f64, 1.0, 65536.0)?;
+        check_range("the number of circuits", self.circuits as f64, 1.0, 65536.0)?;
+        check_range("the number of circuits per peer", self.circuits_per_peer as f64, 1.0, 65536.0)?;
+        check_range("the bytes of a circuit", self.circuit_bytes as f64, 65536.0, 1e15)?;
+        check_range("the duration of a circuit", self.circuit_seconds, 1.0, 1e8)?;
+        check_range("the budget of circuits per second", self.new_circuits.per_second, 0.001, 1e6)?;
+        check_range("the burst of circuits", self.new_circuits.burst, 1.0, 1e9)
+    }
+}
+
 /// The configuration of a network.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -106,6 +133,11 @@ pub struct Config {
     pub ban_seconds: f64,
     pub threads: usize,
     pub limits: Limits,
+    /// Without these limits the node cannot relay.
+    pub relay: Option<RelayLimits>,
+    /// Whether to try to replace circuits with direct connections.
+    #[serde(default)]
+    pub hole_punching: bool,
 }
 
 const NAME_BYTES_MAX: usize = 128;
@@ -171,7 +203,7 @@ impl Config {
             check_range(&format!("the budget of {what} per second"), budget.per_second, 0.001, 1e12)?;
             check_range(&format!("the burst of {what}"), budget.burst, 1.0, 1e12)?;
         }
-        Ok(())
+        self.relay.as_ref().map_or(Ok(()), RelayLimits::check)
     }
 }
 

@@ -28,6 +28,8 @@ pub enum FailureKind {
     Busy,
     /// The dial failed.
     Dial,
+    /// The relay granted no reservation.
+    Reservation,
     /// The network has been closed.
     Closed,
 }
@@ -44,6 +46,7 @@ impl FailureKind {
             Self::Malformed => "malformed",
             Self::Busy => "busy",
             Self::Dial => "dial",
+            Self::Reservation => "reservation",
             Self::Closed => "closed",
         }
     }
@@ -71,6 +74,10 @@ pub enum NoticeKind {
     Disconnected,
     Banned,
     Unbanned,
+    /// A relayed peer now has a direct connection.
+    Direct,
+    /// The reservation at this relay has ended.
+    ReservationLost,
 }
 
 impl NoticeKind {
@@ -82,6 +89,8 @@ impl NoticeKind {
             Self::Disconnected => "disconnected",
             Self::Banned => "banned",
             Self::Unbanned => "unbanned",
+            Self::Direct => "direct",
+            Self::ReservationLost => "reservation-lost",
         }
     }
 }

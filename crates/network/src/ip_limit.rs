@@ -1,4 +1,6 @@
 //! Limits inbound connections per IP address, including those that are still in their handshake.
+//!
+//! A circuit hides the address of its peer, so it counts against that of its relay.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -53,10 +55,11 @@ impl NetworkBehaviour for Behaviour {
     fn handle_pending_inbound_connection(
         &mut self,
         connection: ConnectionId,
-        _: &Multiaddr,
+        local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        let Some(address) = addresses::ip(remote) else { return Ok(()) };
+        let source = if addresses::is_relayed(local) { local } else { remote };
+        let Some(address) = addresses::ip(source) else { return Ok(()) };
         let count = self.counts.entry(address).or_default();
         if *count >= self.limit {
             return Err(ConnectionDenied::new(TooMany { address, limit: self.limit }));

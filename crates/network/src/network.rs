@@ -1,6 +1,6 @@
 //! The handle of a running network.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,6 +24,8 @@ use crate::gossip::{KnownTopics, PendingMessages, Verdict};
 use crate::identity::keypair;
 use crate::permits::Permits;
 use crate::pings::Pings;
+use crate::relay_client::{RelayClient, root_cause};
+use crate::relay_server::Allowed;
 use crate::reputation::Reputations;
 use crate::requests::{Answer, OpenRequests};
 use crate::service::{Command, Service};
@@ -94,13 +96,16 @@ impl Network {
         let (view, open) = (Arc::<View>::default(), Arc::<OpenRequests>::default());
         let own_requests = Arc::new(Semaphore::new(config.limits.own_requests_open));
         let (known, served) = (KnownTopics::default(), Served::default());
+        let allowed = Allowed::default();
         let mut swarm = {
             let _context = runtime.enter();
             let settings = libp2p_swarm::Config::with_tokio_executor()
                 .with_idle_connection_timeout(IDLE)
                 .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-            let behaviour = Behaviour::new(&config, &keypair, known.clone(), served.clone())?;
-            Swarm::new(transport::build(&keypair, &config.limits)?, behaviour, own, settings)
+            let (circuits, relay_client) = libp2p_relay::client::new(own);
+            let behaviour =
+                Behaviour::new(&config, &keypair, known.clone(), served.clone(), allowed.clone(), relay_client)?;
+            Swarm::new(transport::build(&keypair, &config.limits, circuits)?, behaviour, own, settings)
         };
         view.lock().listening = runtime.block_on(listen(&mut swarm, &config.listen))?;
         for address in &config.external {
@@ -132,6 +137,9 @@ impl Network {
             endpoints: HashMap::new(),
             pings: Pings::new(Duration::from_secs_f64(config.limits.ping_seconds)),
             closing: HashMap::new(),
+            relays: RelayClient::default(),
+            allowed,
+            holders: HashSet::new(),
             config,
         };
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
@@ -213,6 +221,26 @@ impl Network {
     /// Connect to an address. The outcome is the remote peer ID.
     pub fn dial(&self, address: Multiaddr) -> Result<u64, Failure> {
         self.ticketed(|ticket| Command::Dial { ticket, address })
+    }
+
+    /// Connect to a peer through the relay at `address`. The outcome is the remote peer ID.
+    pub fn dial_through(&self, relay: PeerId, address: Multiaddr, peer: PeerId) -> Result<u64, Failure> {
+        self.ticketed(|ticket| Command::CallRelay { ticket, relay, address, target: Some(peer) })
+    }
+
+    /// Make a reservation at the relay at `address`. It lasts as long as the connection to the relay.
+    pub fn reserve(&self, relay: PeerId, address: Multiaddr) -> Result<u64, Failure> {
+        self.ticketed(|ticket| Command::CallRelay { ticket, relay, address, target: None })
+    }
+
+    /// The addresses of the relays at which this node holds a reservation.
+    pub fn reservations(&self) -> Vec<Multiaddr> {
+        self.view.lock().reservations.values().cloned().collect()
+    }
+
+    /// Relay for exactly these peers. Without an address at which others reach this node, stop relaying.
+    pub fn relay_for(&self, peers: HashSet<PeerId>, addresses: Vec<Multiaddr>) -> Result<(), Failure> {
+        self.send(Command::RelayFor { peers, addresses })
     }
 
     /// Close all connections to a peer. The peer may reconnect.
@@ -312,8 +340,9 @@ async fn listen(swarm: &mut Swarm<Behaviour>, wanted: &[Multiaddr]) -> Result<Ve
     let mut waiting = HashMap::new();
     for address in wanted {
         ensure_free(address)?;
-        let listener =
-            swarm.listen_on(address.clone()).map_err(|error| StartError::Listen(address.clone(), root(&error)))?;
+        let listener = swarm
+            .listen_on(address.clone())
+            .map_err(|error| StartError::Listen(address.clone(), root_cause(&error)))?;
         waiting.insert(listener, address.clone());
     }
     let mut listening = Vec::new();
@@ -342,14 +371,6 @@ async fn listen(swarm: &mut Swarm<Behaviour>, wanted: &[Multiaddr]) -> Result<Ve
         }
     }
     Ok(listening)
-}
-
-fn root(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 /// Check that the port is free by binding it exclusively. The swarm would silently share it with another listener.

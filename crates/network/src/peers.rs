@@ -13,6 +13,7 @@ use crate::addresses;
 use crate::dialer::{Dial, Target};
 use crate::events::{Event, Failure, FailureKind, Notice, NoticeKind};
 use crate::gossip::Verdict;
+use crate::relay_client::root_cause;
 use crate::service::{ADVERTISED_MAX, CloseReason, Service};
 use crate::view::{Ban, PeerView, count};
 
@@ -24,8 +25,22 @@ const EXCESS_PENALTY_MAX: f64 = 0.1;
 const FOREIGN_BAN: Duration = Duration::from_secs(60);
 /// Two connections that open within this time come from simultaneous dials, not from a reconnection.
 const SIMULTANEOUS: Duration = Duration::from_secs(2);
+/// Maximum number of protocols accepted from one Identify message.
+const PROTOCOLS_MAX: usize = 80;
+
+/// An open connection.
+pub struct Link {
+    address: Multiaddr,
+    /// Whether this node dialled the address, other than in a hole punch.
+    outbound: bool,
+    since: Instant,
+}
 
 impl Service {
+    pub(crate) fn is_direct(&self, peer: &PeerId) -> bool {
+        self.swarm.behaviour().gossip.reaches(peer)
+    }
+
     pub(crate) fn on_connected(
         &mut self,
         peer: PeerId,
@@ -33,10 +48,12 @@ impl Service {
         endpoint: &ConnectedPoint,
         first: bool,
     ) {
-        let (now, address) = (Instant::now(), addresses::bare(endpoint.get_remote_address()));
+        let (now, address) = (Instant::now(), addresses::remote(endpoint));
         self.pings.answered(connection, now);
-        self.endpoints.insert(connection, (peer, endpoint.clone(), now));
-        if endpoint.is_dialer() {
+        // No other peer could use the address of a punched hole, and this node could not use it again.
+        let outbound = self.dials.contains_key(&connection) || self.relays.is_dialling(connection);
+        self.endpoints.insert(connection, Link { address: address.clone(), outbound, since: now });
+        if outbound && !endpoint.is_relayed() {
             self.dialer.learn(peer, &address);
         }
         if first {
@@ -44,7 +61,7 @@ impl Service {
                 peer,
                 address: address.clone(),
                 listens: Vec::new(),
-                outbound: endpoint.is_dialer(),
+                outbound,
                 agent: String::new(),
                 protocols: Vec::new(),
                 score: 0.0,
@@ -55,6 +72,14 @@ impl Service {
             let score = self.reputations.of(peer).score(now);
             self.swarm.behaviour_mut().gossip.set_application_score(&peer, score);
             self.notice(NoticeKind::Connected, peer, Some(address), String::new());
+        } else {
+            let was_relayed =
+                self.view.lock().peers.get(&peer).is_some_and(|view| addresses::is_relayed(&view.address));
+            self.show_best_link(peer);
+            if was_relayed && !endpoint.is_relayed() {
+                count(&self.view.statistics.punches_succeeded);
+                self.notice(NoticeKind::Direct, peer, Some(address), String::new());
+            }
         }
         if let Some(target) = self.dials.remove(&connection) {
             self.dialer.succeeded(target, peer, now);
@@ -64,18 +89,27 @@ impl Service {
         }
     }
 
+    /// Show the connection that carries a peer's requests, and return it.
+    fn show_best_link(&self, peer: PeerId) -> Option<(ConnectionId, &Link)> {
+        let connection = self.swarm.behaviour().streams.routes.best(peer)?;
+        let link = self.endpoints.get(&connection)?;
+        if let Some(view) = self.view.lock().peers.get_mut(&peer) {
+            view.address = link.address.clone();
+            view.outbound = link.outbound;
+        }
+        Some((connection, link))
+    }
+
     /// Forget a closed connection. If the peer has another one, show that address: the peer may have moved.
     pub(crate) fn forget_endpoint(&mut self, peer: PeerId, connection: ConnectionId) {
-        let Some((.., opened)) = self.endpoints.remove(&connection) else { return };
-        let remaining = self.endpoints.iter().find(|(_, (other, ..))| *other == peer);
-        let Some((&remaining, (_, endpoint, since))) = remaining else { return };
-        if let Some(view) = self.view.lock().peers.get_mut(&peer) {
-            view.address = addresses::bare(endpoint.get_remote_address());
-            view.outbound = endpoint.is_dialer();
+        let Some(closed) = self.endpoints.remove(&connection) else { return };
+        let Some((remaining, link)) = self.show_best_link(peer) else { return };
+        if addresses::is_relayed(&closed.address) || addresses::is_relayed(&link.address) {
+            return;
         }
         // The peer reconnected before this node noticed the loss. Gossipsub sends its subscriptions only on a first
         // connection, so the peer could never publish to this node. A fresh connection restores them.
-        if *since > opened + SIMULTANEOUS && self.swarm.behaviour().gossip.topics().next().is_some() {
+        if link.since > closed.since + SIMULTANEOUS && self.swarm.behaviour().gossip.topics().next().is_some() {
             self.close_connection(remaining, CloseReason::GossipStopped);
         }
     }
@@ -85,11 +119,12 @@ impl Service {
         self.inbound_requests.forget(&peer);
         self.inbound_bytes.forget(&peer);
         self.outbound_requests.forget(&peer);
+        self.on_relay_disconnected(peer);
         self.dialer.lost(&peer, redial, Instant::now());
         self.notice(NoticeKind::Disconnected, peer, address, reason);
     }
 
-    pub(crate) fn on_identified(&mut self, peer: PeerId, info: libp2p_identify::Info) {
+    pub(crate) fn on_identified(&mut self, peer: PeerId, connection: ConnectionId, info: libp2p_identify::Info) {
         if info.protocol_version != self.config.network {
             let reason = format!(
                 "the peer belongs to network {:?}, not {:?}",
@@ -99,11 +134,13 @@ impl Service {
             self.ban(peer, FOREIGN_BAN, reason);
             return;
         }
+        self.swarm.behaviour_mut().punching.observe(connection, &info.observed_addr);
+        self.advance_calls();
         let mut seen = self.view.lock();
         let Some(view) = seen.peers.get_mut(&peer) else { return };
         let first = view.agent.is_empty();
         view.agent = clean(&info.agent_version);
-        view.protocols = info.protocols.iter().take(ADVERTISED_MAX).map(|protocol| clean(protocol.as_ref())).collect();
+        view.protocols = info.protocols.iter().take(PROTOCOLS_MAX).map(|protocol| clean(protocol.as_ref())).collect();
         view.listens = info
             .listen_addrs
             .into_iter()
@@ -131,6 +168,10 @@ impl Service {
         for silent in self.pings.overdue(now) {
             self.close_connection(silent, CloseReason::PingTimeout);
         }
+        for spare in self.swarm.behaviour_mut().streams.routes.spare(now) {
+            self.swarm.close_connection(spare);
+        }
+        self.advance_calls();
         self.view.statistics.messages_pending.store(self.pending.len() as u64, Ordering::Relaxed);
         let over: Vec<PeerId> = {
             let seen = self.view.lock();
@@ -142,11 +183,12 @@ impl Service {
         if scores {
             self.refresh_scores(now);
         }
-        let missing = self.config.peers_wanted.saturating_sub(self.view.lock().peers.len());
-        let (swarm, view) = (&self.swarm, &self.view);
+        // Relayed peers bring no gossip, so they must not keep this node from dialling others.
+        let (gossip, view) = (&self.swarm.behaviour().gossip, &self.view);
+        let missing = self.config.peers_wanted.saturating_sub(gossip.reached());
         let dials = {
             let seen = view.lock();
-            self.dialer.due(now, missing, |peer| swarm.is_connected(peer), |peer| seen.bans.contains_key(peer))
+            self.dialer.due(now, missing, |peer| gossip.reaches(peer), |peer| seen.bans.contains_key(peer))
         };
         for dial in dials {
             self.dial(dial);
@@ -159,9 +201,8 @@ impl Service {
         let identify_timeout = Duration::from_secs_f64(self.config.limits.handshake_seconds);
         for peer in peers {
             let own = self.reputations.of(peer).score(now);
-            let gossip = &mut self.swarm.behaviour_mut().gossip;
-            gossip.set_application_score(&peer, own);
-            let score = gossip.peer_score(&peer).unwrap_or(own);
+            self.swarm.behaviour_mut().gossip.set_application_score(&peer, own);
+            let score = self.total_score(peer, own);
             let silent = {
                 let mut seen = self.view.lock();
                 seen.peers.get_mut(&peer).is_some_and(|view| {
@@ -174,6 +215,14 @@ impl Service {
             }
             self.ban_if_score_too_low(peer, "its score fell too low");
         }
+    }
+
+    /// Gossipsub adds the application score to its own, but does not know relayed peers.
+    fn total_score(&self, peer: PeerId, own: f64) -> f64 {
+        if self.swarm.is_connected(&peer) && !self.is_direct(&peer) {
+            return own;
+        }
+        self.swarm.behaviour().gossip.peer_score(&peer).unwrap_or(own)
     }
 
     pub(crate) fn score(&mut self, peer: PeerId, delta: f64, reason: &str) {
@@ -191,7 +240,7 @@ impl Service {
 
     pub(crate) fn ban_if_score_too_low(&mut self, peer: PeerId, reason: &str) {
         let own = self.reputations.of(peer).score(Instant::now());
-        let score = self.swarm.behaviour().gossip.peer_score(&peer).unwrap_or(own);
+        let score = self.total_score(peer, own);
         if score <= self.config.ban_score {
             let time = Duration::from_secs_f64(self.config.ban_seconds);
             self.ban(peer, time, format!("{reason} (score {score:.0})"));
@@ -229,21 +278,27 @@ impl Service {
         }
     }
 
-    fn notice(&self, kind: NoticeKind, peer: PeerId, address: Option<Multiaddr>, reason: String) {
+    pub(crate) fn notice(&self, kind: NoticeKind, peer: PeerId, address: Option<Multiaddr>, reason: String) {
         self.events.push(Event::Peer(Notice { kind, peer, address, reason }));
     }
 
     // ------------------------------------------------------------ dials
 
     pub(crate) fn dial(&mut self, dial: Dial) {
+        let condition = if dial.addresses.iter().any(addresses::is_relayed) {
+            // A direct dial that a router ignores must not hold up the circuit.
+            PeerCondition::Always
+        } else if dial.peer.is_some_and(|peer| self.is_direct(&peer)) {
+            PeerCondition::Disconnected
+        } else {
+            PeerCondition::NotDialing
+        };
         // Dial from a new port. If two peers dialled each other at once from their listen ports, they would share one
         // TCP connection and both act as its initiator.
         let options = match dial.peer {
-            Some(peer) => DialOpts::peer_id(peer)
-                .condition(PeerCondition::DisconnectedAndNotDialing)
-                .addresses(dial.addresses)
-                .allocate_new_port()
-                .build(),
+            Some(peer) => {
+                DialOpts::peer_id(peer).condition(condition).addresses(dial.addresses).allocate_new_port().build()
+            }
             None => match dial.addresses.into_iter().next() {
                 Some(address) => DialOpts::unknown_peer_id().address(address).allocate_new_port().build(),
                 None => return,
@@ -270,7 +325,7 @@ impl Service {
 }
 
 /// Why a dial failed, in one sentence.
-fn describe_dial_error(error: &DialError) -> String {
+pub(crate) fn describe_dial_error(error: &DialError) -> String {
     match error {
         DialError::LocalPeerId { .. } | DialError::NoAddresses => "the address belongs to this node itself".to_owned(),
         DialError::WrongPeerId { obtained, .. } => format!("the address belongs to another peer: {obtained}"),
@@ -278,13 +333,7 @@ fn describe_dial_error(error: &DialError) -> String {
         DialError::Denied { cause } => cause.to_string(),
         DialError::Transport(errors) => errors.first().map_or_else(
             || "no address was tried".to_owned(),
-            |(address, error)| {
-                let mut cause: &dyn std::error::Error = error;
-                while let Some(source) = cause.source() {
-                    cause = source;
-                }
-                format!("{}: {cause}", addresses::bare(address))
-            },
+            |(address, error)| format!("{}: {}", addresses::bare(address), root_cause(error)),
         ),
         other => other.to_string(),
     }

@@ -1,11 +1,11 @@
 //! The swarm task, which executes commands and emits events.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use libp2p_core::{ConnectedPoint, Multiaddr};
+use libp2p_core::Multiaddr;
 use libp2p_gossipsub::{self as gossipsub, IdentTopic, MessageAcceptance, PublishError};
 use libp2p_identity::PeerId;
 use libp2p_swarm::{ConnectionId, StreamProtocol, Swarm, SwarmEvent};
@@ -19,8 +19,12 @@ use crate::dialer::{Dial, Dialer, Target};
 use crate::events::{Event, EventQueue, Failure, FailureKind};
 use crate::gossip::{self, KnownTopics, PendingMessages, Verdict};
 use crate::gossip_watch::GossipEnded;
+use crate::peers::Link;
 use crate::permits::Permits;
 use crate::pings::Pings;
+use crate::punching;
+use crate::relay_client::RelayClient;
+use crate::relay_server::Allowed;
 use crate::reputation::{MessageRate, Reputations};
 use crate::requests::{self, Caller, OpenRequests};
 use crate::streams::Opened;
@@ -33,6 +37,8 @@ pub enum Command {
     Verdict { handle: u64, verdict: Verdict },
     Request { ticket: u64, peer: PeerId, protocol: Protocol, data: Vec<u8>, time: Duration },
     Dial { ticket: u64, address: Multiaddr },
+    CallRelay { ticket: u64, relay: PeerId, address: Multiaddr, target: Option<PeerId> },
+    RelayFor { peers: HashSet<PeerId>, addresses: Vec<Multiaddr> },
     Disconnect(PeerId),
     Score { peer: PeerId, delta: f64, reason: String },
     Ban { peer: PeerId, time: Duration, reason: String },
@@ -47,7 +53,7 @@ const TICKS_PER_SCORES: u32 = 5;
 const DISCONNECT_TIME: Duration = Duration::from_secs(1);
 /// Penalty per flood message. It can lead to a ban, because an honest node cannot validate and forward at that rate.
 const FLOOD_PENALTY: f64 = -1.0;
-/// Maximum number of addresses or protocols accepted from one Identify message or mDNS discovery.
+/// Maximum number of addresses accepted from one Identify message or mDNS discovery.
 pub(crate) const ADVERTISED_MAX: usize = 32;
 
 pub struct Service {
@@ -67,11 +73,14 @@ pub struct Service {
     pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
-    /// The peer, the endpoint and the start of each open connection.
-    pub endpoints: HashMap<ConnectionId, (PeerId, ConnectedPoint, Instant)>,
+    pub endpoints: HashMap<ConnectionId, Link>,
     pub pings: Pings,
     /// The connections that this node is closing, with the reason.
     pub closing: HashMap<ConnectionId, CloseReason>,
+    pub relays: RelayClient,
+    pub allowed: Allowed,
+    /// The peers that hold a reservation at this node.
+    pub holders: HashSet<PeerId>,
 }
 
 /// The reason why this node closes a connection.
@@ -159,6 +168,8 @@ impl Service {
                     self.dial(Dial { target: Target::Ticket(ticket), peer, addresses });
                 }
             }
+            Command::CallRelay { ticket, relay, address, target } => self.call_relay(ticket, relay, address, target),
+            Command::RelayFor { peers, addresses } => self.relay_for(peers, &addresses),
             Command::Disconnect(peer) => {
                 let _ = self.swarm.disconnect_peer_id(peer);
             }
@@ -299,9 +310,16 @@ impl Service {
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
                 if let Some(target) = self.dials.remove(&connection_id) {
                     self.on_dial_failed(target, &error);
+                } else {
+                    self.on_relay_unreachable(connection_id, &error);
                 }
             }
             SwarmEvent::IncomingConnectionError { .. } => count(&self.view.statistics.connections_refused),
+            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
+                self.on_listener_closed(listener_id, reason.err())
+            }
+            // The port is only open for hole punching.
+            SwarmEvent::NewListenAddr { .. } if self.config.listen.is_empty() => self.advance_calls(),
             SwarmEvent::NewListenAddr { address, .. } => {
                 self.view.lock().listening.push(address.clone());
                 self.events.push(Event::Listening(address));
@@ -333,9 +351,15 @@ impl Service {
                 count(&self.view.statistics.gossip_ended);
                 self.close_connection(connection, CloseReason::GossipStopped);
             }
-            BehaviourEvent::Identify(libp2p_identify::Event::Received { peer_id, info, .. }) => {
-                self.on_identified(peer_id, info);
+            BehaviourEvent::Identify(libp2p_identify::Event::Received { peer_id, info, connection_id }) => {
+                self.on_identified(peer_id, connection_id, info);
             }
+            BehaviourEvent::RelayServer(event) => self.on_relay_event(event),
+            BehaviourEvent::RelayClient(libp2p_relay::client::Event::ReservationReqAccepted {
+                relay_peer_id, ..
+            }) => self.on_reserved(relay_peer_id),
+            BehaviourEvent::Punching(punching::Event::Failed) => count(&self.view.statistics.punches_failed),
+            BehaviourEvent::Punching(punching::Event::Refused) => count(&self.view.statistics.dials_refused),
             BehaviourEvent::Mdns(libp2p_mdns::Event::Discovered(found)) => {
                 for (peer, address) in found.into_iter().take(ADVERTISED_MAX) {
                     if peer != self.own && addresses::check(&address).is_ok() {

@@ -4,7 +4,7 @@
 //! reads a request before the application can apply a rate limit. This behaviour hands over each stream with its peer
 //! ID as soon as the protocol is negotiated, and leaves all other decisions to the caller.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{Ready, ready};
@@ -28,6 +28,7 @@ use libp2p_swarm::{
 use tokio::sync::{oneshot, watch};
 
 use crate::events::{Failure, FailureKind};
+use crate::routes::{Lease, Routes};
 
 /// The channel that receives an outbound stream, or the failure to open it.
 pub type Reply = oneshot::Sender<Result<Substream, Failure>>;
@@ -45,12 +46,14 @@ pub struct Substream {
     stream: Stream,
     /// Resolves when the connection closes, and is `None` afterwards.
     closed: Option<BoxFuture<'static, ()>>,
+    /// Set if the stream runs through a relay.
+    lease: Option<Lease>,
 }
 
 impl Substream {
-    fn new(stream: Stream, mut alive: watch::Receiver<()>) -> Self {
+    fn new(stream: Stream, mut alive: watch::Receiver<()>, lease: Option<Lease>) -> Self {
         let closed = async move { while alive.changed().await.is_ok() {} };
-        Self { stream, closed: Some(Box::pin(closed)) }
+        Self { stream, closed: Some(Box::pin(closed)), lease }
     }
 }
 
@@ -64,6 +67,10 @@ impl AsyncRead for Substream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         // Data that arrived before the connection closed is still readable.
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if self.lease.is_some() && !buffer.is_empty() && matches!(read, Poll::Ready(Ok(0))) {
+            // A relay cuts a circuit at its limit, so a truncated frame is not the peer's fault.
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         if read.is_ready() {
             return read;
         }
@@ -106,26 +113,26 @@ impl Served {
 
 pub struct Behaviour {
     served: Served,
-    connections: HashMap<PeerId, Vec<ConnectionId>>,
+    pub routes: Routes,
     events: VecDeque<ToSwarm<Opened, Open>>,
     waker: Option<Waker>,
 }
 
 impl Behaviour {
     pub fn new(served: Served) -> Self {
-        Self { served, connections: HashMap::new(), events: VecDeque::new(), waker: None }
+        Self { served, routes: Routes::default(), events: VecDeque::new(), waker: None }
     }
 
     /// Open a stream to a connected peer.
     pub fn open(&mut self, peer: PeerId, protocol: StreamProtocol, reply: Reply) {
-        let Some(connection) = self.connections.get(&peer).and_then(|connections| connections.first()) else {
+        let Some(connection) = self.routes.best(peer) else {
             let _ = reply.send(Err(Failure::new(FailureKind::NotConnected, format!("{peer} is not connected"))));
             return;
         };
         self.events.push_back(ToSwarm::NotifyHandler {
             peer_id: peer,
-            handler: NotifyHandler::One(*connection),
-            event: Open { protocol, reply },
+            handler: NotifyHandler::One(connection),
+            event: Open { protocol, reply, lease: self.routes.lease(peer, connection) },
         });
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -164,23 +171,15 @@ impl NetworkBehaviour for Behaviour {
 
     fn on_swarm_event(&mut self, event: FromSwarm) {
         match event {
-            FromSwarm::ConnectionEstablished(made) => {
-                self.connections.entry(made.peer_id).or_default().push(made.connection_id);
-            }
-            FromSwarm::ConnectionClosed(closed) => {
-                if let Some(connections) = self.connections.get_mut(&closed.peer_id) {
-                    connections.retain(|connection| *connection != closed.connection_id);
-                    if connections.is_empty() {
-                        self.connections.remove(&closed.peer_id);
-                    }
-                }
-            }
+            FromSwarm::ConnectionEstablished(made) => self.routes.add(made.peer_id, made.connection_id, made.endpoint),
+            FromSwarm::ConnectionClosed(closed) => self.routes.remove(closed.peer_id, closed.connection_id),
             _ => {}
         }
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, _: ConnectionId, event: THandlerOutEvent<Self>) {
-        let (protocol, stream) = event;
+    fn on_connection_handler_event(&mut self, peer: PeerId, connection: ConnectionId, event: THandlerOutEvent<Self>) {
+        let (protocol, mut stream) = event;
+        stream.lease = self.routes.lease(peer, connection);
         self.events.push_back(ToSwarm::GenerateEvent(Opened { peer, protocol, stream }));
     }
 
@@ -198,11 +197,12 @@ impl NetworkBehaviour for Behaviour {
 pub struct Open {
     protocol: StreamProtocol,
     reply: Reply,
+    lease: Option<Lease>,
 }
 
 pub struct Handler {
     served: Served,
-    events: VecDeque<ConnectionHandlerEvent<Negotiation, Reply, (StreamProtocol, Substream)>>,
+    events: VecDeque<ConnectionHandlerEvent<Negotiation, Open, (StreamProtocol, Substream)>>,
     /// Dropped when the connection is closed.
     alive: watch::Sender<()>,
 }
@@ -213,40 +213,40 @@ impl ConnectionHandler for Handler {
     type InboundProtocol = Negotiation;
     type OutboundProtocol = Negotiation;
     type InboundOpenInfo = ();
-    type OutboundOpenInfo = Reply;
+    type OutboundOpenInfo = Open;
 
     fn listen_protocol(&self) -> SubstreamProtocol<Negotiation> {
         SubstreamProtocol::new(Negotiation(self.served.get()), ())
     }
 
-    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Negotiation, Reply, Self::ToBehaviour>> {
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Negotiation, Open, Self::ToBehaviour>> {
         // The swarm polls after each call that adds an event, so no waker is needed.
         self.events.pop_front().map_or(Poll::Pending, Poll::Ready)
     }
 
-    fn on_behaviour_event(&mut self, Open { protocol, reply }: Open) {
-        if !reply.is_closed() {
+    fn on_behaviour_event(&mut self, open: Open) {
+        if !open.reply.is_closed() {
             self.events.push_back(ConnectionHandlerEvent::OutboundSubstreamRequest {
-                protocol: SubstreamProtocol::new(Negotiation(Arc::new([protocol])), reply),
+                protocol: SubstreamProtocol::new(Negotiation(Arc::new([open.protocol.clone()])), open),
             });
         }
     }
 
-    fn on_connection_event(&mut self, event: ConnectionEvent<Negotiation, Negotiation, (), Reply>) {
+    fn on_connection_event(&mut self, event: ConnectionEvent<Negotiation, Negotiation, (), Open>) {
         match event {
             ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound {
                 protocol: (protocol, stream), ..
             }) => {
-                let stream = Substream::new(stream, self.alive.subscribe());
+                let stream = Substream::new(stream, self.alive.subscribe(), None);
                 self.events.push_back(ConnectionHandlerEvent::NotifyBehaviour((protocol, stream)));
             }
             ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound {
                 protocol: (_, stream),
-                info: reply,
+                info: Open { reply, lease, .. },
             }) => {
-                let _ = reply.send(Ok(Substream::new(stream, self.alive.subscribe())));
+                let _ = reply.send(Ok(Substream::new(stream, self.alive.subscribe(), lease)));
             }
-            ConnectionEvent::DialUpgradeError(DialUpgradeError { error, info: reply }) => {
+            ConnectionEvent::DialUpgradeError(DialUpgradeError { error, info: Open { reply, .. } }) => {
                 let failure = match error {
                     StreamUpgradeError::Timeout => Failure::new(FailureKind::Timeout, "opening a stream timed out"),
                     StreamUpgradeError::NegotiationFailed => {

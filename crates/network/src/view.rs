@@ -59,6 +59,16 @@ pub struct Statistics {
     pub bans: AtomicU64,
     /// A gauge, not a counter.
     pub messages_pending: AtomicU64,
+    /// The peers that hold a reservation at this node. A gauge.
+    pub relay_reservations: AtomicU64,
+    pub circuits_relayed: AtomicU64,
+    pub circuits_refused: AtomicU64,
+    pub circuits_ended: AtomicU64,
+    /// Relayed peers that got a direct connection.
+    pub punches_succeeded: AtomicU64,
+    pub punches_failed: AtomicU64,
+    /// Hole-punching dials that the guard refused.
+    pub dials_refused: AtomicU64,
 }
 
 /// Increment a counter.
@@ -86,6 +96,13 @@ impl Statistics {
             ("gossip_ended", &self.gossip_ended),
             ("bans", &self.bans),
             ("messages_pending", &self.messages_pending),
+            ("relay_reservations", &self.relay_reservations),
+            ("circuits_relayed", &self.circuits_relayed),
+            ("circuits_refused", &self.circuits_refused),
+            ("circuits_ended", &self.circuits_ended),
+            ("punches_succeeded", &self.punches_succeeded),
+            ("punches_failed", &self.punches_failed),
+            ("dials_refused", &self.dials_refused),
         ]
         .map(|(name, counter)| (name, counter.load(Ordering::Relaxed)))
         .to_vec()
@@ -104,6 +121,8 @@ pub struct ViewState {
     pub peers: HashMap<PeerId, PeerView>,
     pub bans: HashMap<PeerId, Ban>,
     pub listening: Vec<Multiaddr>,
+    /// The address of each relay at which this node holds a reservation.
+    pub reservations: HashMap<PeerId, Multiaddr>,
 }
 
 impl View {

@@ -173,6 +173,26 @@ impl Network {
         self.0.dial(address).map_err(errors::network)
     }
 
+    fn dial_through(&self, relay: &str, peer: &str) -> PyResult<u64> {
+        let (relay, address) = addresses::parse_relay(relay).map_err(PyValueError::new_err)?;
+        self.0.dial_through(relay, address, convert::peer(peer)?).map_err(errors::network)
+    }
+
+    fn reserve(&self, relay: &str) -> PyResult<u64> {
+        let (relay, address) = addresses::parse_relay(relay).map_err(PyValueError::new_err)?;
+        self.0.reserve(relay, address).map_err(errors::network)
+    }
+
+    fn reservations(&self) -> Vec<String> {
+        self.0.reservations().iter().map(ToString::to_string).collect()
+    }
+
+    fn relay_for(&self, peers: Vec<String>, own_addresses: Vec<String>) -> PyResult<()> {
+        let peers = peers.iter().filter_map(|peer| addresses::parse_peer(peer).ok()).collect();
+        let own: Result<Vec<_>, _> = own_addresses.iter().map(|address| addresses::parse(address)).collect();
+        self.0.relay_for(peers, own.map_err(PyValueError::new_err)?).map_err(errors::network)
+    }
+
     fn disconnect(&self, peer: &str) -> PyResult<()> {
         self.0.disconnect(convert::peer(peer)?).map_err(errors::network)
     }
