@@ -159,12 +159,11 @@ class StateDownload:
         if self._on_progress is not None:
             self._on_progress(self.progress)
 
-    def _finish(self, payload: bytes, answer: bytes) -> int:
+    def _finish(self, payload: bytes, answer: bytes) -> None:
         receipts, *ancestors = decode_items(answer, 1 + BLOCKHASH_DEPTH)
         self._transfer.finish(payload, receipts, ancestors)
-        return len(ancestors)
 
-    def _prepend(self, batch: Sequence[tuple[Header, bytes]], answer: bytes) -> int:
+    def _prepend(self, batch: Sequence[tuple[Header, bytes]], answer: bytes) -> None:
         items = iter(decode_items(answer, BLOCKS_MAX))
         blocks: list[tuple[bytes, bytes]] = []
         for header, payload in batch:
@@ -172,7 +171,6 @@ class StateDownload:
                 break
             blocks.append((payload, receipts))
         self._transfer.store_older(blocks)
-        return len(blocks)
 
 
 def _header(payload: bytes) -> Header:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 import structlog
 
@@ -24,6 +24,8 @@ from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
 from noria.node.state_sync.errors import StateUnavailable
 from noria.node.state_sync.messages import GONE
+
+Stored = TypeVar("Stored")
 
 INVALID_STATE_PENALTY: Final = -1000.0
 PACE_SECONDS: Final = 0.04
@@ -88,7 +90,7 @@ class Sources:
         for source in self._sources.values():
             source.excluded = False
 
-    async def fetch(self, protocol: str, request: bytes, store: Callable[[bytes], int]) -> int:
+    async def fetch(self, protocol: str, request: bytes, store: Callable[[bytes], Stored]) -> Stored:
         """Ask peers until ``store`` accepts an answer, and return its result.
 
         ``store`` runs in a thread, and rejects an answer with `InvalidProof` or `InvalidMessage`.
@@ -170,7 +172,8 @@ class Sources:
         return answer
 
     def _blame(self, peer: PeerId, source: _Source, reason: str) -> None:
-        source.exclude("with invalid data")
+        source.rest("with invalid data")
+        source.excluded = True
         _log.warning("peer_blamed", peer=peer, score=INVALID_STATE_PENALTY, reason=reason)
         with suppress(TransportError):
             self._transport.score(peer, INVALID_STATE_PENALTY, reason)
