@@ -154,17 +154,21 @@ class Machine:
         assert "result" in answer, f"{method} failed on {self.name}: {answer}"
         return answer["result"]
 
-    def socket(self) -> socket.socket:
-        """Return a TCP socket of this machine. A temporary thread enters the namespace to create it."""
+    def call(self, function: Callable[[], T]) -> T:
+        """Call a function on a temporary thread. Its sockets and threads belong to this machine's network."""
 
-        def create() -> socket.socket:
+        def inside() -> T:
             with Path(f"/proc/{self.pid}/ns/net").open("rb") as namespace:
                 if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
                     raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-            return socket.socket()
+            return function()
 
         with ThreadPoolExecutor(1) as thread:
-            created = thread.submit(create).result()
+            return thread.submit(inside).result()
+
+    def socket(self) -> socket.socket:
+        """Return a TCP socket of this machine."""
+        created = self.call(socket.socket)
         created.settimeout(WAIT_SECONDS)
         return created
 

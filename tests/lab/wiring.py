@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from enum import Enum
 from pathlib import Path
 from typing import Final, Self
 
@@ -27,6 +28,18 @@ table ip router {
     }
 }
 """
+_DROP: Final = "add chain ip router own { type filter hook input priority filter; policy drop; }"
+
+
+class Router(Enum):
+    """A kind of home router, as the rules that it adds to plain address translation."""
+
+    KEEPS_PORT = _DROP
+    """Keeps the machine's port and drops packets from strangers."""
+    NEW_PORT = f"{_DROP}\ninsert rule ip router outgoing oifname eth0 masquerade fully-random"
+    """Uses a random port for each peer and drops packets from strangers."""
+    RESETS = ""
+    """Keeps the machine's port and answers strangers with a reset."""
 
 
 def missing_requirement() -> str | None:
@@ -54,6 +67,7 @@ class Lab:
     def __init__(self, folder: Path, cache: Path | None = None) -> None:
         self._folder, self._cache = folder, cache
         self.machines: list[Machine] = []
+        self._routers: dict[Machine, Machine] = {}
 
     def __enter__(self) -> Self:
         with ExitStack() as self._stack:
@@ -74,14 +88,20 @@ class Lab:
         return machine
 
     def add_behind_router(self, name: str) -> Machine:
-        """Add the lab's only router, which translates addresses, and one machine behind it."""
-        self._router, machine = self.add("router", ROUTER), self._create(name)
-        self._router.connect("eth1", machine)
-        self._router.ip("address add 10.77.1.1/24 dev eth1", "link set eth1 up")
-        self._router.administer("tee", "/proc/sys/net/ipv4/ip_forward", text="1")
-        self._router.nft(_NAT)
-        self.set_address(machine, BEHIND_ROUTER, gateway="10.77.1.1")
+        """Add the router at `ROUTER`, which translates addresses, and one machine behind it."""
+        self._router = self.add("router", ROUTER)
+        return self._add_behind(self._router, name, 1, Router.RESETS)
+
+    def add_home(self, name: str, router: Router = Router.KEEPS_PORT) -> Machine:
+        """Add a machine behind its own router. The first has 10.77.101.2, and its router 10.77.0.101."""
+        number = 101 + len(self._routers)
+        gateway = self.add(f"router{number}", f"10.77.0.{number}")
+        machine = self._add_behind(gateway, name, number, router)
+        self._routers[machine] = gateway
         return machine
+
+    def router_of(self, home: Machine) -> Machine:
+        return self._routers[home]
 
     def forward(self, port: int) -> None:
         """Make the router pass a port on to the machine behind it."""
@@ -110,6 +130,15 @@ class Lab:
     def transcript(self) -> str:
         """Return every command with its output."""
         return "\n".join(str(command) for machine in self.machines for command in machine.commands)
+
+    def _add_behind(self, router: Machine, name: str, subnet: int, kind: Router) -> Machine:
+        machine = self._create(name)
+        router.connect("eth1", machine)
+        router.ip(f"address add 10.77.{subnet}.1/24 dev eth1", "link set eth1 up")
+        router.administer("tee", "/proc/sys/net/ipv4/ip_forward", text="1")
+        router.nft(_NAT + kind.value)
+        self.set_address(machine, f"10.77.{subnet}.2", gateway=f"10.77.{subnet}.1")
+        return machine
 
     def _create(self, name: str) -> Machine:
         machine = Machine(self._folder / name)

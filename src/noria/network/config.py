@@ -116,6 +116,30 @@ class TransportLimits:
 
 
 @dataclass(frozen=True, slots=True)
+class RelayLimits:
+    """The limits of a node that relays for others.
+
+    Attributes
+    ----------
+    reservations
+        Number of peers that are reachable through this node. Each also needs a connection.
+    circuits, circuits_per_peer
+        Concurrent circuits in total, and the number at which a peer can open no more.
+    circuit_bytes, circuit_seconds
+        The traffic in both directions together, and the time, after which the node cuts a circuit.
+    new_circuits
+        Rate of circuit requests. One IP address may use half the rate and a quarter of the burst.
+    """
+
+    reservations: int = 64
+    circuits: int = 16
+    circuits_per_peer: int = 8
+    circuit_bytes: int = 16 * MEBIBYTE
+    circuit_seconds: float = 600.0
+    new_circuits: Budget = Budget(16 / 600, 1_024)
+
+
+@dataclass(frozen=True, slots=True)
 class TransportConfig:
     """The configuration of a transport.
 
@@ -145,6 +169,11 @@ class TransportConfig:
         The score at which the node bans a peer, and the length of the ban.
     threads
         Number of worker threads for the swarm, from 1 to 64.
+    relay
+        The limits that apply once `Transport.relay_for` has switched relaying on.
+    hole_punching
+        Whether to try to replace circuits with direct connections. If ``listen`` is empty, the node opens an
+        unadvertised port for this when it first uses a relay.
     """
 
     network: str
@@ -162,6 +191,8 @@ class TransportConfig:
     ban_seconds: float = 3_600.0
     threads: int = 1
     limits: TransportLimits = field(default_factory=TransportLimits)
+    relay: RelayLimits = RelayLimits()
+    hole_punching: bool = True
 
     def encode(self) -> bytes:
         """Return the configuration as JSON for the Rust swarm."""

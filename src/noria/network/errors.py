@@ -43,6 +43,10 @@ class DialFailed(TransportError):
     """The dial did not establish a connection."""
 
 
+class ReservationFailed(TransportError):
+    """The relay is unreachable or full, or does not relay for this node."""
+
+
 class RequestFailed(TransportError):
     """A request got no valid response. The subclass gives the reason."""
 
@@ -93,6 +97,7 @@ _OUTCOME_ERRORS: Final[dict[str, type[TransportError]]] = {
     "malformed": AnswerMalformed,
     "busy": TransportBusy,
     "dial": DialFailed,
+    "reservation": ReservationFailed,
     "closed": TransportClosed,
 }
 

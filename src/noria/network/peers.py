@@ -13,6 +13,15 @@ FOREIGN_BAN_PREFIX: Final = "the peer belongs to network "
 """Prefix of the ban reason for a peer of another network."""
 EVENTS_CAPACITY: Final = 1_024
 """Capacity of each subscriber's event queue."""
+RELAY_PROTOCOL: Final = "/libp2p/circuit/relay/0.2.0/hop"
+"""The protocol that a peer lists while it relays."""
+CIRCUIT: Final = "/p2p-circuit"
+"""Follows the relay's part of an address."""
+
+
+def circuit_address(relay: str, peer: PeerId) -> str:
+    """Return the address of `peer` at a relay. The relay's address must end in its peer ID."""
+    return f"{relay}{CIRCUIT}/p2p/{peer}"
 
 
 class PeerEventKind(Enum):
@@ -21,6 +30,10 @@ class PeerEventKind(Enum):
     CONNECTED = "connected"
     IDENTIFIED = "identified"
     """The peer has reported its agent and protocols, which `Transport.peers` now shows."""
+    DIRECT = "direct"
+    """A relayed peer now has a direct connection, which carries all new requests."""
+    RESERVATION_LOST = "reservation-lost"
+    """This node's reservation at the peer has ended."""
     DISCONNECTED = "disconnected"
     BANNED = "banned"
     UNBANNED = "unbanned"
@@ -61,11 +74,11 @@ class PeerInfo:
     peer
         The ID that the handshake authenticated.
     address
-        The remote address of the connection.
+        The remote address of the connection, or the relay's address followed by ``/p2p-circuit``.
     listens
         The listen addresses that the peer advertises, without implausible ones.
     outbound
-        Whether this node dialled the peer.
+        Whether this node dialled the peer, other than by hole punching.
     agent, protocols
         The peer's agent string and supported protocols. Empty until it has identified itself.
     score
@@ -85,6 +98,11 @@ class PeerInfo:
     score: float
     round_trip_seconds: float | None
     connected_seconds: float
+
+    @property
+    def relayed(self) -> bool:
+        """Whether the peer is connected only through a relay, which carries requests but no gossip."""
+        return self.address.endswith(CIRCUIT)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ simulation can replace the swarm.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
@@ -29,7 +29,7 @@ from noria._core import peer_id as core_peer_id
 from noria.network.config import TransportConfig
 from noria.network.errors import Refusal, command_error
 from noria.network.outcomes import Outcomes, call_swarm
-from noria.network.peers import EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
+from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.subscriptions import Subscription, Topic
 
@@ -334,6 +334,7 @@ class Transport:
         ----------
         address
             An address such as ``/ip4/127.0.0.1/tcp/30400``. The suffix ``/p2p/<peer ID>`` is optional.
+            A `noria.network.peers.circuit_address` leads through a relay.
 
         Raises
         ------
@@ -342,8 +343,11 @@ class Transport:
         DialFailed
             If the connection fails, or reaches a different peer than the address names.
         """
-        limit = self.config.limits.handshake_seconds + GRACE_SECONDS
-        name = await self._outcomes.wait(lambda: self._network.dial(address), limit)
+        relay, is_circuit, peer = address.partition(f"{CIRCUIT}/p2p/")
+        name = await self._outcomes.wait(
+            lambda: self._network.dial_through(relay, peer) if is_circuit else self._network.dial(address),
+            self.config.limits.handshake_seconds * (2 if is_circuit else 1) + GRACE_SECONDS,
+        )
         return PeerId(name.decode())
 
     def disconnect(self, peer: PeerId) -> None:
@@ -370,8 +374,39 @@ class Transport:
         return [Ban(PeerId(peer), seconds, reason) for peer, seconds, reason in self._network.bans()]
 
     def statistics(self) -> Mapping[str, int]:
-        """Return the counters since the start, by name. ``messages_pending`` is a gauge."""
+        """Return the counters since the start. ``messages_pending`` and ``relay_reservations`` are gauges."""
         return self._network.statistics()
+
+    # ------------------------------------------------------------ relays
+
+    def relay_for(self, peers: Iterable[PeerId], addresses: Sequence[str]) -> None:
+        """Relay for exactly these peers, and disconnect any other that holds a reservation.
+
+        Parameters
+        ----------
+        peers
+            The peers that may make a reservation. Malformed IDs are skipped.
+        addresses
+            The addresses at which others reach this node. Without one, the node stops relaying.
+        """
+        call_swarm(lambda: self._network.relay_for(list(peers), list(addresses)))
+
+    async def reserve(self, relay: str) -> None:
+        """Become reachable through the relay at an address, until the connection to it ends.
+
+        Raises
+        ------
+        InvalidAddress
+            If the address is malformed or lacks the relay's peer ID.
+        ReservationFailed
+            If the relay is unreachable or refuses.
+        """
+        limit = self.config.limits.handshake_seconds + GRACE_SECONDS
+        await self._outcomes.wait(lambda: self._network.reserve(relay), limit)
+
+    def reservations(self) -> list[str]:
+        """Return the addresses of the relays at which this node holds a reservation."""
+        return sorted(self._network.reservations())
 
     # ------------------------------------------------------------ event handling
 
