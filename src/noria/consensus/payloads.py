@@ -77,7 +77,7 @@ def read_payload_header(payload: bytes) -> PayloadHeader:
         if not block.list(name).at_end:
             raise WrongShape(f"payload: contains {name}, which are not allowed")
     block.close()
-    return _read_header(raw)
+    return decode_payload_header(raw)
 
 
 def check_links(
@@ -123,7 +123,8 @@ def check_links(
         )
 
 
-def _read_header(raw: bytes) -> PayloadHeader:
+def decode_payload_header(raw: bytes) -> PayloadHeader:
+    """Decode the RLP of a header alone, or raise `InvalidMessage`."""
     reader = Reader.open(raw, "payload header", max_bytes=HEADER_BYTES_MAX)
     parent_hash = reader.fixed("parentHash", HASH_BYTES)
     reader.fixed("sha3Uncles", HASH_BYTES)

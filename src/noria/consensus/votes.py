@@ -253,16 +253,16 @@ def encode_votes(votes: Sequence[AggregatedVote]) -> bytes:
     return rlp.encode([[*vote_fields(vote.vote), _bitfield(vote.bits), vote.signature] for vote in votes])
 
 
-def decode_votes(data: bytes) -> tuple[AggregatedVote, ...]:
+def decode_votes(data: bytes, max_items: int = AGGREGATES_MAX) -> tuple[AggregatedVote, ...]:
     """Decode a block's votes.
 
     Raises
     ------
     InvalidMessage
-        If the bytes are malformed or hold more than `AGGREGATES_MAX` votes.
+        If the bytes are malformed or hold more than ``max_items`` votes.
     """
     outer = Reader(data, "block", 0, len(data))
-    votes = tuple(_read_aggregate(reader) for reader in outer.lists("votes", max_items=AGGREGATES_MAX))
+    votes = tuple(_read_aggregate(reader) for reader in outer.lists("votes", max_items=max_items))
     outer.close()
     return votes
 

@@ -11,10 +11,11 @@ from typing import Final
 from noria.consensus.bitfield import positions_of
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.state import CreditEntry, MinerRecord, StateView
+from noria.consensus.wire import FieldOutOfRange, Reader
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.rlp import integer_to_bytes
-from noria.primitives.types import Address, BlsPublicKey, Hash32
+from noria.primitives.types import ADDRESS_BYTES, BLS_PUBLIC_KEY_BYTES, Address, BlsPublicKey, Hash32
 
 SNAPSHOT_TAG: Final = b"noria/snapshot/1"
 GRANT_REST: Final = 8
@@ -222,7 +223,13 @@ def snapshot_root(genesis_root: Hash32, snapshot: Snapshot) -> Hash32:
 
     ``H("noria/snapshot/1" ‖ genesis_root ‖ rlp(epoch, [miner, bls_key, lo, hi, w, grant]…))``
     """
-    rows: list[rlp.RlpItem] = [
+    fields = [integer_to_bytes(snapshot.epoch), row_fields(snapshot)]
+    return blake3(SNAPSHOT_TAG + genesis_root + rlp.encode(fields))
+
+
+def row_fields(snapshot: Snapshot) -> rlp.RlpItem:
+    """Return a snapshot's rows for RLP."""
+    return [
         [
             row.miner,
             row.bls_key,
@@ -233,4 +240,19 @@ def snapshot_root(genesis_root: Hash32, snapshot: Snapshot) -> Hash32:
         ]
         for row in snapshot.rows
     ]
-    return blake3(SNAPSHOT_TAG + genesis_root + rlp.encode([integer_to_bytes(snapshot.epoch), rows]))
+
+
+def read_rows(reader: Reader, parameters: ChainParameters, epoch: int) -> Snapshot:
+    """Read the field that `row_fields` wrote, or raise `InvalidMessage`."""
+    try:
+        rows = tuple(
+            SnapshotRow(
+                Address(row.fixed("miner", ADDRESS_BYTES)),
+                BlsPublicKey(row.fixed("key", BLS_PUBLIC_KEY_BYTES)),
+                *(row.integer(name, 128) for name in ("lo", "hi", "weight", "grant")),
+            )
+            for row in reader.lists("rows", max_items=parameters.miners_max)
+        )
+        return Snapshot(epoch, rows)
+    except InvalidSnapshot as error:
+        raise FieldOutOfRange(f"{reader.what}: {error}") from error

@@ -33,6 +33,7 @@ from noria.network.config import TransportConfig
 from noria.network.model_transfer import ModelFiles
 from noria.network.peer_exchange import PeerExchange
 from noria.network.peers import PeerId
+from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger
@@ -50,6 +51,7 @@ from noria.node.precompile import compile_python
 from noria.node.programs import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.resolving import resolved
 from noria.node.science import pins_science, prepare_science, require_science_memory
+from noria.node.step_service import StepService
 from noria.node.sync import STATUS_SECONDS, Sync
 from noria.oracle.panel.protocol import oracle_protocol
 from noria.primitives.addresses import parse_address
@@ -239,6 +241,7 @@ class FullNode:
         self.sync = Sync(self.transport, topics, self.chain)
         await self.chain.start()
         stack.push_async_callback(self.chain.stop)
+        StepService(self.chain, self.transport).start()
         await asyncio.to_thread(self._check_registered, key)
         self.gossip.start()
         stack.push_async_callback(self.gossip.stop)
@@ -321,6 +324,7 @@ class FullNode:
                 protocols=(
                     *protocol_specs(topics, parameters),
                     work_protocol(genesis_root),
+                    steps_protocol(genesis_root),
                     oracle_protocol(genesis_root),
                 ),
                 listen=config.listen,

@@ -1,0 +1,29 @@
+"""The anchor of genesis, which follows from the chain specification alone."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from noria.consensus.lottery import genesis_randomness
+from noria.consensus.payloads import decode_payload_header
+from noria.consensus.validity import ChainRules
+from noria.consensus.votes import Checkpoint
+from noria.consensus.weight import Snapshot, SnapshotRow, bond_weight_limit
+from noria.execution.spec import ChainSpec
+from noria.light.anchors import Anchor
+from noria.primitives.types import Address
+
+
+def genesis_anchor(rules: ChainRules, spec: ChainSpec, header_rlp: bytes) -> Anchor:
+    """Return the anchor of epoch 0. ``header_rlp`` is the header that an engine built from ``spec``."""
+    credits = Counter[Address]()
+    for batch in spec.genesis_work:
+        credits[batch.miner] += batch.weight
+    rows = []
+    for miner in sorted(spec.miners, key=lambda miner: miner.address):
+        credit = credits[miner.address]
+        if weight := min(credit, bond_weight_limit(spec.parameters, miner.bond)) + miner.grant:
+            rows.append(SnapshotRow(miner.address, miner.bls_key, 0, credit, weight, miner.grant))
+    root, payload = rules.genesis_root, decode_payload_header(header_rlp)
+    snapshot = Snapshot(0, tuple(rows))
+    return Anchor(Checkpoint(0, root), 0, payload, header_rlp, snapshot, genesis_randomness(root), b"")

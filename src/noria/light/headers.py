@@ -1,0 +1,219 @@
+"""The headers after a trusted checkpoint, and the newest block whose state is safe to read (protocol 4.9).
+
+A header proves only who signed it: a miner that wins one slot can sign any state root. But honest miners
+build only on blocks that they have executed, so dishonest miners must sign a forged block and all its
+descendants alone. A block is *confirmed* if its parent is, and a third of the weight cannot have done that.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from noria.consensus.headers import SignedHeader, block_root
+from noria.consensus.lottery import Randomness, after_block, vrf_message, wins
+from noria.consensus.payloads import PayloadHeader, decode_payload_header
+from noria.consensus.signatures import Signed
+from noria.consensus.slots import feeds_randomness, slot_start_seconds
+from noria.consensus.validity import ChainRules
+from noria.consensus.weight import SnapshotRow
+from noria.light.anchors import Anchor
+from noria.light.checkpoints import CLOCK_SLACK_SECONDS
+from noria.light.errors import FalseProof, Unproven, as_false_proof
+from noria.primitives.types import Hash32
+
+HEADERS_MAX: Final = 65_536
+EVIDENCE_BITS: Final = 30
+"""A third of the weight confirms a given forged block by luck with a probability below 2^-30."""
+GRINDING_EVIDENCE_BITS: Final = 110
+"""Applies in epochs whose randomness the forger can choose, and allows for 2^80 attempts."""
+HONEST_ADVANTAGE: Final = 2.25
+"""How many more slots all miners fill than a third can. It affects the delay, but not the bounds above."""
+FRESH_BLOCKS: Final = 64
+"""A head is stale once the lottery should have produced this many more blocks."""
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """One block of a `HeaderChain`.
+
+    Attributes
+    ----------
+    signer
+        The proposer's trusted row; `None` if the anchor does not know it, so that the header proves nothing.
+    won
+        Whether the proposer wins the slot with its trusted weight. Its real weight may have changed since.
+    """
+
+    root: Hash32
+    slot: int
+    height: int
+    payload_hash: Hash32
+    randomness: Randomness
+    signer: SnapshotRow | None = None
+    won: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HeaderChain:
+    """One branch of verified headers. Start with ``HeaderChain(rules, anchor)`` and call `extend`."""
+
+    rules: ChainRules
+    anchor: Anchor
+    _links: tuple[Link, ...] = ()
+    _confirmed: int = 0
+
+    @property
+    def base(self) -> Link:
+        """The anchor's block."""
+        anchor, payload = self.anchor, self.anchor.payload
+        return Link(
+            anchor.checkpoint.root, anchor.slot, payload.number, payload.block_hash, anchor.randomness
+        )
+
+    @property
+    def last(self) -> Link:
+        """The last header. Anyone can have invented it."""
+        return self._links[-1] if self._links else self.base
+
+    @property
+    def head(self) -> Link:
+        """The last block that is confirmed or won the lottery. Its proposer alone can forge its state."""
+        return next((link for link in reversed(self._links[self._confirmed :]) if link.won), self.confirmed)
+
+    @property
+    def confirmed(self) -> Link:
+        """The last block that an honest miner has executed. It is valid, but not final."""
+        return self._links[self._confirmed - 1] if self._confirmed else self.base
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """Orders the branches of several peers. Headers that anyone can invent do not raise it."""
+        return self.confirmed.height, sum(link.won for link in self._links[self._confirmed :])
+
+    def at(self, height: int) -> Link | None:
+        """Return the block at a height, if this branch has it."""
+        count = height - self.anchor.payload.number
+        if not 0 <= count <= len(self._links):
+            return None
+        return self._links[count - 1] if count else self.base
+
+    def is_fresh(self, now_seconds: float) -> bool:
+        """Return whether the head is recent. If not, the peer withholds blocks or the chain has stopped."""
+        parameters = self.rules.parameters
+        slots = FRESH_BLOCKS * parameters.win_denominator // parameters.win_numerator
+        return now_seconds <= self._seconds(self.head.slot + slots)
+
+    def extend(self, headers: Sequence[SignedHeader], now_seconds: float) -> HeaderChain:
+        """Return the branch that ends in these consecutive headers. They may start after any known block.
+
+        Raises
+        ------
+        FalseProof
+            If the headers do not form a chain, or a known miner's signature or lottery proof is invalid.
+        Unproven
+            If the first parent is unknown, a slot has not begun, or finality lies too far back.
+        """
+        if not headers:
+            return self
+        kept = self._count_through(headers[0].header.parent_root)
+        if kept is None:
+            raise Unproven("the headers do not descend from the trusted checkpoint")
+        if kept + len(headers) > HEADERS_MAX:
+            raise Unproven(f"the chain has over {HEADERS_MAX} blocks without finality: use a full node")
+        links, signatures = [self.base, *self._links[:kept]], list[Signed]()
+        for signed in headers:
+            header, parent = signed.header, links[-1]
+            if header.parent_root != parent.root or header.slot <= parent.slot:
+                raise FalseProof(f"the header of slot {header.slot} does not follow slot {parent.slot}")
+            if self._seconds(header.slot) > now_seconds + CLOCK_SLACK_SECONDS:
+                raise Unproven(f"slot {header.slot} has not begun: check this machine's clock")
+            root, known = block_root(self.rules.genesis_root, header), self.at(parent.height + 1)
+            if known is not None and known.root == root:
+                links.append(known)
+                kept += 1
+            else:
+                links.append(self._link(parent, signed, root, signatures))
+        if signatures and not self.rules.scheme.verify_many(signatures):
+            raise FalseProof("a header's signature or lottery proof is not its proposer's")
+        del links[0]
+        confirmed = self._confirmed_by_weight(links, min(kept, self._confirmed))
+        while confirmed < len(links) and self._outruns_a_third(links, confirmed):
+            confirmed += 1
+        return HeaderChain(self.rules, self.anchor, tuple(links), confirmed)
+
+    def rebase(self, anchor: Anchor) -> HeaderChain:
+        """Move to a newer anchor, and keep the confirmed headers that descend from it.
+
+        The others were weighed with the old anchor's miners, so they must be fetched again.
+        """
+        if anchor == self.anchor:
+            return self
+        count = self._count_through(anchor.checkpoint.root)
+        links = () if count is None else self._links[count : self._confirmed]
+        return replace(self, anchor=anchor, _links=links, _confirmed=len(links))
+
+    def _seconds(self, slot: int) -> int:
+        return slot_start_seconds(self.rules.parameters, self.rules.genesis_seconds, slot)
+
+    def _count_through(self, root: Hash32) -> int | None:
+        for count in range(len(self._links), 0, -1):
+            if self._links[count - 1].root == root:
+                return count
+        return 0 if root == self.anchor.checkpoint.root else None
+
+    def _link(self, parent: Link, signed: SignedHeader, root: Hash32, signatures: list[Signed]) -> Link:
+        """Return a header's link, and add the signatures on which it depends to ``signatures``."""
+        header, parameters, snapshot = signed.header, self.rules.parameters, self.anchor.snapshot
+        randomness = after_block(parameters, parent.randomness, header.slot, header.vrf_proof)
+        row, won = snapshot.row(header.proposer), False
+        if row is not None:
+            message = vrf_message(self.rules.genesis_root, randomness.eta, header.slot)
+            signatures += [(row.bls_key, root, signed.signature), (row.bls_key, message, header.vrf_proof)]
+            won = wins(parameters, header.vrf_proof, row.weight, snapshot.total_weight)
+        return Link(root, header.slot, parent.height + 1, header.payload_hash, randomness, row, won)
+
+    def _confirmed_by_weight(self, links: Sequence[Link], confirmed: int) -> int:
+        """Count the blocks that more than a third of the weight has signed or built on."""
+        signers, weight = set(), 0
+        for count in range(len(links), confirmed, -1):
+            row = links[count - 1].signer
+            if row is not None and row.miner not in signers:
+                signers.add(row.miner)
+                weight += row.weight
+                if 3 * weight > self.anchor.snapshot.total_weight:
+                    return count
+        return confirmed
+
+    def _outruns_a_third(self, links: Sequence[Link], first: int) -> bool:
+        """Return whether the slots from a block on hold too many winners for a third of the weight.
+
+        This is a sequential likelihood-ratio test. By Ville's inequality, a forger's ratio ever reaches 2^b
+        with a probability of at most 2^-b. It confirms blocks if the weight is spread over many miners.
+        """
+        parameters, start = self.rules.parameters, links[first]
+        forger = parameters.win_numerator / parameters.win_denominator / 3
+        win_bits = math.log2(HONEST_ADVANTAGE)
+        miss_bits = math.log2((1 - HONEST_ADVANTAGE * forger) / (1 - forger))
+        last_fair_epoch = start.randomness.epoch + (0 if feeds_randomness(parameters, start.slot) else 1)
+        won = 0
+        for index in range(first, len(links)):
+            link = links[index]
+            won += link.won
+            bits = won * win_bits + (link.slot - start.slot + 1 - won) * miss_bits
+            if bits >= (
+                EVIDENCE_BITS if link.randomness.epoch <= last_fair_epoch else GRINDING_EVIDENCE_BITS
+            ):
+                return True
+        return False
+
+
+def check_payload(link: Link, header_rlp: bytes) -> PayloadHeader:
+    """Decode the payload header of a link's block, or raise `FalseProof` if it is another one."""
+    with as_false_proof():
+        payload = decode_payload_header(header_rlp)
+    if payload.block_hash != link.payload_hash:
+        raise FalseProof(f"the payload header does not belong to the block of slot {link.slot}")
+    return payload

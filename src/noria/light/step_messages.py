@@ -1,0 +1,52 @@
+"""The request and the answer of the protocol ``steps`` (protocol 8)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from noria.consensus.wire import Reader, integer_to_bytes
+from noria.light.anchors import ANCHOR_BYTES_MAX
+from noria.light.checkpoints import EPOCH_BITS
+from noria.primitives import rlp
+
+LAST_EPOCH: Final = (1 << EPOCH_BITS) - 1
+REQUEST_BYTES_MAX: Final = 16
+ANSWER_BYTES_MAX: Final = 2 * ANCHOR_BYTES_MAX + 16
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """Asks for the newest step in the epochs `first` to `last`, or only for the newest anchor in them."""
+
+    first: int
+    last: int
+    anchor_only: bool = False
+
+
+def encode_wanted(wanted: Wanted) -> bytes:
+    """Encode a request."""
+    return rlp.encode([integer_to_bytes(n) for n in (wanted.first, wanted.last, int(wanted.anchor_only))])
+
+
+def decode_wanted(data: bytes) -> Wanted:
+    """Decode a request, or raise `InvalidMessage`."""
+    reader = Reader.open(data, "request for a step", max_bytes=REQUEST_BYTES_MAX)
+    first, last = reader.integer("first", EPOCH_BITS), reader.integer("last", EPOCH_BITS)
+    anchor_only = bool(reader.integer("anchor only", 1))
+    reader.close()
+    return Wanted(first, last, anchor_only)
+
+
+def encode_answer(anchor: bytes, finality: bytes) -> bytes:
+    """Encode an answer. A part is empty if the node lacks it or the request did not ask for it."""
+    return rlp.encode([anchor, finality])
+
+
+def decode_answer(data: bytes) -> tuple[bytes, bytes]:
+    """Return an answer's anchor and finality, or raise `InvalidMessage`."""
+    reader = Reader.open(data, "step", max_bytes=ANSWER_BYTES_MAX)
+    anchor = reader.blob("anchor", max_bytes=ANCHOR_BYTES_MAX)
+    finality = reader.blob("finality", max_bytes=ANCHOR_BYTES_MAX)
+    reader.close()
+    return anchor, finality
