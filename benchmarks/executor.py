@@ -22,7 +22,7 @@ from noria import LocalExecutor
 
 WORKERS: Final = 2
 TRIVIAL_CALLS: Final = 2_000
-TASKS: Final = 1_000
+TASKS: Final = 100
 MILLISECONDS: Final = (1, 10, 100)
 STARTS: Final = 7
 
@@ -157,7 +157,7 @@ def main() -> None:
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
 
-    tasks = TASKS // 50 if arguments.quick else TASKS
+    tasks = TASKS // 5 if arguments.quick else TASKS
     units = measure_units(TRIVIAL_CALLS // 10 if arguments.quick else TRIVIAL_CALLS)
     rows = measure_tasks(tasks)
     publish(
