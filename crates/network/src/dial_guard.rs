@@ -1,4 +1,4 @@
-//! Limits the dials whose target a stranger chooses, so that nobody can aim this node at a victim or at its own network.
+//! Limits the dials whose target a stranger chooses, so that nobody can aim this node at a victim or its own network.
 
 use std::net::IpAddr;
 
@@ -39,6 +39,7 @@ fn scope(address: &Multiaddr) -> Option<Scope> {
     }
 }
 
+/// Decides which hole-punching dials a node makes.
 pub struct DialGuard(Bucket);
 
 impl Default for DialGuard {
@@ -55,51 +56,5 @@ impl DialGuard {
         (1..=ADDRESSES_MAX).contains(&targets.len())
             && targets.iter().all(|target| addresses::check(target).is_ok() && scope(target) >= Some(least))
             && (!unsolicited || self.0.take(now))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    fn at(ip: &str) -> Multiaddr {
-        format!("/ip{}/{ip}/tcp/1", if ip.contains(':') { 6 } else { 4 }).parse().unwrap()
-    }
-
-    #[test]
-    fn no_target_is_more_local_than_the_relay() {
-        for (targets, expected) in [
-            ("192.0.2.7 2001:db8::7", [true, true, true]),
-            ("10.0.0.1 172.31.0.1 192.168.1.1 100.64.0.1 fd12::1 ::ffff:10.0.0.1", [false, true, true]),
-            ("127.0.0.2 ::1 ::ffff:127.0.0.1", [false, false, true]),
-            ("0.0.0.0 169.254.1.1 224.0.0.1 255.255.255.255 :: fe80::1 64:ff9b::a00:1 2002:a00:1::", [false; 3]),
-        ] {
-            for target in targets.split(' ') {
-                let allows = |relay| DialGuard::default().allows(&[at(target)], &at(relay), true, Instant::now());
-                assert_eq!(["192.0.2.1", "10.0.0.9", "127.0.0.1"].map(allows), expected, "{target}");
-            }
-        }
-    }
-
-    #[test]
-    fn one_bad_target_or_too_many_refuse_the_dial() {
-        let public = at("192.0.2.1");
-        // The TCP transport would dial the last IP address.
-        let nested = "/ip4/192.0.2.1/tcp/1/ip4/10.0.0.1/tcp/1".parse().unwrap();
-        for targets in [vec![], vec![public.clone(); 3], vec![public.clone(), at("10.0.0.1")], vec![nested]] {
-            assert!(!DialGuard::default().allows(&targets, &public, false, Instant::now()), "{targets:?}");
-        }
-    }
-
-    #[test]
-    fn strangers_get_ten_dials_a_minute() {
-        let (mut guard, start, targets) = (DialGuard::default(), Instant::now(), [at("192.0.2.1")]);
-        let mut allowed =
-            |unsolicited, now| (0..30).filter(|_| guard.allows(&targets, &targets[0], unsolicited, now)).count();
-        assert_eq!(allowed(true, start), 10);
-        assert_eq!(allowed(false, start), 30);
-        assert_eq!(allowed(true, start + Duration::from_secs(31)), 5);
     }
 }

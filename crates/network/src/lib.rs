@@ -36,6 +36,7 @@ mod transport;
 mod view;
 
 pub use config::{Budget, Config, InvalidConfig, Limits, Protocol, RelayLimits, Topic};
+pub use dial_guard::DialGuard;
 pub use events::{Event, EventQueue, Failure, FailureKind, Notice, NoticeKind};
 pub use gossip::Verdict;
 pub use identity::{peer_id, peer_sign, peer_verify};

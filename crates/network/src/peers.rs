@@ -168,6 +168,9 @@ impl Service {
         for silent in self.pings.overdue(now) {
             self.close_connection(silent, CloseReason::PingTimeout);
         }
+        for repeat in self.swarm.behaviour_mut().punching.repeats(now) {
+            let _ = self.swarm.dial(repeat);
+        }
         for spare in self.swarm.behaviour_mut().streams.routes.spare(now) {
             self.swarm.close_connection(spare);
         }

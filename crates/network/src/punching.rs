@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use either::Either;
 use libp2p_core::multiaddr::Protocol;
@@ -26,6 +27,8 @@ use crate::dial_guard::DialGuard;
 
 /// Attempts per circuit. DCUtR limits only those that this node starts.
 const ATTEMPTS_MAX: usize = 3;
+/// Time for the other end's first packet to leave its router.
+const REPEAT_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub enum Event {
@@ -49,6 +52,9 @@ struct Circuit {
     relay: Multiaddr,
     dcutr: dcutr::Behaviour,
     attempts: Vec<ConnectionId>,
+    /// The targets of the caller's first attempt until it has repeated it, and the time of the latest failure.
+    repeat: Option<Vec<Multiaddr>>,
+    failed: Option<Instant>,
 }
 
 pub struct Behaviour {
@@ -93,6 +99,24 @@ impl Behaviour {
         fitting.map(|own| own.port())
     }
 
+    /// The first attempts that have failed and are due to be repeated.
+    ///
+    /// If the caller's packet arrives first and the other router resets it, the other end's dial stays open and a second
+    /// packet meets it. DCUtR retries only after that dial has timed out, and the router then drops the replies, because
+    /// it expects the old sequence number.
+    pub fn repeats(&mut self, now: Instant) -> Vec<DialOpts> {
+        let mut dials = Vec::new();
+        for circuit in self.circuits.values_mut() {
+            if circuit.failed.is_some_and(|failed| now >= failed + REPEAT_DELAY)
+                && let Some(targets) = circuit.repeat.take()
+                && !self.direct.values().any(|direct| direct.peer == circuit.peer)
+            {
+                dials.push(DialOpts::peer_id(circuit.peer).condition(PeerCondition::Always).addresses(targets).build());
+            }
+        }
+        dials
+    }
+
     /// Create the DCUtR of a new connection, if it is a circuit and this node has an address to offer.
     fn begin(&mut self, connection: ConnectionId, peer: PeerId, address: &Multiaddr) -> Option<&mut dcutr::Behaviour> {
         let relay = addresses::relay(address).filter(|_| self.enabled)?;
@@ -106,7 +130,7 @@ impl Behaviour {
         let offer = Multiaddr::from(observed).with(Protocol::Tcp(self.port_towards(observed)?));
         let mut dcutr = dcutr::Behaviour::new(self.own);
         dcutr.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr: &offer }));
-        let circuit = Circuit { peer, relay, dcutr, attempts: Vec::new() };
+        let circuit = Circuit { peer, relay, dcutr, attempts: Vec::new(), repeat: None, failed: None };
         Some(&mut self.circuits.entry(connection).or_insert(circuit).dcutr)
     }
 }
@@ -122,7 +146,7 @@ impl NetworkBehaviour for Behaviour {
         targets: &[Multiaddr],
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
-        let Some(circuit) = self.circuits.values().find(|circuit| circuit.attempts.contains(&connection)) else {
+        let Some(circuit) = self.circuits.values_mut().find(|circuit| circuit.attempts.contains(&connection)) else {
             return Ok(Vec::new());
         };
         // The end that accepted the circuit takes the listener's part in the handshake.
@@ -136,6 +160,8 @@ impl NetworkBehaviour for Behaviour {
             // speak. An ordinary dial reaches such a caller through any router.
             let dial = DialOpts::peer_id(circuit.peer).condition(PeerCondition::Always).addresses(targets.to_vec());
             self.actions.push_back(ToSwarm::Dial { opts: dial.allocate_new_port().build() });
+        } else if circuit.attempts.len() == 1 {
+            circuit.repeat = Some(targets.to_vec());
         }
         Ok(Vec::new())
     }
@@ -178,9 +204,12 @@ impl NetworkBehaviour for Behaviour {
                 self.direct.remove(&closed.connection_id);
                 self.circuits.remove(&closed.connection_id);
             }
-            FromSwarm::DialFailure(_) => {
+            FromSwarm::DialFailure(failure) => {
                 for circuit in self.circuits.values_mut() {
                     circuit.dcutr.on_swarm_event(event);
+                    if circuit.attempts.contains(&failure.connection_id) {
+                        circuit.failed = Some(Instant::now());
+                    }
                 }
             }
             _ => {}
