@@ -20,8 +20,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -31,13 +31,18 @@ from noria._core import Engine
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.recovery import open_chain
 from noria.chain.unit_runner import PoolRunner
+from noria.consensus.rules import chain_rules
 from noria.execution.accounts import dev_accounts
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec import ChainSpec
 from noria.network.config import TransportConfig
+from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
+from noria.node.checkpoint_sync.service import checkpoint_protocols, named_peers, share_history
+from noria.node.checkpoint_sync.start import CheckpointStart, StartOptions
 from noria.node.logs import configure_logging
+from noria.node.step_service import StepService
 from noria.node.sync import Sync
 from noria.work.workers import WorkerPool
 from tests.chain.harness import GENESIS_SECONDS, PROGRAM, Network
@@ -78,32 +83,55 @@ def wall_after(folder: Path) -> Callable[[], float]:
 
 
 @asynccontextmanager
-async def node(made: Path, own: Path, *bootstrap: str) -> AsyncIterator[tuple[ConsensusChain, Transport]]:
+async def node(
+    made: Path, own: Path, *bootstrap: str, replays: bool = True
+) -> AsyncIterator[tuple[ConsensusChain, Transport]]:
     """Run a non-mining node in real time with durable stores."""
     wall, spec = wall_after(made), ChainSpec.load(made / "chain.json")
     module = own / "spin.wasm"
     module.write_bytes(SPIN)
     engine = Engine(str(own / "engine"), spec.engine_json())
-    execution = ExecutionChain(engine, spec, clock=wall)
-    await execution.start()
-    pool = WorkerPool(1, cache=own / "compiled")
-    runner = PoolRunner(pool, {PROGRAM: module}, cache=own / "compiled")
-    chain = await open_chain(execution, own / "blocks.sqlite", wall=wall, runner=runner)
-    await chain.start()
-    topics = chain_topics(chain.rules.genesis_root)
+    genesis = engine.header(engine.genesis_hash)
+    assert genesis is not None
+    rules = chain_rules(spec, genesis)
+    topics = chain_topics(rules.genesis_root)
     transport = await Transport.start(
         secrets.token_bytes(32),
         TransportConfig(
             network="sync",
             agent="benchmark",
             topics=topic_specs(topics, spec.parameters),
-            protocols=protocol_specs(topics, spec.parameters),
+            protocols=(
+                *protocol_specs(topics, spec.parameters),
+                *checkpoint_protocols(rules.genesis_root, spec.parameters),
+                steps_protocol(rules.genesis_root),
+            ),
             listen=("/ip4/127.0.0.1/tcp/0",),
             bootstrap=bootstrap,
         ),
     )
+    await CheckpointStart(
+        engine=engine,
+        path=own / "blocks.sqlite",
+        spec=spec,
+        rules=rules,
+        wall=wall,
+        transport=transport,
+        topics=topics,
+        sources=lambda: named_peers(bootstrap, transport.peers()),
+        options=StartOptions(replays=replays),
+        progress=lambda line: None,
+    ).run()
+    execution = ExecutionChain(engine, spec, clock=wall)
+    await execution.start()
+    pool = WorkerPool(1, cache=own / "compiled")
+    runner = PoolRunner(pool, {PROGRAM: module}, cache=own / "compiled")
+    chain = await open_chain(execution, own / "blocks.sqlite", wall=wall, runner=runner)
+    await chain.start()
+    StepService(chain, transport).start()
     sync = Sync(transport, topics, chain)
     sync.start()
+    share_history(transport, topics, chain, sync)
     try:
         yield chain, transport
     finally:
@@ -121,6 +149,17 @@ async def serve(made: Path) -> None:
     async with node(made, made / "node0") as (_, transport):
         print(transport.addresses[0], flush=True)
         await asyncio.to_thread(sys.stdin.read)
+
+
+@contextmanager
+def serving(made: Path) -> Iterator[str]:
+    """Serve a chain from another process, and yield its address."""
+    with subprocess.Popen(
+        [sys.executable, "-m", "benchmarks.sync", "--serve", str(made)],
+        cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+    ) as server:  # fmt: skip
+        assert server.stdout is not None
+        yield server.stdout.readline().strip()
 
 
 async def join(made: Path, own: Path, address: str, blocks: int) -> tuple[float, float]:
@@ -161,18 +200,12 @@ def main() -> None:
             made.mkdir(parents=True, exist_ok=True)
             make_chain(made, blocks)
         found = []
-        with subprocess.Popen(
-            [sys.executable, "-m", "benchmarks.sync", "--serve", str(made)],
-            cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-        ) as server:  # fmt: skip
-            assert server.stdout is not None
-            address = server.stdout.readline().strip()
+        with serving(made) as address:
             for number in range(rounds):
                 own = Path(temporary) / f"own{number}"
                 own.mkdir()
                 found.append(asyncio.run(join(made, own, address, blocks)))
                 shutil.rmtree(own)
-            server.communicate("")
     rates, cpu = [rate for rate, _ in found], [seconds * 1e3 for _, seconds in found]
     table = Table(
         f"{blocks} blocks from one other process",

@@ -79,7 +79,7 @@ class BlockImporter:
 
         def checks() -> None:
             check_before_forwarding(self._rules, received.block, view, time_milliseconds)
-            self._check_copy(received)
+            check_copy(self._rules, received)
 
         return await self.thread(outcome_of, checks)
 
@@ -154,7 +154,7 @@ class BlockImporter:
             return None
         try:
             check_before_forwarding(self._rules, block, view, time_milliseconds)
-            self._check_copy(received)
+            check_copy(self._rules, received)
             state, start = self._contents(block, view)
             writer.execute(block.payload, start.calls(), False, ())
         except (InvalidBlock, NotYet, InvalidMessage):
@@ -175,24 +175,6 @@ class BlockImporter:
         """Call a function off the event loop."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
 
-    def _check_copy(self, received: ReceivedBlock) -> None:
-        """Check the bytes that the root does not cover, so that only one encoding per root is forwarded."""
-        check_body(received.block.payload)
-        self._check_input(received)
-
-    def _check_input(self, received: ReceivedBlock) -> None:
-        certificate = received.block.certificate
-        if certificate is None or certificate.chunks:
-            if received.input is not None:
-                raise WrongInputSent("the block has an input but no certificate that takes one")
-            return
-        if received.input is None:
-            raise InputMissing(f"input {certificate.input_id.hex()} was not sent with the block")
-        try:
-            check_input(self._rules.parameters, certificate, received.input)
-        except WrongInput as error:
-            raise WrongInputSent(str(error)) from error
-
     def _contents(self, block: Block, view: BlockView) -> tuple[BlockState, SlotStart]:
         state, guilty = check_contents(self._rules, block, view)
         start = slot_start(
@@ -205,6 +187,22 @@ class BlockImporter:
             guilty=guilty,
         )
         return state, start
+
+
+def check_copy(rules: ChainRules, received: ReceivedBlock) -> None:
+    """Check the bytes that the root does not cover, so that only one encoding per root is forwarded."""
+    check_body(received.block.payload)
+    certificate = received.block.certificate
+    if certificate is None or certificate.chunks:
+        if received.input is not None:
+            raise WrongInputSent("the block has an input but no certificate that takes one")
+        return
+    if received.input is None:
+        raise InputMissing(f"input {certificate.input_id.hex()} was not sent with the block")
+    try:
+        check_input(rules.parameters, certificate, received.input)
+    except WrongInput as error:
+        raise WrongInputSent(str(error)) from error
 
 
 def _stored(block: Block, state: BlockState) -> StoredBlock:

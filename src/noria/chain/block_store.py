@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -201,23 +201,7 @@ class BlockStore:
             Flush these blocks and all earlier writes to disk before returning.
         """
         with self._transaction(durable=durable and self._durable) as db:
-            for block, body in blocks:
-                db.execute(
-                    "INSERT OR IGNORE INTO blocks VALUES (?, ?, ?, ?, ?, ?)",
-                    (block.root, block.parent, block.slot, block.height, block.payload, int(block.final)),
-                )
-                db.execute(
-                    "INSERT OR IGNORE INTO bodies VALUES (?, ?, ?)", (block.root, body.block, body.input)
-                )
-                for chunk in body.chunks:
-                    name = blob_id(chunk)
-                    db.execute("INSERT OR IGNORE INTO chunk_uses VALUES (?, ?)", (block.root, name))
-                    # The update repairs a damaged copy.
-                    db.execute(
-                        "INSERT INTO chunks VALUES (?, ?)"
-                        " ON CONFLICT (id) DO UPDATE SET data = excluded.data WHERE data != excluded.data",
-                        (name, chunk),
-                    )
+            _insert(db, blocks)
 
     def finalise(self, checkpoint: Checkpoint, final: Sequence[Hash32], dropped: Iterable[Hash32]) -> None:
         """Record a final checkpoint, mark its chain as final and delete the conflicting blocks."""
@@ -250,6 +234,43 @@ class BlockStore:
         with self._transaction() as db:
             db.execute("DELETE FROM verdicts WHERE slot < ?", (before_slot,))
 
+    # ------------------------------------------------------------ starting at a checkpoint
+
+    def begin_at(
+        self, epoch: int, block: StoredBlock, body: BlockBody, snapshots: Mapping[int, bytes]
+    ) -> None:
+        """Durably replace all blocks with a final checkpoint and the encoded snapshots that precede it."""
+        with self._transaction(durable=self._durable) as db:
+            _clear(db, PRUNED_SCHEMA)
+            _insert(db, [(block, body)])
+            db.execute("INSERT INTO finals VALUES (?, ?)", (epoch, block.root))
+            for name in ("first_height", "first_state"):
+                db.execute(_SET_META, (name, block.height.to_bytes(8, "big")))
+            db.executemany(_SET_META, [(f"snapshot {each}", data) for each, data in snapshots.items()])
+
+    def clear(self) -> None:
+        """Undo `begin_at`."""
+        with self._transaction(durable=self._durable) as db:
+            _clear(db, SCHEMA)
+
+    def prepend(self, blocks: Sequence[tuple[StoredBlock, BlockBody]], *, signed: bool) -> None:
+        """Store the oldest block's ancestors, newest first, and whether their signatures are verified."""
+        with self._transaction() as db:
+            _insert(db, blocks)
+            db.execute(_SET_META, ("first_height", blocks[-1][0].height.to_bytes(8, "big")))
+            if not signed:
+                above = (blocks[0][0].height + 1).to_bytes(8, "big")
+                db.execute("INSERT OR IGNORE INTO meta VALUES ('first_signed', ?)", (above,))
+
+    @property
+    def first_signed(self) -> int:
+        """The height from which every block is stored and has a verified signature."""
+        return max(self.first_height, self._number("first_signed"))
+
+    def snapshot(self, epoch: int) -> bytes:
+        """Return a snapshot that `begin_at` has stored, or empty bytes."""
+        return self._meta(f"snapshot {epoch}")
+
     # ------------------------------------------------------------ pruning
 
     @property
@@ -259,7 +280,7 @@ class BlockStore:
 
     @property
     def first_height(self) -> int:
-        """The height below which `prune` has deleted the blocks; 1 if the store has all of them."""
+        """The height of the oldest block; 1 if the store has all of them."""
         return self._number("first_height") or 1
 
     @property
@@ -403,9 +424,12 @@ class BlockStore:
     # ------------------------------------------------------------ internals
 
     def _number(self, name: str) -> int:
+        return int.from_bytes(self._meta(name), "big")
+
+    def _meta(self, name: str) -> bytes:
         with self._lock:
             row = self._db.execute("SELECT value FROM meta WHERE name = ?", (name,)).fetchone()
-        return 0 if row is None else int.from_bytes(row[0], "big")
+        return b"" if row is None else bytes(row[0])
 
     def _one(self, where: str, *arguments: object) -> StoredBlock | None:
         found = self._many(f"{where} LIMIT 1", arguments)
@@ -434,3 +458,27 @@ class BlockStore:
                         self._db.execute("PRAGMA synchronous = NORMAL")
             except sqlite3.OperationalError as error:
                 raise BlockStoreError(f"{self._path}: {error}; is the disk full?") from error
+
+
+def _clear(db: sqlite3.Connection, schema: int) -> None:
+    for rows in ("blocks", "bodies", "finals", "meta WHERE name != 'genesis'"):
+        db.execute(f"DELETE FROM {rows}")
+    db.execute(_SET_META, ("schema", schema.to_bytes(4, "big")))
+
+
+def _insert(db: sqlite3.Connection, blocks: Iterable[tuple[StoredBlock, BlockBody]]) -> None:
+    for block, body in blocks:
+        db.execute(
+            "INSERT OR IGNORE INTO blocks VALUES (?, ?, ?, ?, ?, ?)",
+            (block.root, block.parent, block.slot, block.height, block.payload, int(block.final)),
+        )
+        db.execute("INSERT OR IGNORE INTO bodies VALUES (?, ?, ?)", (block.root, body.block, body.input))
+        for chunk in body.chunks:
+            name = blob_id(chunk)
+            db.execute("INSERT OR IGNORE INTO chunk_uses VALUES (?, ?)", (block.root, name))
+            # The update repairs a damaged copy.
+            db.execute(
+                "INSERT INTO chunks VALUES (?, ?)"
+                " ON CONFLICT (id) DO UPDATE SET data = excluded.data WHERE data != excluded.data",
+                (name, chunk),
+            )

@@ -25,6 +25,7 @@ from noria.consensus.genesis import genesis_states
 from noria.consensus.lottery import tie_break
 from noria.consensus.payloads import PayloadHeader
 from noria.consensus.slots import first_slot
+from noria.consensus.snapshot_encoding import decode_snapshot
 from noria.consensus.validity import BlockState, ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot, take_snapshot
@@ -126,7 +127,7 @@ class BlockTree:
         self._blocks: dict[Hash32, KnownBlock] = {root: self.genesis}
         self.nodes: dict[Hash32, BlockNode] = {root: self.genesis.node}
         self._views: OrderedDict[Hash32, BlockView] = OrderedDict()
-        self._snapshots: OrderedDict[tuple[Hash32, int], Snapshot] = OrderedDict()
+        self._snapshots: OrderedDict[tuple[Hash32 | None, int], Snapshot] = OrderedDict()
 
     def __contains__(self, root: Hash32) -> bool:
         """Return whether a block is in the tree."""
@@ -244,19 +245,28 @@ class BlockTree:
         Return `None` if the snapshot's source block is not available on that chain, or its state is pruned.
         """
         where = self._snapshot_payload(root, epoch)
-        if where is None:
+        if where is None and root not in self._blocks:
             return None
         key = (where, epoch)
         found = self._snapshots.get(key)
         if found is None:
-            try:
-                found = take_snapshot(self._rules.parameters, self._contracts(where), self._grants, epoch)
-            except HistoryRemoved:
+            if (found := self._load_snapshot(where, epoch)) is None:
                 return None
             self._snapshots[key] = found
             while len(self._snapshots) > SNAPSHOTS_MAX:
                 self._snapshots.popitem(last=False)
         return found
+
+    def _load_snapshot(self, payload_hash: Hash32 | None, epoch: int) -> Snapshot | None:
+        # A node that started at a checkpoint never had the states before it.
+        if proven := self._store.snapshot(epoch):
+            return decode_snapshot(proven, self._rules.parameters)
+        if payload_hash is None:
+            return None
+        try:
+            return take_snapshot(self._rules.parameters, self._contracts(payload_hash), self._grants, epoch)
+        except HistoryRemoved:
+            return None
 
     def _needed(self, root: Hash32, epoch: int) -> Snapshot:
         snapshot = self.snapshot(root, epoch)

@@ -7,6 +7,8 @@ neither does a chain without finality.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -78,19 +80,34 @@ class Pruner:
         self._parameters = spec.parameters
         self._hub = HubBlocks(engine) if CHILDREN in dict(spec.forks) else None
         self._reached = Horizon(0, 1)
+        self._keeps_blocks = False
+
+    @contextmanager
+    def keeping_blocks(self) -> Iterator[None]:
+        """Delete only states, while the caller adds older blocks."""
+        self._keeps_blocks = True
+        try:
+            yield
+        finally:
+            if self._hub is not None:
+                self._hub = HubBlocks(self._engine)  # The scan must begin at the new first block.
+            self._keeps_blocks = False
+
+    def wants_before(self, oldest: StoredBlock) -> bool:
+        """Return whether pruning would keep a block before the oldest stored one. Reads the disk."""
+        final = self._final()
+        if final is None or (self._hub is not None and self._hub.has_children()):
+            return True
+        return self._oldest_kept(final, self._engine.first_state) < oldest.height
 
     def plan(self) -> Horizon | None:
         """Return the next goal for `step`, or `None` if there is nothing to delete. Writes to the disk."""
-        checkpoint = next(self._store.final_checkpoints(), None)
-        final = None if checkpoint is None else self._store.block(checkpoint.root)
+        final = self._final()
         # The engine deletes every branch except its canonical one, which may be stale after a crash.
         if final is None or not self._engine.is_canonical(final.payload):
             return None
         first_state = max(self._first_state(final), self._engine.first_state)
-        first_block = min(self._first_block(final), first_state - BLOCKHASH_DEPTH)
-        if self._hub is not None:
-            first_block = min(first_block, self._hub.horizon(final.height))
-        goal = Horizon(first_state, max(first_block, 1))
+        goal = Horizon(first_state, 1 if self._keeps_blocks else self._oldest_kept(final, first_state))
         if goal == self._reached:
             return None
         self._store.release_states(first_state)
@@ -127,6 +144,16 @@ class Pruner:
                 if str(error) != problem:
                     problem = str(error)
                     _log.error("pruning_failed", reason=problem)
+
+    def _final(self) -> StoredBlock | None:
+        checkpoint = next(self._store.final_checkpoints(), None)
+        return None if checkpoint is None else self._store.block(checkpoint.root)
+
+    def _oldest_kept(self, final: StoredBlock, first_state: int) -> int:
+        first_block = min(self._first_block(final), first_state - BLOCKHASH_DEPTH)
+        if self._hub is not None:
+            first_block = min(first_block, self._hub.horizon(final.height))
+        return max(first_block, 1)
 
     def _first_state(self, final: StoredBlock) -> int:
         """Return the height of the oldest state that the retention or a snapshot needs (protocol 4.3, 4.7).

@@ -121,7 +121,7 @@ def require_matching_stores(engine: Engine, store: BlockStore) -> None:
         return
     raise StoresDisagree(
         f"{folder}: {problem}: replace store/ and {name}* with those of another stopped node, or delete both"
-        " to sync from a peer that keeps all blocks; keep the other files"
+        " to start from a recent checkpoint; keep the other files"
     )
 
 

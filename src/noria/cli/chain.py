@@ -1,4 +1,4 @@
-"""``noria chain``: verification and compaction of a node's stored chain."""
+"""``noria chain``: verification, compaction and the checkpoint of a node's chain."""
 
 from __future__ import annotations
 
@@ -9,19 +9,23 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from noria.cli.errors import BadArgument
+from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
 from noria.cli.network import DEFAULT_FOLDER
+from noria.cli.node_access import RPC_DEFAULT, rpc_url
 
 if TYPE_CHECKING:
     from noria.node.verify import Verified
 
-app = typer.Typer(help="Verify or compact a node's stored chain.", no_args_is_help=True)
+app = typer.Typer(help="Verify or compact a chain, or print its checkpoint.", no_args_is_help=True)
 EXAMPLES: Final = examples(
     "noria chain verify --data-dir ./node", "noria chain verify --dir ./noria-network --block 12"
 )
 COMPACT_EXAMPLES: Final = examples(
     "noria chain compact --data-dir ./node", "noria chain compact --data-dir ./node --keep-blocks-days 20"
+)
+CHECKPOINT_EXAMPLES: Final = examples(
+    "noria chain checkpoint", "noria chain checkpoint --rpc http://192.0.2.1:8545"
 )
 PROGRESS_SECONDS: Final = 2.0
 
@@ -111,6 +115,27 @@ def compact(
         f"compacted {data_dir} from {result.bytes_before / 2**20:,.1f} MiB to"
         f" {result.bytes_after / 2**20:,.1f} MiB; it holds {states} and {blocks}"
     )
+
+
+@app.command("checkpoint", epilog=CHECKPOINT_EXAMPLES)
+def checkpoint(
+    rpc: Annotated[
+        str | None,
+        typer.Option(envvar="NORIA_RPC", help="URL of a node that you trust.", show_default=RPC_DEFAULT),
+    ] = None,
+) -> None:
+    """Print a node's final checkpoint, for `--checkpoint` on another machine."""
+    from noria.cli.endpoint import Endpoint
+    from noria.light.checkpoints import format_checkpoint, parse_checkpoint
+    from noria.light.errors import LightError
+
+    node = Endpoint(rpc_url(rpc))
+    try:
+        final = node.call("noria_finality")["finalised"]
+        found = parse_checkpoint(f"{final['epoch']}:{final['root']}")
+    except (KeyError, TypeError, LightError):
+        raise CommandError(f"{node.url} reports no final checkpoint: pass a full node with --rpc") from None
+    print(format_checkpoint(found))
 
 
 def _first_node(folder: Path | None) -> Path:

@@ -29,6 +29,7 @@ from noria.cli.mine_oracle import (
 )
 from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
+from noria.cli.start_options import CheckpointOption, FullOption, check_start_options
 
 if TYPE_CHECKING:
     from noria.cli.mine_folder import MineFolder, MinerIdentity
@@ -119,6 +120,8 @@ def mine(
         typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
     ] = None,
     mdns: Annotated[bool, typer.Option("--mdns", help="Find peers on the LAN that also use mDNS.")] = False,
+    checkpoint: CheckpointOption = None,
+    full: FullOption = None,
     rpc_host: Annotated[
         str, typer.Option(help="Listening address for JSON-RPC; 0.0.0.0 also serves other machines.")
     ] = "127.0.0.1",
@@ -162,6 +165,7 @@ def mine(
     check_enclave_options(
         enclave=options.enclave, pccs=pccs, registers=options.register_enclave, has_bond=not no_bond
     )
+    check_start_options(checkpoint, full)
     if no_bond and (bond is not None or capacity is not None):
         raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
     if no_bond and oracle:
@@ -177,6 +181,7 @@ def mine(
         identity = home.identity()
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
         config = replace(config, rpc_host=rpc_host, mdns=mdns)
+        config = replace(config, checkpoint=checkpoint, full=bool(full))
         _print_banner(home, target, identity, reporter)
 
         from noria.cli.mine_node import MinerNode

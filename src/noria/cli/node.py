@@ -19,6 +19,7 @@ from noria.cli.mine_oracle import (
     OracleProxyOption,
     OracleRootsOption,
 )
+from noria.cli.start_options import CheckpointOption, FullOption
 
 if TYPE_CHECKING:
     from noria.node.config import NodeConfig, Setting
@@ -139,6 +140,8 @@ def node(
     keep_blocks_days: Annotated[
         int | None, typer.Option(help="Days to keep blocks, at least 10; 0 keeps all.", show_default="20")
     ] = None,
+    checkpoint: CheckpointOption = None,
+    full: FullOption = None,
     log_level: Annotated[
         str | None, typer.Option(help="Log level: debug, info, warning or error.", show_default="info")
     ] = None,

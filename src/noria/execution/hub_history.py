@@ -8,8 +8,9 @@ from typing import Final
 import msgspec
 
 from noria._core import Engine, HistoryRemoved
+from noria.execution.fetched_history import require_fetched
 from noria.execution.system_contracts import CHAIN_HUB
-from noria.primitives.hashes import keccak256
+from noria.primitives.hashes import function_selector, keccak256
 from noria.primitives.hexes import format_data
 
 ANCHOR_DEPTH: Final = 8_191
@@ -29,6 +30,9 @@ _BATCH_TOPICS: Final = frozenset(
 _ANCHOR_DIGITS: Final = slice(2 + 7 * 64, 2 + 8 * 64)
 """The anchor's number is the eighth word in the data of both logs."""
 _EVERY_LOG: Final = 2**63 - 1
+_CREATED_BYTES: Final = slice(5 * 32, 6 * 32)
+"""The block of creation is the sixth word of a child's record."""
+_VIEW_GAS: Final = 200_000
 
 
 class _Log(msgspec.Struct):
@@ -50,6 +54,10 @@ class HubBlocks:
         self._engine = engine
         self._next = engine.first_block
         self._needed: set[int] = set()
+
+    def has_children(self) -> bool:
+        """Return whether a child chain was ever created."""
+        return _created(self._engine, 1) > 0
 
     def horizon(self, final_height: int) -> int:
         """Return a height below which no batch after the final block can have its anchor."""
@@ -82,6 +90,8 @@ def hub_logs_json(
     engine: Engine, first: int, last: int, topics: Sequence[Sequence[bytes] | None], limit: int
 ) -> bytes:
     """Return the hub's logs like `Engine.logs_range_json`, also where pruning has removed other blocks."""
+    if max(first, 1) < engine.history_start and _precedes_history(engine, topics):
+        require_fetched(engine, first, last)
     while True:
         horizon = engine.first_block
         old = map(engine.canonical_hash, range(first, min(last + 1, horizon)))
@@ -93,3 +103,22 @@ def hub_logs_json(
         except HistoryRemoved:
             continue  # Pruning has advanced meanwhile.
         return b"[" + b",".join(part for part in (kept[1:-1], recent[1:-1]) if part) + b"]"
+
+
+def _precedes_history(engine: Engine, topics: Sequence[Sequence[bytes] | None]) -> bool:
+    """Return whether matching logs can be older than every block that the engine has held.
+
+    The second topic of each log is a child's number, and children are numbered in order of creation.
+    """
+    children = topics[1] if len(topics) > 1 else None
+    child = max(min((int.from_bytes(each, "big") for each in children or ()), default=1), 1)
+    return 0 < _created(engine, child) < engine.history_start
+
+
+def _created(engine: Engine, child: int) -> int:
+    """Return the number of the block that created a child, or 0."""
+    data = function_selector("children(uint256)") + child.to_bytes(32, "big")
+    request = msgspec.json.encode({"to": format_data(CHAIN_HUB), "data": format_data(data)})
+    return int.from_bytes(
+        engine.call(engine.head.hash, request, gas_cap=_VIEW_GAS).output[_CREATED_BYTES], "big"
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, TypeVar
 
 from noria.chain.consensus_chain import ConsensusChain
@@ -64,17 +64,27 @@ class BlockServer:
 
     def _require_kept(self, height: int) -> None:
         """Refuse a pruned height. Peers penalise an empty response, but not a refusal."""
-        oldest = self._chain.store.first_height
+        oldest = self._chain.store.first_signed
         if max(height, 1) < oldest:
             raise Refusal(_REMOVED.format(oldest))
 
     def _answer(self, roots: Iterable[Hash32]) -> bytes:
-        sent: list[bytes] = []
-        size = 0
-        for root in islice(roots, BLOCKS_MAX):
-            body = self._chain.block_by_root(root)
-            if body is None or size > ANSWER_BYTES:
-                break
-            sent.append(encode_sent_block(SentBlock(body.block, body.input)))
-            size += len(sent[-1])
-        return encode_blocks(sent)
+        return encode_blocks(sent_blocks(self._chain, takewhile(self._is_signed, roots)))
+
+    def _is_signed(self, root: Hash32) -> bool:
+        """Return whether a block's signature is verified. Peers that import a block penalise a wrong one."""
+        block = self._chain.store.block(root)
+        return block is not None and block.height >= self._chain.store.first_signed
+
+
+def sent_blocks(chain: ConsensusChain, roots: Iterable[Hash32]) -> list[bytes]:
+    """Encode blocks for one response, up to the first unknown root or the size limit."""
+    sent: list[bytes] = []
+    size = 0
+    for root in islice(roots, BLOCKS_MAX):
+        body = chain.block_by_root(root)
+        if body is None or size > ANSWER_BYTES:
+            break
+        sent.append(encode_sent_block(SentBlock(body.block, body.input)))
+        size += len(sent[-1])
+    return sent

@@ -112,6 +112,11 @@ class NodeConfig:
     keep_blocks_days
         Days for which the node keeps blocks and receipts, at least 10. 0 keeps all blocks, while the node
         still removes old states.
+    checkpoint, full
+        Where a new folder starts: at ``EPOCH:ROOT`` or a later checkpoint of its chain, or at genesis. By
+        default, the bootstrap peers supply a checkpoint.
+    state_bytes_max
+        Size above which the download of a checkpoint's state stops.
     log_level, log_json
         The lowest level logged to standard error, and whether to log JSON lines.
     """
@@ -149,6 +154,9 @@ class NodeConfig:
     programs: Path | None = None
     archive: bool = False
     keep_blocks_days: int = 20
+    checkpoint: str | None = None
+    full: bool = False
+    state_bytes_max: int = 64 << 30
     log_level: str = "info"
     log_json: bool = False
     models: Path | None = None
@@ -169,6 +177,8 @@ class NodeConfig:
         _within("job_storage_mb", self.job_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.keep_blocks_days:
             _within("keep_blocks_days", self.keep_blocks_days, KEEP_DAYS_MIN, KEEP_DAYS_MAX)
+        _within("state_bytes_max", self.state_bytes_max, 1 << 20, 1 << 50)
+        check_start(self.checkpoint, replays=self.full or self.archive)
         if self.log_level not in LEVELS:
             raise InvalidConfiguration(f"log_level: {self.log_level!r} is not one of {', '.join(LEVELS)}")
         if not self.listen:
@@ -289,6 +299,21 @@ def load_config(
         if each.default is not MISSING
     ]
     return config, settings
+
+
+def check_start(checkpoint: str | None, *, replays: bool) -> None:
+    """Raise `InvalidConfiguration` if a checkpoint is malformed, or set for a node that replays."""
+    if checkpoint is None:
+        return
+    from noria.light.checkpoints import parse_checkpoint
+    from noria.light.errors import LightError
+
+    if replays:
+        raise InvalidConfiguration("checkpoint: `full` and `archive` start at genesis: set only one of them")
+    try:
+        parse_checkpoint(checkpoint)
+    except LightError as error:
+        raise InvalidConfiguration(f"checkpoint: {error}") from None
 
 
 def check_pccs(url: str | None) -> None:

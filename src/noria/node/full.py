@@ -38,6 +38,7 @@ from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger
 from noria.node.bls_keystore import read_keystore, read_password_file
+from noria.node.checkpoint_sync.service import checkpoint_protocols, prepare_stores, share_history
 from noria.node.config import PORT_MAX, NodeConfig
 from noria.node.discovery.key_guard import MinerKey
 from noria.node.discovery.service import Discovery
@@ -206,14 +207,15 @@ class FullNode:
         programs, missing = await asyncio.to_thread(find_programs, self.spec, folders)
 
         engine = await self._open_engine(stack)
-        self.execution = ExecutionChain(engine, self.spec)
-        await stack.enter_async_context(self.execution)
         await self._start_network(engine, key, stack)
         await self.discovery.guard.check()
+        is_new = not engine.head.number
+        await prepare_stores(self, engine, self._progress)
+        self.execution = await stack.enter_async_context(ExecutionChain(engine, self.spec))
         await self._share_programs(programs, missing, stack)
         if has_science:
             await prepare_science(programs, self._progress)
-        if missing or config.mdns or has_science:
+        if missing or config.mdns or has_science or (is_new and engine.start_block):
             # The first check may have found no peer to ask.
             await asyncio.sleep(MDNS_SECONDS if key and not self.transport.peers() else 0)
             await self.discovery.guard.check(dials_entries=False)
@@ -249,6 +251,7 @@ class FullNode:
         self.discovery.start_cards(self.chain, self.access, self.sync)
         self.sync.start()
         stack.push_async_callback(self.sync.stop)
+        self.backfill = share_history(self.transport, topics, self.chain, self.sync)
         await stack.enter_async_context(self._signers)
         stack.push_async_callback(self._tasks.stop)
         if account is not None and work is not None:
@@ -323,6 +326,7 @@ class FullNode:
                 topics=topic_specs(topics, parameters),
                 protocols=(
                     *protocol_specs(topics, parameters),
+                    *checkpoint_protocols(genesis_root, parameters),
                     work_protocol(genesis_root),
                     steps_protocol(genesis_root),
                     oracle_protocol(genesis_root),

@@ -140,8 +140,8 @@ class Sync:
             return None
         return (
             f"this node needs blocks {missing.start} to {missing.stop - 1}, but its peers have removed them:"
-            " add a peer that keeps all blocks with --bootstrap, or stop the node and copy store/ and"
-            " blocks.sqlite* from another stopped node"
+            " add a peer that keeps all blocks with --bootstrap, or stop the node, delete only store/ and"
+            " blocks.sqlite* in its folder, and start it without --full to use a recent checkpoint"
         )
 
     # ------------------------------------------------------------ serving status

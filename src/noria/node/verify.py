@@ -202,8 +202,9 @@ async def _replay(
 def _require_all_blocks(store: BlockStore) -> None:
     if store.first_height > 1:
         raise NothingToVerify(
-            f"{store.path.parent} has removed the blocks before {store.first_height}, and verification starts"
-            " at genesis: verify a node that has `keep_blocks_days = 0` or `archive = true`"
+            f"{store.path.parent} has removed the blocks before {store.first_height} or has not fetched them,"
+            " and verification starts at genesis: verify a node that has `keep_blocks_days = 0` or"
+            " `archive = true`"
         )
 
 

@@ -69,6 +69,12 @@ class NodeView:
             "peers": len(node.transport.peers()),
             "syncing": self.sync_progress() is not None,
             "syncGoalHeight": node.sync.goal,
+            "history": {
+                "startBlock": node.execution.engine.start_block,
+                "firstBlock": node.execution.engine.first_block,
+                "firstState": node.execution.engine.first_state,
+                "backfilling": node.backfill.is_running,
+            },
             "waitingBlocks": at.waiting,
             "clockAheadSeconds": node.sync.clocks.ahead_seconds,
             "miner": self.own_miner(),

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from noria._core import Engine, Header
+from noria.execution.fetched_history import require_fetched
 from noria.rpc.backend import DevAccounts, FinalityTags, HeadIsFinal
 from noria.rpc.errors import RpcError, server_error
 from noria.rpc.inline import InlineCalls
@@ -112,10 +113,13 @@ class Services:
         if ref.number is not None:
             found = self.engine.canonical_hash(ref.number)
             if found is None:
+                require_fetched(self.engine, ref.number, ref.number)
                 self.engine.require_block(ref.number)
             return found
         assert ref.hash is not None
-        if self.engine.header(ref.hash) is None:
+        header = self.engine.header(ref.hash)
+        # Below a checkpoint, the engine has headers without bodies.
+        if header is None or 0 < header.number < self.engine.history_start:
             return None
         if ref.require_canonical and not self.engine.is_canonical(ref.hash):
             raise server_error("hash is not currently canonical")

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Raw
 
 from noria._core import Engine, InvalidRequest
+from noria.execution.fetched_history import require_fetched
 from noria.execution.hub_history import hub_logs_json
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.rpc.errors import invalid_params, limit_exceeded, server_error
@@ -42,8 +43,9 @@ async def query_logs(node: Services, criteria: LogFilter) -> Raw:
     topics = list(criteria.topics)
     limit = node.config.max_logs
     if criteria.block_hash is not None:
-        if node.engine.header(criteria.block_hash) is None:
+        if (header := node.engine.header(criteria.block_hash)) is None:
             raise server_error("unknown block")
+        require_fetched(node.engine, header.number, header.number)
         read = node.engine.logs_json
         return await _limited(node, read, [criteria.block_hash], list(criteria.addresses), topics, limit)
     head = node.chain.head.number
@@ -66,6 +68,7 @@ async def query_logs(node: Services, criteria: LogFilter) -> Raw:
         )
     if set(criteria.addresses) == {CHAIN_HUB}:
         return await _limited(node, hub_logs_json, node.engine, first, last, topics, limit)
+    require_fetched(node.engine, first, last)
     read_range = node.engine.logs_range_json
     return await _limited(node, read_range, first, last, list(criteria.addresses), topics, limit)
 

@@ -26,6 +26,7 @@ from noria.cli.mine_oracle import (
     OracleRootsOption,
     oracle_settings,
 )
+from noria.cli.start_options import CheckpointOption, FullOption, check_start_options
 
 if TYPE_CHECKING:
     from noria.cli.group.folder import Member
@@ -192,6 +193,8 @@ def join(
             show_default="bond",
         ),
     ] = None,
+    checkpoint: CheckpointOption = None,
+    full: FullOption = None,
 ) -> None:
     """Add this machine to a group as a miner, before or after the network's start.
 
@@ -202,6 +205,7 @@ def join(
     from noria.cli.group.folder import Member
     from noria.cli.group.joining import join_group
 
+    check_start_options(checkpoint, full)
     invited = _parse(invitation)
     folder, saved = _load(folder)
     if saved is not None and saved.code != invited.code:
@@ -220,6 +224,8 @@ def join(
         register_enclave=register_enclave,
         oracle=oracle_settings(oracle, oracle_hosts, oracle_roots, oracle_deny, oracle_proxy) or None,
         bond=bond,
+        checkpoint=checkpoint or "",
+        full=bool(full),
     )
     if member != saved or not process.has_peers(folder, member):
         _stop_for_restart(folder)

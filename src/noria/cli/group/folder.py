@@ -29,7 +29,7 @@ class Member(msgspec.Struct, frozen=True):
     name, code
         The group's name and secret code.
     is_creator
-        Whether this machine ran the lobby. It keeps all blocks, because new nodes replay the chain.
+        Whether this machine ran the lobby.
     host, port, rpc_port
         The listening address, and the ports for peers and for RPC.
     address
@@ -44,6 +44,8 @@ class Member(msgspec.Struct, frozen=True):
         Whether the miner registers with a bond.
     oracle
         The result of `noria.cli.mine_oracle.oracle_settings`.
+    checkpoint, full
+        Where the node starts, as the last `join` command has chosen. An empty `checkpoint` means any.
     science
         Whether this machine creates the group with ``python-science``.
     """
@@ -63,6 +65,8 @@ class Member(msgspec.Struct, frozen=True):
     bond: bool = True
     oracle: dict[str, Any] = {}
     science: bool = False
+    checkpoint: str = ""
+    full: bool = False
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -113,8 +113,7 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
     config = replace(config, rpc_host=member.host)
-    if member.is_creator:
-        config = replace(config, keep_blocks_days=0)
+    config = replace(config, checkpoint=member.checkpoint or None, full=member.full)
     return _MemberNode(
         home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, keys, selects_network
     )

@@ -245,7 +245,7 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch, plan: Ne
     if plan.enclaves:
         lines.append("enclave = true")
     if entry == network.nodes[0]:
-        lines += ["# New nodes replay the whole chain, so one node keeps it.", "keep_blocks_days = 0"]
+        lines += ["# `noria chain verify` needs all blocks.", "keep_blocks_days = 0"]
     network.config(entry).write_text("\n".join(lines) + "\n")
 
 

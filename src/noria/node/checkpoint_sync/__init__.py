@@ -1,0 +1,1 @@
+"""Starts a new node at a final checkpoint, and fetches the older blocks afterwards."""
