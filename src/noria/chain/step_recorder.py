@@ -14,6 +14,7 @@ from noria.consensus.blocks import decode_block
 from noria.consensus.fork_choice import ancestors
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
+from noria.consensus.weight import Snapshot
 from noria.execution.system_contracts import CONSENSUS
 from noria.light import steps
 from noria.light.anchors import Anchor, anchor_slots, encode_anchor, read_anchor
@@ -65,7 +66,7 @@ class StepRecorder:
         return True
 
     def _anchor(self, epoch: int, block: StoredBlock) -> Anchor | None:
-        snapshot = self._chain.snapshot(epoch_of(self._rules.parameters, block.slot) + 1)
+        snapshot = self._snapshot(epoch_of(self._rules.parameters, block.slot) + 1)
         body, payload = self._chain.store.body(block.root), self._engine.header(block.payload)
         if snapshot is None or body is None or payload is None:
             return None
@@ -78,7 +79,7 @@ class StepRecorder:
         rules, payload = self._rules, anchor.payload.block_hash
         finalised = self._chain.tree.state_at(payload).contracts.finalised.epoch
         for epoch in steps.voting_epochs(rules.parameters, anchor.checkpoint.epoch, finalised):
-            if (voting_set := self._chain.snapshot(epoch)) is None:
+            if (voting_set := self._snapshot(epoch)) is None:
                 continue
             nodes = self._engine.state_proof(payload, CONSENSUS, steps.finality_slots(epoch))
             for votes in links:
@@ -121,6 +122,10 @@ class StepRecorder:
                 store.make_milestone(epoch)
                 return
         store.delete(epoch)
+
+    def _snapshot(self, epoch: int) -> Snapshot | None:
+        # The head is no starting point: while finality advances, it may already have left the tree.
+        return self._chain.tree.snapshot(self._chain.tree.final.root, epoch)
 
     def _genesis(self) -> Anchor:
         header = self._engine.header(self._engine.genesis_hash)

@@ -26,6 +26,10 @@ class NoCheckpoint(LightError):
     """The peers do not supply a checkpoint that can be trusted."""
 
 
+class DisputedCheckpoint(NoCheckpoint):
+    """The named nodes contradict each other, so some of them follow a false chain."""
+
+
 class ConflictingFinality(LightError):
     """Miners have finalised two different checkpoints of one epoch."""
 

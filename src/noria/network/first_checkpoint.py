@@ -10,7 +10,7 @@ from typing import Final
 from noria.consensus.votes import Checkpoint
 from noria.light.anchors import Anchor
 from noria.light.checkpoints import REMEDY, format_checkpoint, is_recent, require_recent
-from noria.light.errors import InvalidCheckpoint, NoCheckpoint
+from noria.light.errors import DisputedCheckpoint, InvalidCheckpoint, NoCheckpoint
 from noria.network.peers import PeerId
 from noria.network.steps import PEERS_MAX, Findings, Followed, StepFollower
 
@@ -58,16 +58,16 @@ async def establish(
     elif is_recent(rules, 0, now):
         start = genesis
     else:
-        start, support = await _majority(follower, named, findings)
+        start, support, answered = await _majority(follower, named, findings)
         # With no history, a small network's few named nodes are all that a newcomer can go by.
         quorum = min(QUORUM, len(named)) if known is None else QUORUM
-        old = known or genesis
+        old, claims = known or genesis, dict(findings.problems)
         if support < quorum and not await follower.connects(old, start, asked, findings):
             problem = (
                 f"only {support} of the {quorum} required nodes name the checkpoint of epoch"
                 f" {start.checkpoint.epoch}, and no steps lead there from epoch {old.checkpoint.epoch}"
             )
-            raise _failure(problem, findings)
+            raise _failure(problem, Findings(findings.liars, claims), disputed=support < answered)
     return await follower.follow(start, asked, findings)
 
 
@@ -97,8 +97,8 @@ async def _fetch(
 
 async def _majority(
     follower: StepFollower, named: Sequence[PeerId], findings: Findings
-) -> tuple[Anchor, int]:
-    """Return a recent anchor on which most answering nodes agree, and the number of those nodes."""
+) -> tuple[Anchor, int, int]:
+    """Return a recent anchor on which most answering nodes agree, their number, and that of all answers."""
     newest = await _claims(follower, named, None, findings)
     if not newest:
         raise _failure("no recent checkpoint is known, and no named node offers one", findings)
@@ -114,8 +114,8 @@ async def _majority(
     for peer, anchor in newest.items():
         findings.problems[peer] = f"it names {format_checkpoint(anchor.checkpoint)}"
     if best is None:
-        raise _failure("the named nodes disagree about the final checkpoint", findings)
-    return best
+        raise _failure("the named nodes disagree about the final checkpoint", findings, disputed=True)
+    return *best, len(newest)
 
 
 async def _claims(
@@ -132,8 +132,8 @@ async def _claims(
     return recent
 
 
-def _failure(problem: str, findings: Findings) -> NoCheckpoint:
+def _failure(problem: str, findings: Findings, *, disputed: bool = False) -> NoCheckpoint:
     reasons = [f"{peer} lied: {reason}" for peer, reason in findings.liars.items()]
     reasons += [f"{peer}: {reason}" for peer, reason in findings.problems.items()]
     details = f" ({'; '.join(reasons[:PEERS_MAX])})" if reasons else ""
-    return NoCheckpoint(f"{problem}{details}: {REMEDY}")
+    return (DisputedCheckpoint if disputed else NoCheckpoint)(f"{problem}{details}: {REMEDY}")

@@ -1,0 +1,155 @@
+"""Each rule of anchors and steps refuses a step that breaks only that rule."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from noria.consensus.signatures import BLS
+from noria.consensus.votes import Checkpoint, Vote, vote_message
+from noria.consensus.wire import InvalidMessage
+from noria.light.anchors import NODES_MAX, read_anchor
+from noria.light.errors import FalseProof, Unproven
+from noria.light.step_messages import decode_answer, decode_wanted, encode_answer, encode_wanted
+from noria.light.steps import check_signatures, check_step, read_step
+from noria.primitives import rlp
+from noria.primitives.keys import BlsSecretKey
+from tests.cases import CASES
+from tests.chain.harness import key
+from tests.light.forge import EPOCH, FOUR, ROOT, RULES, STRANGERS, ZERO, miners, signed_by, step, with_votes
+
+BLS_ORDER = 0x73EDA753299D7D483339D80809A1D80553BDA402FFFE5BFEFFFFFFFF00000001
+
+
+def verify(made, trusted=FOUR, rules=RULES):
+    found = read_step(rules, made.anchor.encoded, made.finality)
+    check_step(rules, step(3, trusted).anchor, found)
+    return found
+
+
+def fields(data):
+    return rlp.decode(data, max_bytes=len(data))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"groups": [[0, 1], [1, 2]]},
+        {"rows": STRANGERS, "voters": FOUR},
+        {"rows": miners(range(5)), "groups": [[0, 1, 2], [4]]},
+        {"voting_epoch": 78, "finalised": 70},
+        {"voting_epoch": 17, "finalised": 17},
+        {"slot": 70 * EPOCH, "voting_epoch": 69, "finalised": 69},
+    ],
+    ids=["plain", "overlap", "handover", "newcomer", "late votes", "pause", "empty epochs"],
+)
+def test_known_signers_prove_a_checkpoint_many_epochs_later(options) -> None:
+    made = step(80, **options)
+    assert verify(made) == made
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"groups": []}, "two thirds"),
+        ({"rows": miners(range(3)), "groups": [[0, 1]]}, "two thirds"),
+        ({"groups": [[0], [0, 1]]}, "two thirds"),
+        ({"rows": miners(range(7)), "groups": [[0, 1, 2, 3]]}, "two thirds"),
+        ({"groups": [[0, 1, 2], [1]]}, "adds no signer"),
+        ({"voting_epoch": 77}, "cannot finalise"),
+        ({"voting_epoch": 75, "finalised": 70}, "cannot finalise"),
+        ({"voting_epoch": 16, "finalised": 16}, "cannot finalise"),
+        ({"voting_epoch": 81}, "cannot finalise"),
+        ({"slot": 80 * EPOCH}, "does not precede"),
+    ],
+)
+def test_votes_that_finalise_nothing_are_a_false_proof(options, reason) -> None:
+    with pytest.raises(FalseProof, match=reason):
+        verify(step(80, **options))
+
+
+def test_only_one_link_to_the_next_epoch_finalises() -> None:
+    made = step(9)
+    source, real = made.anchor.checkpoint, made.votes[0].vote
+    for votes in (
+        [signed_by(FOUR, range(4), Vote(Checkpoint(8, ZERO), source))],  # It is only justified.
+        [signed_by(FOUR, range(4), Vote(source, Checkpoint(11, ZERO)))],
+        [signed_by(FOUR, range(4), Vote(Checkpoint(9, ZERO), real.target))],
+        [signed_by(FOUR, [0, 1], real), signed_by(FOUR, [2, 3], Vote(source, Checkpoint(10, ROOT)))],
+    ):
+        with pytest.raises(FalseProof, match="do not link"):
+            verify(with_votes(made, *votes))
+
+
+@pytest.mark.parametrize(("bits", "reason"), [(0b111, "signature"), (0b10111, "unknown signer")])
+def test_every_claimed_signer_must_have_signed(bits, reason) -> None:
+    made = step(9, groups=[[0]])
+    with pytest.raises(FalseProof, match=reason):
+        verify(with_votes(made, replace(made.votes[0], bits=bits)))
+
+
+def test_a_step_cannot_lead_back_or_to_another_chain() -> None:
+    with pytest.raises(FalseProof, match="does not lead beyond"):
+        verify(step(3))
+    with pytest.raises(FalseProof, match="not those that the state records"):
+        verify(step(9), rules=replace(RULES, genesis_root=ZERO))
+
+
+def test_only_the_trusted_weights_count() -> None:
+    clones = tuple(replace(row, bls_key=FOUR[0].bls_key) for row in FOUR)
+    for rows in (STRANGERS, miners({0: 1000}), miners([0, 1]), clones):
+        with pytest.raises(Unproven, match="too few miners"):
+            verify(step(9, rows), miners(range(3)))
+
+
+def test_a_rogue_key_cannot_sign_for_the_known_miners() -> None:
+    # A forger gets the same public key by subtracting the miners' public keys from its own.
+    own, *others = (int.from_bytes(key(number).secret, "big") for number in (9, 0, 1, 2, 3))
+    rogue = BlsSecretKey(((own - sum(others)) % BLS_ORDER).to_bytes(32, "big"))
+    made = step(9, (*FOUR, replace(STRANGERS[0], bls_key=rogue.public_key)))
+    signature = key(9).sign(vote_message(ROOT, made.votes[0].vote))
+    forged, rules = with_votes(made, replace(made.votes[0], signature=signature)), replace(RULES, scheme=BLS)
+    check_signatures(rules, forged)
+    with pytest.raises(Unproven):
+        verify(forged, rules=rules)
+
+
+def test_the_parts_of_a_step_cannot_be_exchanged() -> None:
+    made, other = step(9), step(9, STRANGERS, voters=miners(range(5)))
+    own, foreign = fields(made.anchor.encoded), fields(other.anchor.encoded)
+    for anchor in (
+        *([*own[:cut], *foreign[cut:]] for cut in (2, 3, 4)),
+        [*own[:3], foreign[3], own[4]],
+        [*own[:3], own[3][::-1], own[4]],
+        [*own[:4], own[4][:-1]],
+        [*own[:4], own[4] * NODES_MAX],
+        [*own, b""],
+    ):
+        with pytest.raises(FalseProof):
+            read_anchor(RULES, rlp.encode(anchor))
+    finality = fields(made.finality)
+    finality[1] = fields(other.finality)[1]
+    with pytest.raises(FalseProof, match="miners of epoch 8"):
+        read_step(RULES, made.anchor.encoded, rlp.encode(finality))
+
+
+@settings(max_examples=300 * CASES, deadline=None)
+@given(st.data())
+def test_a_damaged_step_is_refused_or_proves_the_same(data) -> None:
+    made = step(9, miners(range(5)), voters=FOUR)
+    answer = bytearray(encode_answer(made.anchor.encoded, made.finality))
+    at, new = data.draw(st.integers(0, len(answer))), data.draw(st.binary(max_size=4))
+    answer[at : at + data.draw(st.sampled_from([len(new), len(new), 0, 9]))] = new
+    with suppress(InvalidMessage, FalseProof):
+        found = read_step(RULES, *decode_answer(bytes(answer)))
+        check_step(RULES, step(3).anchor, found)
+        assert found == made
+
+
+@given(st.binary(max_size=20) | st.lists(st.binary(max_size=7), max_size=4).map(rlp.encode))
+def test_a_request_has_one_encoding(data) -> None:
+    with suppress(InvalidMessage):
+        assert encode_wanted(decode_wanted(data)) == data
