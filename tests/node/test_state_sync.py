@@ -13,6 +13,7 @@ from noria.node.state_sync import server
 from noria.node.state_sync.download import Progress, StateDownload
 from noria.node.state_sync.errors import StateTooLarge, StateUnavailable
 from noria.node.state_sync.messages import GONE, REQUEST_SECONDS, protocol_specs, protocols
+from noria.node.state_sync.sources import Sources
 from noria.primitives import rlp
 from tests.cases import CASES
 from tests.execution.transfers import assert_follows, genesis, grow, open_engine, payload
@@ -124,6 +125,21 @@ def test_one_honest_peer_suffices_and_only_the_liar_is_blamed(world):
         ("lying", -1000)
     }
     assert_follows(world.source, world.engine)
+
+
+def test_the_peer_with_the_larger_answers_is_preferred(world):
+    world.add("sparing", lambda _: honest(b"x"))
+    world.add("generous", lambda _: honest(b"x" * 999))
+    sources = Sources(world.transport, lambda: ["sparing", "generous"], 30)
+
+    def fetch():
+        return sources.fetch(NAMES.receipts, bytes(32), len)
+
+    async def ask():
+        assert await asyncio.gather(fetch(), fetch()) == [1, 999]
+        assert [await fetch() for _ in range(4)] == [999] * 4
+
+    run_virtually(ask())
 
 
 def test_a_slow_peer_is_waited_for(world):

@@ -47,13 +47,14 @@ class _Source:
     open_max: int = 1
     ready_at: float = 0.0
     rest_seconds: float = 0.0
+    bytes_per_second: float = 0.0
     problem: str = "silent"
     excluded: bool = False
 
     @property
-    def rank(self) -> tuple[float, int, float]:
-        """Sorts quick peers first, then slow and untried ones, then those that have failed."""
-        return self.rest_seconds, -self.open_max, self.ready_at
+    def rank(self) -> tuple[float, float, float]:
+        """Sorts by throughput, so that quick but tiny answers earn nothing. Peers that failed come last."""
+        return self.rest_seconds, -self.bytes_per_second, self.ready_at
 
     def rest(self, problem: str) -> None:
         self.rest_seconds = min(max(2 * self.rest_seconds, REST_SECONDS), REST_SECONDS_MAX)
@@ -167,6 +168,7 @@ class Sources:
             source.exclude("without the data")
             return None
         seconds = _now() - began
+        source.bytes_per_second += (len(answer) / max(seconds, PACE_SECONDS) - source.bytes_per_second) / 4
         self._usual_seconds += (seconds - self._usual_seconds) / 4
         source.rest_seconds, source.open_max = 0.0, 2 if seconds < QUICK_SECONDS else 1
         return answer
