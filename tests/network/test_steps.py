@@ -117,8 +117,8 @@ def test_two_final_checkpoints_of_one_epoch_stop_the_follower(ask) -> None:
         ask(12, {"a": [step(10)], "b": [step(10, branch=ROOT)]})
 
 
-def test_the_users_checkpoint_comes_first_then_the_known_then_the_packaged(ask) -> None:
-    given, known, packaged = (step(n, miners([n])) for n in (7, 8, 9))
+def test_the_users_checkpoint_comes_first_and_then_the_newest(ask) -> None:
+    given, known, packaged = (step(n, miners([n])) for n in (7, 9, 8))
     options = {
         "given": given.anchor.checkpoint,
         "known": known.anchor,
@@ -129,6 +129,8 @@ def test_the_users_checkpoint_comes_first_then_the_known_then_the_packaged(ask) 
             ask(12, {"a": [step(7, STRANGERS)], "b": [given, packaged]}, **options).anchor == expected.anchor
         )
         del options[next(iter(options))]
+    newer = packaged.anchor
+    assert ask(12, {"a": [packaged]}, known=given.anchor, packaged=newer.checkpoint).anchor == newer
 
 
 def test_a_wrong_checkpoint_of_the_user_is_refused(ask) -> None:

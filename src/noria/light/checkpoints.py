@@ -17,7 +17,12 @@ from noria.primitives.types import Hash32
 EPOCH_BITS: Final = 48
 CLOCK_SLACK_SECONDS: Final = 15
 """How far the verifier's clock may be behind the miners' clocks."""
-REMEDY: Final = "run `noria chain checkpoint` on a node that you trust, and pass its line with --checkpoint"
+CURRENT_EPOCHS: Final = 3
+"""On a healthy chain, the final checkpoint is younger than this."""
+REMEDY: Final = (
+    "run `noria chain checkpoint` on a node that you trust, and pass its line with --checkpoint or save it as"
+    " `checkpoint` in the network's folder"
+)
 _FILE_BYTES_MAX: Final = 1024
 _TEXT: Final = re.compile(r"([0-9]{1,14}):(?:0x)?([0-9a-f]{64})")
 

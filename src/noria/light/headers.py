@@ -20,7 +20,7 @@ from noria.consensus.slots import feeds_randomness, slot_start_seconds
 from noria.consensus.validity import ChainRules
 from noria.consensus.weight import SnapshotRow
 from noria.light.anchors import Anchor
-from noria.light.checkpoints import CLOCK_SLACK_SECONDS
+from noria.light.checkpoints import CLOCK_SLACK_SECONDS, CURRENT_EPOCHS
 from noria.light.errors import FalseProof, Unproven, as_false_proof
 from noria.primitives.types import Hash32
 
@@ -104,7 +104,9 @@ class HeaderChain:
         """Return whether the head is recent. If not, the peer withholds blocks or the chain has stopped."""
         parameters = self.rules.parameters
         slots = FRESH_BLOCKS * parameters.win_denominator // parameters.win_numerator
-        return now_seconds <= self._seconds(self.head.slot + slots)
+        # One miner can keep the head moving, but on a healthy chain finality moves the confirmed block.
+        confirmed = self.confirmed.slot + CURRENT_EPOCHS * parameters.epoch_slots
+        return now_seconds <= self._seconds(min(self.head.slot, confirmed) + slots)
 
     def extend(self, headers: Sequence[SignedHeader], now_seconds: float) -> HeaderChain:
         """Return the branch that ends in these consecutive headers. They may start after any known block.

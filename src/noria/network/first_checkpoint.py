@@ -38,8 +38,8 @@ async def establish(
         All nodes that the user or the network's folder named, connected or not. Their word counts only if
         no checkpoint is recent, so that they cannot override one by withholding steps.
     given, known, packaged, genesis
-        The user's checkpoint, the last verified one, the one in the network's folder, and genesis, in the
-        order of preference. An old ``given`` is an error; the others are skipped when old.
+        The user's checkpoint, the last verified one, the one in the network's folder, and genesis. ``given``
+        comes first, and is an error when old. Otherwise the newest of the others applies, if it is recent.
 
     Raises
     ------
@@ -47,21 +47,25 @@ async def establish(
         If no checkpoint can be trusted. The message names the peers at fault and the remedy.
     """
     rules, now, findings = follower.rules, follower.wall(), Findings()
-    named = list(dict.fromkeys(sources))
+    named, old = list(dict.fromkeys(sources)), known or genesis
     asked = sorted(dict.fromkeys(peers), key=lambda peer: peer not in named)[:PEERS_MAX]
     if given is not None:
         start = await _fetch(follower, given, genesis, asked, findings)
+    elif (
+        packaged is not None
+        and packaged.epoch > old.checkpoint.epoch
+        and is_recent(rules, packaged.epoch, now)
+    ):
+        start = await _fetch(follower, packaged, genesis, asked, findings)
     elif known is not None and is_recent(rules, known.keys_epoch, now):
         start = known
-    elif packaged is not None and is_recent(rules, packaged.epoch, now):
-        start = await _fetch(follower, packaged, genesis, asked, findings)
     elif is_recent(rules, 0, now):
         start = genesis
     else:
         start, support, answered = await _majority(follower, named, findings)
         # With no history, a small network's few named nodes are all that a newcomer can go by.
         quorum = min(QUORUM, len(named)) if known is None else QUORUM
-        old, claims = known or genesis, dict(findings.problems)
+        claims = dict(findings.problems)
         if support < quorum and not await follower.connects(old, start, asked, findings):
             problem = (
                 f"only {support} of the {quorum} required nodes name the checkpoint of epoch"

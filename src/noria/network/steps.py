@@ -15,7 +15,7 @@ from noria.consensus.validity import ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.light import step_messages
 from noria.light.anchors import Anchor, read_anchor
-from noria.light.checkpoints import REMEDY, age_seconds, has_begun, require_recent
+from noria.light.checkpoints import CURRENT_EPOCHS, REMEDY, age_seconds, has_begun, require_recent
 from noria.light.errors import ConflictingFinality, FalseProof, Unproven, as_false_proof
 from noria.light.step_messages import LAST_EPOCH, Wanted, decode_answer, encode_wanted
 from noria.light.steps import Step, check_step, read_step
@@ -32,8 +32,6 @@ FALSE_PROOF_PENALTY: Final = -1000.0
 FOLLOW_SECONDS: Final = 60.0
 GRACE_SECONDS: Final = 1.0
 """Time left for the other peers once one has proven a current checkpoint."""
-CURRENT_EPOCHS: Final = 3
-"""On a healthy chain, the final checkpoint is younger than this."""
 BUDGET_PAUSES_SECONDS: Final = (0.25, 1.0, 4.0)
 
 _log = structlog.get_logger(__name__)
