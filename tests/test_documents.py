@@ -268,7 +268,7 @@ def test_protocol_citations_resolve() -> None:
 )
 def test_a_wrong_section_is_noticed(form: str) -> None:
     assert citations(form.format("4.8")) <= citable()
-    assert citations(form.format("4.9")) - citable() == {"section 4.9"}
+    assert citations(form.format("5.9")) - citable() == {"section 5.9"}
 
 
 @pytest.mark.parametrize("form", ["Invariant {}:", "invariants 2 and {}", "(protocol 4.7, invariant {})"])
@@ -277,7 +277,7 @@ def test_a_wrong_invariant_is_noticed(form: str) -> None:
     assert citations(form.format(10)) - citable() == {"invariant 10"}
 
 
-@pytest.mark.parametrize("text", ["sleep(4.9)", "x in (4.9, 6.2)", "return (4.9).hex()", "pickle protocol 0"])
+@pytest.mark.parametrize("text", ["sleep(5.9)", "x in (5.9, 6.2)", "return (5.9).hex()", "pickle protocol 0"])
 def test_other_numbers_are_not_citations(text: str) -> None:
     assert citations(text) == set()
 
