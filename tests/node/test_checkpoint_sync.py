@@ -6,6 +6,7 @@ import inspect
 import shutil
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -21,6 +22,7 @@ from noria.consensus.wire import InvalidMessage
 from noria.execution.accounts import dev_accounts
 from noria.execution.hub_history import hub_logs_json
 from noria.execution.system_contracts import CHAIN_HUB
+from noria.light.errors import DisputedCheckpoint
 from noria.network.messages import decode_blocks, encode_blocks
 from noria.network.peers import PeerInfo
 from noria.node.checkpoint_sync import start
@@ -243,6 +245,17 @@ async def test_old_blocks_with_unverified_signatures_are_not_passed_on_for_repla
 
 
 @virtually
+async def test_a_second_copy_replaces_old_blocks_with_false_signatures(resumed):
+    async with resumed() as (network, old, new):
+        await new.prepare()
+        lies = [UNSIGNED]
+        old.alter("history", lambda request, answer: lies.pop()(request, answer) if lies else answer)
+        await new.start()
+        await settled(network, new)
+        assert (lies, new.chain.store.first_signed, chain_of(new)) == ([], 1, chain_of(old))
+
+
+@virtually
 async def test_a_node_moves_on_if_the_state_is_gone(resumed):
     async with resumed(mines=True) as (network, old, new):
         final = old.chain.payload_at("finalized")
@@ -278,6 +291,14 @@ async def test_a_node_replays_without_a_useful_checkpoint(resumed, monkeypatch, 
         await new.start()
         await settled(network, new)
         assert (new.engine.start_block, new.engine.head.number) == (0, 0 if reason == "no peer" else SLOTS)
+
+
+@virtually
+async def test_a_dispute_among_the_named_peers_does_not_lead_to_a_replay(resumed, monkeypatch):
+    async with resumed() as (_, _, new):
+        monkeypatch.setattr(start, "establish", AsyncMock(side_effect=DisputedCheckpoint("they disagree")))
+        with pytest.raises(CannotJoin, match="they disagree"):
+            await new.prepare()
 
 
 @virtually

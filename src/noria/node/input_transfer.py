@@ -133,7 +133,11 @@ class _Download:
         while True:
             await asyncio.sleep(PAUSE_SECONDS)
             if not self._next:
-                peers = [info.peer for info in self._transport.peers() if info.peer not in self._asking]
+                peers = [
+                    info.peer
+                    for info in self._transport.peers()
+                    if info.peer not in self._asking and not info.relayed
+                ]
                 self._next.extend(_PRIVATE.sample(peers, len(peers)))
             for _ in range(min(len(self._next), PEERS_AT_ONCE - self._delivering())):
                 tasks.spawn(self._use(self._next.popleft(), is_sender=False))

@@ -198,7 +198,7 @@ class _Download:
         _log.info("program_wanted", program=format_data(self._program))
         self._since = loop.time()
         while loop.time() < self._since + self._idle_seconds:
-            peers = [info.peer for info in self._transport.peers() if info.agent]
+            peers = [info.peer for info in self._transport.peers() if info.agent and not info.relayed]
             if peers:
                 try:
                     async with asyncio.timeout(self._idle_seconds) as limit:

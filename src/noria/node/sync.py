@@ -225,6 +225,8 @@ class Sync:
         self._record_status(peer, status)
 
     def _record_status(self, peer: PeerId, status: PeerStatus) -> None:
+        if any(info.relayed for info in self._transport.peers() if info.peer == peer):
+            return  # Blocks would use up the circuit's bytes.
         was_behind, self.has_peer_status = self.is_behind, True
         if self._heads.record(peer, status):
             if not was_behind:

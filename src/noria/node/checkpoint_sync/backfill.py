@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Callable, Collection, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Final
 
 import structlog
@@ -26,6 +28,8 @@ PATIENCE_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 30.0
 FAILURES_MAX: Final = 20
 """Failed attempts in a row after which the node gives up until its next start."""
+SECOND_OPINIONS: Final = 4
+"""Peers that are asked for another copy of blocks whose signatures do not verify."""
 POLL_SECONDS: Final = 0.5
 
 _log = structlog.get_logger(__name__)
@@ -58,6 +62,7 @@ class Backfill:
         self._blocks = OldBlocks(
             Sources(transport, peers, PATIENCE_SECONDS), topics, chain.rules, chain.store
         )
+        self._transport, self._topics = transport, topics
         self._payloads = StateDownload(engine, transport, chain.rules.genesis_root, peers=peers)
         has_pruned = engine.first_block > engine.history_start
         self.is_running = bool(engine.start_block) and chain.store.first_height > 1 and not has_pruned
@@ -91,16 +96,32 @@ class Backfill:
         return oldest if oldest.height > 1 and (pruner is None or pruner.wants_before(oldest)) else None
 
     async def _extend(self, oldest: StoredBlock) -> None:
-        blocks = await self._blocks.ancestry(oldest.parent, BLOCKS_MAX)
+        blocks, signed = await self._best_copy(oldest)
         # As in an import, the engine goes first. After a crash it skips the payloads that it has.
         await self._payloads.store_older([each.block.payload for each in blocks])
-        signed = await asyncio.to_thread(self._are_signed, blocks)
         records = []
         for received in blocks:
             records.append(await self._blocks.record(received))
             if received.chunk_ids or received is blocks[-1]:  # At most one large input is in memory.
                 await asyncio.to_thread(self._chain.store.prepend, records, signed=signed)
                 records = []
+
+    async def _best_copy(self, oldest: StoredBlock) -> tuple[list[ReceivedBlock], bool]:
+        """Return the blocks before the oldest one, and whether their signatures are verified."""
+        chain, blocks = self._chain, await self._blocks.ancestry(oldest.parent, BLOCKS_MAX)
+        if chain.store.first_signed > oldest.height:
+            return blocks, False
+        if await asyncio.to_thread(self._are_signed, blocks):
+            return blocks, True
+        peers = list(self._peers())
+        for peer in random.sample(peers, min(len(peers), SECOND_OPINIONS)):
+            source = Sources(self._transport, partial(list, [peer]), PATIENCE_SECONDS)
+            other = OldBlocks(source, self._topics, chain.rules, chain.store)
+            with suppress(StateUnavailable):
+                copy = await other.ancestry(oldest.parent, BLOCKS_MAX)
+                if await asyncio.to_thread(self._are_signed, copy):
+                    return copy, True
+        return blocks, False
 
     def _are_signed(self, blocks: Sequence[ReceivedBlock]) -> bool:
         """Verify the signatures. A failure blames no peer: the proposer may have left, or changed its key."""

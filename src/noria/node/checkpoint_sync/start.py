@@ -19,14 +19,14 @@ import structlog
 from noria._core import Engine
 from noria.chain.block_store import BlockStore
 from noria.chain.step_store import keep_steps
-from noria.consensus.slots import epoch_of
+from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.snapshot_encoding import encode_snapshot
 from noria.consensus.validity import ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.execution.spec import ChainSpec
 from noria.light.anchors import Anchor
 from noria.light.checkpoints import format_checkpoint, is_recent, require_recent
-from noria.light.errors import ConflictingFinality, LightError
+from noria.light.errors import ConflictingFinality, DisputedCheckpoint, LightError
 from noria.light.genesis import genesis_anchor
 from noria.network.first_checkpoint import establish
 from noria.network.peers import PeerId
@@ -143,10 +143,12 @@ class CheckpointStart:
     def _compare(self, store: BlockStore) -> None:
         if (given := self.options.given) is None:
             return
-        own = next((each for each in store.final_checkpoints() if each.epoch <= given.epoch), None)
-        if own is not None and own.epoch == given.epoch and own != given:
+        final, own = next(store.final_checkpoints(), None), None
+        if final is not None and given.epoch <= final.epoch:
+            own = store.last_final_before(first_slot(self.rules.parameters, given.epoch))
+        if own is not None and own.root != given.root:
             raise ChainMismatch(
-                f"{self.path.parent} has finalised {format_checkpoint(own)}, not the given checkpoint:"
+                f"{self.path.parent} has finalised 0x{own.root.hex()}, not the given checkpoint:"
                 " check its source, or use a new folder"
             )
         if store.block(given.root) is None:
@@ -157,19 +159,20 @@ class CheckpointStart:
         rules, given = self.rules, self.options.given
         if given is not None:
             require_recent(rules, given.epoch, self.wall())
-        # A replay would ignore the user's checkpoint, or discard a download.
-        is_required = given is not None or begun is not None
+        packaged = max(filter(None, (begun, self.options.packaged)), default=None)
+        is_bound = (
+            packaged is not None and packaged.epoch > 0 and is_recent(rules, packaged.epoch, self.wall())
+        )
+        # A replay would ignore a trusted checkpoint, or discard a download.
+        is_required = given is not None or is_bound or begun is not None
         slots = (self.wall() - rules.genesis_seconds) / rules.parameters.slot_seconds
         if slots < YOUNG_BLOCKS and not is_required:
             return None
         await self._await_peers(REQUIRED_SECONDS if is_required else PEERS_SECONDS)
-        packaged = begun or self.options.packaged
         try:
             followed = await self._establish(given=given, packaged=packaged)
         except LightError as error:
-            # Peers must not be able to avoid the network's checkpoint by withholding it.
-            is_bound = packaged is not None and is_recent(rules, packaged.epoch, self.wall())
-            if is_required or is_bound or isinstance(error, ConflictingFinality):
+            if is_required or isinstance(error, ConflictingFinality | DisputedCheckpoint):
                 raise
             self.progress(f"replaying the chain from its first block, because {error}")
             return None
