@@ -1,0 +1,38 @@
+// The chain's name, and links to the pages that this server has data for.
+
+import { optional, read } from "./data.js";
+import { element, patch } from "./dom.js";
+import { currentPath, moduleOf } from "./routes.js";
+import { untrusted } from "./text.js";
+
+const OF_FULL_NODES = {
+  jobs: "Jobs",
+  network: "Network",
+  feeds: "Feeds",
+  children: "Child chains",
+  enclaves: "Enclaves",
+};
+const CHAINS = { dev: "development chain", child: "child chain" };
+let pages = { "": "Overview" };
+
+export async function loadMenu() {
+  const [server, status] = await Promise.all(
+    [read("noria_server"), optional("noria_status")].map((each) => each.catch(() => null)),
+  );
+  if (!server) return;
+  pages = {
+    "": "Overview",
+    ...(server.kind === "web" && { mine: "My jobs" }),
+    ...(status?.miner && (server.own || server.kind === "web") && { miner: "My miner" }),
+    ...(status && OF_FULL_NODES),
+  };
+  patch(document.getElementById("chain"), untrusted(status?.chain ?? CHAINS[server.kind]));
+  drawMenu();
+}
+
+export function drawMenu() {
+  const current = moduleOf(currentPath());
+  const entry = ([path, name]) =>
+    element("a", { key: path, href: `#/${path}`, "aria-current": moduleOf(path) === current && "page" }, name);
+  patch(document.querySelector("nav"), Object.entries(pages).map(entry));
+}

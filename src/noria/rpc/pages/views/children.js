@@ -1,0 +1,111 @@
+// Child chains, their operators and open challenges.
+
+import { read, required } from "../data.js";
+import { count, countOf } from "../format.js";
+import { Pager } from "../paging.js";
+import {
+  addressLink,
+  amount,
+  badge,
+  blockLink,
+  copyable,
+  facts,
+  figures,
+  link,
+  listing,
+  note,
+  notice,
+  section,
+  time,
+} from "../widgets.js";
+
+export function children() {
+  return { title: "Child chains", parts: [list(new Pager())] };
+}
+
+export function child(number) {
+  const subject = () => required(`Child ${number} does not exist.`, "noria_getChild", Number(number));
+  return { title: `Child chain ${number}`, subject, parts: [state, challenges, details] };
+}
+
+const operator = (found) => (found.operator ? addressLink(found.operator) : badge("halted", "bad"));
+const batches = (found) => `${count(found.finalBatches)} of ${count(found.batches)}`;
+
+const list = (pager) => async () => {
+  const page = await read("noria_children", pager.cursor);
+  return listing(
+    "Children",
+    page.children,
+    {
+      key: (each) => each.child,
+      empty: "There are no child chains yet. “noria child start” creates one.",
+      columns: [
+        ["Child", (each) => link(`child/${each.child}`, `child ${each.child}`)],
+        ["Operator", operator],
+        ["Bond", (each) => amount(each.bondWei), "number"],
+        ["Users' money", (each) => amount(each.lockedWei), "number"],
+        ["Final batches", batches, "number"],
+        [
+          "Open challenges",
+          (each) => badge(each.openChallenges ?? "unknown", each.openChallenges ? "warn" : ""),
+          "number",
+        ],
+      ],
+    },
+    pager.buttons(page.next),
+  );
+};
+
+function headline(found) {
+  if (!found.operator)
+    return notice("bad", [
+      "This child has no operator. Take your money out: ",
+      copyable(`noria child leave ${found.child}`),
+    ]);
+  if (found.openChallenges === null) return notice("warn", "This node lacks the history to list open challenges.");
+  if (found.openChallenges)
+    return notice("warn", `The operator must answer ${countOf(found.openChallenges, "challenge")}, or lose its bond.`);
+  return notice("", "This child has an operator and no open challenge.");
+}
+
+function state(found) {
+  return [
+    headline(found),
+    figures(
+      ["Users' money", amount(found.lockedWei), "held on the main chain"],
+      ["Bond", amount(found.bondWei)],
+      ["Final batches", batches(found)],
+      ["Waiting in the inbox", count(found.waitingEntries)],
+    ),
+  ];
+}
+
+function challenges(found) {
+  return (
+    found.challenges.length > 0 &&
+    listing("Open challenges", found.challenges, {
+      key: (each) => `${each.batch} ${each.index}`,
+      columns: [
+        ["Batch", (each) => count(each.batch)],
+        ["Block in the batch", (each) => count(each.index)],
+        ["Challenger", (each) => addressLink(each.challenger)],
+        ["Deposit", (each) => amount(each.depositWei), "number"],
+        ["Proof due", (each) => [time(each.answerBy), " ", each.overdue && badge("overdue", "bad")]],
+      ],
+    })
+  );
+}
+
+function details(found) {
+  return section(
+    "Details",
+    facts(
+      ["Operator", operator(found)],
+      ["Chain id", found.chainId],
+      ["Created in block", blockLink(found.createdBlock)],
+      ["Last committed block", count(found.lastBlock)],
+      ["Check its blocks", copyable(`noria child status ${found.child}`)],
+    ),
+    note("This page does not execute the child's blocks, so it cannot tell whether they are true."),
+  );
+}

@@ -1,0 +1,133 @@
+// The user's own jobs, from the journal that `noria web` reads: why they wait and what they cost.
+
+import { NotFound, read, required } from "../data.js";
+import { element } from "../dom.js";
+import { count, duration } from "../format.js";
+import { steadyJobs } from "../paging.js";
+import { untrusted } from "../text.js";
+import {
+  addressLink,
+  age,
+  amount,
+  badge,
+  copyable,
+  facts,
+  figures,
+  hourlyPrice,
+  jobLink,
+  link,
+  listing,
+  notice,
+  section,
+  table,
+  time,
+} from "../widgets.js";
+import { refund } from "./jobs.js";
+import { units } from "./units.js";
+
+const TONES = {
+  running: "good",
+  ready: "good",
+  left: "warn",
+  silent: "warn",
+  unreachable: "warn",
+  failed: "bad",
+  banned: "bad",
+};
+const state = (found) => badge(found.state, TONES[found.state]);
+const created = (job) => Date.parse(job.created) / 1000;
+const isOver = (job) => ["closed", "failed"].includes(job.state);
+
+const fromJournal = (load) => async () => {
+  if ((await read("noria_server")).kind === "web") return load();
+  throw new NotFound("A node does not know your jobs. Run “noria web” on the machine that started them.");
+};
+
+export function myJobs() {
+  return { title: "My jobs", subject: fromJournal(steadyJobs("jobs_list", (job) => job.id)), parts: [list] };
+}
+
+export function myJob(id) {
+  const subject = fromJournal(() => required("Your journal has no such job.", "jobs_show", Number(id)));
+  const { part, close } = units();
+  return { title: "My job", subject, parts: [reasons, progress, miners, details, part], close };
+}
+
+function list(page) {
+  return section(
+    "Jobs from this machine",
+    page.offer,
+    table("Jobs from this machine", page.jobs, {
+      key: (job) => job.id,
+      empty: ["You have no jobs yet. Start one: ", copyable("noria job run SCRIPT --map FILE")],
+      columns: [
+        ["Job", (job) => link(`mine/${job.id}`, job.job === null ? "not opened" : `job ${job.job}`)],
+        ["Title", (job) => untrusted(job.title), "prose"],
+        ["State", state],
+        ["Units done", (job) => `${count(job.done)} of ${count(job.units)}`, "number"],
+        ["Spent", (job) => amount(job.spent_wei), "number"],
+        ["Budget", (job) => amount(job.budget_wei), "number"],
+        ["Started", (job) => age(created(job)), "number"],
+      ],
+    }),
+    page.buttons,
+  );
+}
+
+async function reasons(job) {
+  const [found, failed] = await Promise.all([read("jobs_explain", job.id), read("jobs_units", job.id, true, null, 1)]);
+  const messages = found.reasons.map((reason) => untrusted(reason.message));
+  if (failed.units.length) messages.push("Some units ended with an error. They come first in the list below.");
+  return notice(job.state === "failed" ? "bad" : messages.length ? "warn" : "good", untrusted(found.summary), messages);
+}
+
+async function progress(job) {
+  const remarks = [
+    job.seconds_left && `about ${duration(job.seconds_left)} left`,
+    job.failed && `${count(job.failed)} without a result`,
+    job.stopped && `${count(job.stopped)} stopped`,
+  ].filter(Boolean);
+  const bar = element("progress", { max: job.units || 1, value: job.done, "aria-label": "Units done" });
+  return figures(
+    ["Units done", `${count(job.done)} of ${count(job.units)}`, [bar, remarks.join(", ")]],
+    ["Spent", amount(job.spent_wei), ["of a budget of ", amount(job.budget_wei)]],
+    !isOver(job) && [
+      "Expected cost",
+      job.expected_wei === null ? "unknown" : amount(job.expected_wei),
+      "of all submitted units",
+    ],
+    job.chain
+      ? ["Locked", amount(job.chain.locked_wei), await refund(job.chain)]
+      : ["Locked", "unknown", untrusted(job.chain_problem)],
+  );
+}
+
+function miners(job) {
+  return listing("Miners", job.places ?? [], {
+    empty: "No miner has been assigned.",
+    columns: [
+      ["Miner", (place) => addressLink(place.miner)],
+      ["State", (place) => [state(place), " ", untrusted(place.reason || place.note)], "prose"],
+      ["Price per core-hour", (place) => hourlyPrice(place.price_wei), "number"],
+      ["Units", (place) => count(place.units), "number"],
+      ["Earned", (place) => amount(place.earned_wei), "number"],
+      ["Paid", (place) => amount(place.paid_wei), "number"],
+    ],
+  });
+}
+
+function details(job) {
+  // Numbers repeat across chains, and the commands take the latest job with a number.
+  const hasCommands = job.job !== null && job.is_latest;
+  return section(
+    "Details",
+    facts(
+      ["Title", untrusted(job.title)],
+      ["Started", time(created(job))],
+      job.chain && ["On the chain", jobLink(job.job)],
+      ["Results", job.results ? untrusted(job.results) : "returned to the program that started the job"],
+      hasCommands && ["Check the receipts", copyable(`noria job receipts ${job.job}`)],
+      hasCommands && !isOver(job) && ["Cancel and refund", copyable(`noria job cancel ${job.job}`)],
+    ),
+  );
+}

@@ -1,0 +1,190 @@
+// The node's own miner: what it earns, what it runs, and its machine.
+
+import { announce } from "../announce.js";
+import { barChart } from "../chart.js";
+import { NotFound, optional, read } from "../data.js";
+import { bytes, count, countOf, nor, sum } from "../format.js";
+import { untrusted } from "../text.js";
+import {
+  amount,
+  badge,
+  copyable,
+  facts,
+  figures,
+  fuel,
+  jobLink,
+  listing,
+  note,
+  notice,
+  section,
+  table,
+} from "../widgets.js";
+import { MISSED_VOTES_WARNING, minerFacts } from "./network.js";
+
+const AVERAGED_DAYS = 7;
+const LOW_DISK_DAYS = 14;
+
+export function miner() {
+  return { title: "My miner", subject: ownMiner, parts: [headline(), earnings, jobs, duties, machine] };
+}
+
+async function ownMiner() {
+  const [status, host] = await Promise.all([read("noria_status"), optional("noria_machine")]);
+  if (!status.miner) throw new NotFound("This node does not mine. “noria mine” starts a miner.");
+  if (!host)
+    throw new NotFound(
+      "This node listens on a public address, so it hides its owner's data. “rpc_own = true” shows it.",
+    );
+  return { status, host };
+}
+
+const income = (day) => BigInt(day.earnedWei) + BigInt(day.rewardWei) - BigInt(day.gasWei);
+
+function headline() {
+  let votes = null; // What there is to say about missed votes: nothing, "missing" or "recovered".
+  return async ({ status, host }) => {
+    const [market, earned, terms] = await Promise.all([
+      read("noria_market"),
+      read("noria_earningsByDay"),
+      read("noria_minerTerms", status.miner.address),
+    ]);
+    const now = terms?.missedVotes >= MISSED_VOTES_WARNING ? "missing" : votes && "recovered";
+    const news =
+      now === "missing"
+        ? `The miner has missed ${terms.missedVotes} votes in a row. Check its clock and its peers.`
+        : now && "The miner votes again.";
+    if (now !== votes) announce(news);
+    votes = now;
+    const problems = [
+      !terms && "The miner is not registered.",
+      terms?.jailed && "The miner is jailed.",
+      votes === "missing" && news,
+      (host.diskDays ?? Infinity) < LOW_DISK_DAYS &&
+        `The disk will be full in about ${countOf(Math.ceil(host.diskDays), "day")}.`,
+      market?.problem,
+      ...status.problems,
+    ].filter(Boolean);
+    const sentence =
+      market && earned
+        ? [
+            `${countOf(market.running, "unit")} running, ${count(market.queued)} waiting. `,
+            amount(income(earned.days.at(-1))),
+            " today.",
+          ]
+        : "This miner proposes and votes, but takes no jobs.";
+    return notice(
+      problems.length ? "warn" : "good",
+      [sentence, votes === "recovered" && ` ${news}`],
+      problems.map(untrusted),
+    );
+  };
+}
+
+async function earnings() {
+  const found = await read("noria_earningsByDay");
+  if (!found) return null;
+  const { days } = found;
+  const today = days.at(-1);
+  const worked = days.slice(days.findIndex((day) => day.units || day.blocks || income(day)));
+  // Today and the first day are incomplete, and would lower the average.
+  const whole = worked.slice(1, -1).slice(-AVERAGED_DAYS);
+  const average = whole.length ? sum(whole, income) / BigInt(whole.length) : null;
+  const money = (heading, field) => [heading, (day) => amount(day[field]), "number"];
+  const numbers = table("Earnings by day", [...worked].reverse(), {
+    key: (day) => day.day,
+    columns: [
+      ["Day", (day) => day.day],
+      ["Income", (day) => amount(income(day)), "number"],
+      money("Jobs", "earnedWei"),
+      money("Rewards", "rewardWei"),
+      money("Gas", "gasWei"),
+      money("Paid for jobs", "paidWei"),
+      ["Units", (day) => count(day.units), "number"],
+      ["Fuel", (day) => fuel(day.fuel), "number"],
+      ["Blocks", (day) => count(day.blocks), "number"],
+    ],
+  });
+  const points = days.map((day) => ({
+    label: day.day,
+    value: Math.max(0, Number(income(day))),
+    text: nor(income(day)),
+  }));
+  return [
+    figures(
+      ["Today", amount(income(today)), `${countOf(today.units, "unit")}, ${countOf(today.blocks, "block")}`],
+      ["Still to be paid", amount(found.unpaidWei), "for finished units"],
+      [`Last ${days.length} days`, amount(sum(days, income))],
+      average === null
+        ? ["Daily average", "not yet", "needs one whole day"]
+        : ["Daily average", amount(average), [amount(30n * average), " in 30 days at this rate"]],
+    ),
+    section(
+      "Earnings by day",
+      note("Your share of the jobs' prices, plus the rewards of final blocks, minus gas."),
+      barChart("Earnings by day", points, numbers),
+    ),
+  ];
+}
+
+async function jobs() {
+  const [market, earned] = await Promise.all([read("noria_market"), read("noria_earnings", 20)]);
+  if (!market) return null;
+  const key = (each) => `${each.job} ${each.k}`;
+  const rows = new Map(earned.jobs.map((each) => [key(each), each]));
+  for (const active of market.jobs) rows.set(key(active), { state: "active", ...rows.get(key(active)), ...active });
+  return listing("Latest jobs", [...rows.values()], {
+    key,
+    empty: "No job has drawn this miner yet. Compare its price with the others on the Network page.",
+    columns: [
+      ["Job", (each) => jobLink(each.job)],
+      ["State", (each) => badge(each.state)],
+      ["Running", (each) => count(each.running ?? 0), "number"],
+      ["Waiting", (each) => count(each.queued ?? 0), "number"],
+      ["Done", (each) => count(each.receipts), "number"],
+      ["Price before fees", (each) => amount(each.earnedWei), "number"],
+      ["Of which paid", (each) => amount(each.paidWei), "number"],
+    ],
+  });
+}
+
+async function duties({ status: { miner: own, enclave } }) {
+  const terms = await read("noria_minerTerms", own.address);
+  return (
+    terms &&
+    section(
+      "Blocks and votes",
+      minerFacts(
+        terms,
+        ["Since the node started", `${countOf(own.blocks, "block")}, ${countOf(own.votes, "vote")}`],
+        own.slotsLost > 0 && ["Lost slots", [`${count(own.slotsLost)}: `, untrusted(own.lastReason)]],
+        enclave && [
+          "Enclave",
+          `${enclave.ready ? "ready" : "not ready"}${enclave.simulated ? "; simulated: nothing is secret here" : ""}`,
+        ],
+        ["Address", copyable(terms.address)],
+      ),
+    )
+  );
+}
+
+function machine({ host }) {
+  return section(
+    "Machine",
+    facts(
+      ["Cores", count(host.cores)],
+      host.load !== null && ["Load", host.load.toFixed(1)],
+      host.memoryBytes && ["Memory", `${bytes(host.memoryFreeBytes)} free of ${bytes(host.memoryBytes)}`],
+      ["Disk", `${bytes(host.diskFreeBytes)} free of ${bytes(host.diskBytes)}`],
+      [
+        "The node's data",
+        [bytes(host.storeBytes), host.growthBytesPerDay > 0 && `, growing by ${bytes(host.growthBytesPerDay)} a day`],
+      ],
+      [
+        "The disk lasts",
+        host.diskDays === null ? "no growth measured yet" : `about ${countOf(Math.ceil(host.diskDays), "day")}`,
+      ],
+      host.celsius !== null && ["Temperature", `${Math.round(host.celsius)} °C`],
+      host.battery && ["Battery", `${host.battery.percent}%${host.battery.charging ? ", charging" : ""}`],
+    ),
+  );
+}

@@ -1,0 +1,118 @@
+// The chain's health, its prices and its latest blocks.
+
+import { PRUNED, latestBlock, optional, read } from "../data.js";
+import { count, countOf, hex, percent } from "../format.js";
+import { untrusted } from "../text.js";
+import { addressLink, age, blockLink, figures, fuel, hourlyPrice, link, listing, note, notice } from "../widgets.js";
+import { isSettled, programNames, verdict } from "../work.js";
+
+const BLOCKS = 20;
+
+export function overview() {
+  const known = new Map();
+  return {
+    title: "Overview",
+    followsHead: true,
+    subject: latestBlock,
+    parts: [health, (head) => blocks(head, known), refuted],
+  };
+}
+
+async function finalHeight() {
+  const chain = await optional("noria_overview");
+  return chain?.finalHeight ?? Number((await read("eth_getBlockByNumber", "finalized", false)).number);
+}
+
+async function health(head) {
+  const chain = await optional("noria_overview");
+  const position = `block ${count(head.number)}, final up to ${count(await finalHeight())}`;
+  if (!chain) {
+    const child = await optional("noria_child");
+    const problems = child
+      ? [child.fault, child.paused, child.warning, !child.parentReachable && "The main chain does not answer."]
+      : [];
+    return state(position, problems.filter(Boolean));
+  }
+  const total = BigInt(chain.workWeight) + BigInt(chain.grantWeight);
+  const jobs =
+    chain.jobs > chain.jobsCounted ? `of the latest ${count(chain.jobsCounted)}` : `of ${count(chain.jobs)} so far`;
+  return [
+    state(`${position}, ${count(chain.activeMiners)} of ${countOf(chain.miners, "miner")} active`, chain.problems),
+    figures(
+      ["Floor price", hourlyPrice(chain.floorPriceWei), "per core-hour, for full weight"],
+      ["Open jobs", count(chain.openJobs), jobs],
+      ["Weight by work", percent(chain.workWeight, total), [fuel(chain.workWeight), " from computing"]],
+      ["Weight by grant", percent(chain.grantWeight, total), [fuel(chain.grantWeight), " from starting grants"]],
+    ),
+  ];
+}
+
+function state(position, problems) {
+  if (!problems.length) return notice("good", `All is well: ${position}.`);
+  return notice("warn", `This node needs attention: ${position}.`, problems.map(untrusted));
+}
+
+/** Return the newest blocks. `known` keeps them by number, so only new and reorganised ones are requested. */
+async function newestBlocks(head, known) {
+  const top = Number(head.number);
+  const numbers = Array.from({ length: Math.min(BLOCKS, top + 1) }, (_, index) => top - index);
+  const unlessPruned = (error) => (error.code === PRUNED ? null : Promise.reject(error));
+  const load = (method, name) => read(method, name, false).catch(unlessPruned);
+  const missing = numbers.slice(1).filter((number) => !known.has(number));
+  await Promise.all(
+    missing.map(async (number) => known.set(number, { block: await load("eth_getBlockByNumber", hex(number)) })),
+  );
+  for (const number of known.keys()) if (!numbers.includes(number)) known.delete(number);
+  const rows = [];
+  for (const number of numbers) {
+    const hash = rows.at(-1)?.block.parentHash ?? head.hash;
+    if (known.get(number)?.block?.hash !== hash) {
+      known.set(number, { block: number === top ? head : await load("eth_getBlockByHash", hash) });
+    }
+    if (!known.get(number).block) break;
+    rows.push(known.get(number));
+  }
+  return rows;
+}
+
+async function blocks(head, known) {
+  const [rows, program, final] = await Promise.all([newestBlocks(head, known), programNames(), finalHeight()]);
+  const unsettled = rows.filter(({ work }) => !isSettled(work?.state));
+  await Promise.all(unsettled.map(async (row) => (row.work = await optional("noria_getCertificate", row.block.hash))));
+  const hasWork = rows.some(({ work }) => work);
+  const unit = (certificate) =>
+    certificate ? [program(certificate.program), ", ", fuel(certificate.receipt.fuel), " fuel"] : "none";
+  return listing("Latest blocks", rows, {
+    key: ({ block }) => block.hash,
+    columns: [
+      ["Block", ({ block }) => blockLink(block.number)],
+      ["Age", ({ block }) => age(block.timestamp)],
+      hasWork && ["Proposer", ({ work }) => work && addressLink(work.proposer)],
+      hasWork && ["Work", ({ work }) => unit(work?.certificate)],
+      hasWork && ["Check", ({ work }) => work && verdict(work.state).badge],
+      ["Transactions", ({ block }) => count(block.transactions.length), "number"],
+      ["Final", ({ block }) => (Number(block.number) <= final ? "yes" : "not yet")],
+    ],
+  });
+}
+
+async function refuted() {
+  const found = (await optional("noria_overview"))?.refuted ?? [];
+  return (
+    found.length > 0 &&
+    listing(
+      "Refuted blocks",
+      found,
+      {
+        key: (block) => block.root,
+        columns: [
+          ["Block", (block) => link(`block/${block.root}`, count(block.height))],
+          ["Slot", (block) => count(block.slot)],
+          ["Proposer", (block) => addressLink(block.proposer)],
+          ["Check", () => verdict("refuted").badge],
+        ],
+      },
+      note("These blocks claimed work with a false result. Honest miners do not build on them."),
+    )
+  );
+}
