@@ -129,18 +129,21 @@ class Machine:
         self.administer("nft", rules)
 
     def noria(self, arguments: str) -> Command:
+        return self.start(f"noria {arguments}", *NORIA, *arguments.split())
+
+    def start(self, title: str, *command: str) -> Command:
         """Start a command in the home folder."""
         log = self.home / f"command-{len(self.commands)}.log"
         variables = [f"{name}={value}" for name, value in self.environment.items()]
         with log.open("wb") as output:
             process = subprocess.Popen(
-                self._inside("env", "-i", "-C", str(self.home), *variables, *NORIA, *arguments.split()),
+                self._inside("env", "-i", "-C", str(self.home), *variables, *command),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 start_new_session=True,
             )
-        self.commands.append(Command(f"{self.name}$ noria {arguments}", process, log))
+        self.commands.append(Command(f"{self.name}$ {title}", process, log))
         return self.commands[-1]
 
     def ask(self, method: str, *params: object) -> Any:

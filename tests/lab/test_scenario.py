@@ -21,7 +21,7 @@ from tests.lab.group import (
     wait_for_final,
 )
 from tests.lab.machines import Machine, wait_for
-from tests.lab.wiring import ROUTER, Lab
+from tests.lab.wiring import Lab
 
 CLOSED = "does not accept connections from this machine on port"
 
@@ -51,7 +51,7 @@ def test_a_group_works_through_everyday_faults(lab: Lab) -> None:
     run_jobs_until_used(laptop)
 
     with failing_on_blocked_port(lab, laptop, line):
-        join_behind_router(lab, home, ws1, line)
+        join_behind_router(home, line)
         refuse_copied_key(lab.add("clone", "10.77.0.15"), ws3, "10.77.0.13")
 
     # The laptop and the machine at home were given only the address of ws1.
@@ -89,18 +89,12 @@ def refuse_wrong_invitation(laptop: Machine) -> None:
     assert "10.77.0.11 (port 8545) does not know this code" in refusal
 
 
-def join_behind_router(lab: Lab, home: Machine, member: Machine, line: str) -> None:
-    refusal = home.noria(f"network join {line} --cores 1").finish(1)
-    assert f"cannot reach port 30400 of this machine at {ROUTER}: forward the port" in refusal
-    height = member.ask("eth_blockNumber")
-
-    lab.forward(30400)
-    output = home.noria(f"network join {line}").finish()
+def join_behind_router(home: Machine, line: str) -> None:
+    output = home.noria(f"network join {line} --cores 1").finish()
     assert "The group's fund paid the bond" in output
     assert "uni is running here and has 5 miners" in output
-    # The refused attempt had neither received nor spent money.
-    assert member.ask("eth_getBalance", miner_of(home), height) == "0x0"
-    assert member.ask("eth_getTransactionCount", miner_of(home), height) == "0x0"
+    assert " relay" in output
+    wait_for("three relays", lambda: len(home.ask("noria_status")["reachability"]["relays"]) == 3)
 
 
 def refuse_copied_key(clone: Machine, original: Machine, address: str) -> None:

@@ -250,7 +250,7 @@ async def test_the_status_reports_finality_reachability_and_a_wrong_clock(
             await eventually(lambda: any(clock in line for line in lines))
             await node.check_reachable()
             status, own = NodeView(node).status(), node.transport.addresses
-    assert status["reachability"] == {"state": "public", "addresses": own, "problem": None}
+    assert status["reachability"].items() >= {"state": "public", "addresses": own, "problem": None}.items()
     assert status["finalityStalled"] is True
     assert clock in status["problems"][-2]
     assert "no block has become final" in status["problems"][-1]

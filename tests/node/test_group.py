@@ -185,17 +185,17 @@ async def test_closed_ports_are_named(room: Room) -> None:
     with socket.socket() as closed:
         closed.bind((HOST, 0))
         port = closed.getsockname()[1]
-        with pytest.raises(GroupError, match=f"cannot reach port {port} of {HOST}"):
-            await room.join(1, seat(1, port))
+        inviter = await room.connect()
+        await inviter.ask(msgspec.structs.replace(seat(1, port), session=inviter.welcome.session))
         with pytest.raises(NoAnswer, match=f"{HOST} .* port {port} .*address changed"):
             await Inviter(Invitation(HOST, port, CODE), KEYS).__aenter__()
-    assert "ws1 (127.0.0.1) cannot join" in await room.lines.get()
-    assert room.lobby.machines == 1
+    assert f"ws1 (127.0.0.1) has joined: 2 machines; its port {port} is closed" in await room.lines.get()
 
 
-async def test_a_port_that_leads_to_another_machine_is_refused(room: Room) -> None:
-    with pytest.raises(GroupError, match="another program answers"):
-        await room.join(1, seat(1, (await room.reachable(2)).machine.port))
+async def test_a_port_that_leads_to_another_machine_counts_as_closed(room: Room) -> None:
+    port, inviter = (await room.reachable(2)).machine.port, await room.connect()
+    await inviter.ask(msgspec.structs.replace(seat(1, port), session=inviter.welcome.session))
+    assert f"its port {port} is closed" in await room.lines.get()
 
 
 async def test_one_key_gets_one_seat(room: Room) -> None:

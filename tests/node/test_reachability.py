@@ -64,8 +64,8 @@ async def test_an_unreachable_node_names_the_port_to_forward() -> None:
             await own.require()
             before = own.state
             peer.serve(PROTOCOL, DialBackServer(peer).answer)
-            with pytest.raises(Unreachable, match=f"cannot reach port {port} .* at 127.0.0.1: forward"):
-                await own.require()
+            await own.require()
+            assert f"cannot reach port {port} of this machine at 127.0.0.1: forward" in str(own.problem)
             assert (before, own.state) == ("unknown", "private")
 
 

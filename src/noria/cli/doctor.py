@@ -26,16 +26,29 @@ def doctor(
         list[int] | None,
         typer.Option(min=1, max=65535, help="Port to check. May be repeated.", show_default="8545"),
     ] = None,
+    rpc: Annotated[
+        str | None,
+        typer.Option(
+            metavar="URL", help="Node whose reachability to show.", show_default="your running miner"
+        ),
+    ] = None,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
     """Check that this machine can run a node.
 
     Checks the clock, ports, disk, memory, resource limits and versions, and suggests a fix for each problem.
-    The exit code is 1 if a check fails.
+    If a miner runs, also shows how others reach it. The exit code is 1 if a check fails.
     """
-    from noria.node.doctor import run_checks
+    from noria.cli.endpoint import Endpoint
+    from noria.client.local_network import miner_url
+    from noria.node.doctor import check_reachability, run_checks
 
-    results = run_checks(data_dir=data_dir, host=host, ports=port or (8545,))
+    node = Endpoint(url) if (url := rpc or miner_url()) else None
+    # The port of the user's own node is rightly in use.
+    ports = port or (() if url and url.rstrip("/").endswith(":8545") else (8545,))
+    results = run_checks(data_dir=data_dir, host=host, ports=ports)
+    if node is not None:
+        results.append(check_reachability(lambda: node.call("noria_status")))
     if json_output:
         import msgspec
 

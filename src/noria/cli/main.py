@@ -28,6 +28,7 @@ from noria.cli import (
     price,
     program,
     receipt,
+    relay,
     run,
     runtime,
     send,
@@ -51,6 +52,7 @@ app.command("node", epilog=node.EXAMPLES)(node.node)
 app.add_typer(network.app, name="network")
 app.command("mine", epilog=mine.EXAMPLES)(mine.mine)
 app.add_typer(miner.app, name="miner")
+app.command("relay", epilog=relay.EXAMPLES)(relay.relay)
 app.add_typer(chain.app, name="chain")
 app.add_typer(child.app, name="child")
 app.add_typer(oracle.app, name="oracle")

@@ -29,6 +29,7 @@ from noria.cli.mine_oracle import (
 )
 from noria.cli.node_access import JsonOption, amount_option
 from noria.cli.registration import CAPACITY_MAX
+from noria.cli.relay import RelayOption, relay_settings
 from noria.cli.start_options import CheckpointOption, FullOption, check_start_options
 
 if TYPE_CHECKING:
@@ -119,6 +120,7 @@ def mine(
         list[str] | None,
         typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
     ] = None,
+    relay: RelayOption = None,
     mdns: Annotated[bool, typer.Option("--mdns", help="Find peers on the LAN that also use mDNS.")] = False,
     checkpoint: CheckpointOption = None,
     full: FullOption = None,
@@ -172,6 +174,7 @@ def mine(
         raise BadArgument("--oracle needs a bonded miner: remove it or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
+    relays = relay_settings(relay)
     reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:
         target = find_target(home, network, spec, bootstrap)
@@ -180,8 +183,8 @@ def mine(
             _check_machine(options.cores, is_local=target.local is not None)
         identity = home.identity()
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
-        config = replace(config, rpc_host=rpc_host, mdns=mdns)
         config = replace(config, checkpoint=checkpoint, full=bool(full))
+        config = replace(config, rpc_host=rpc_host, mdns=mdns, **relays)
         _print_banner(home, target, identity, reporter)
 
         from noria.cli.mine_node import MinerNode

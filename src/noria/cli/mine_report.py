@@ -147,3 +147,11 @@ def _assignment_events(
         if new.state == "gone":
             text = f"job {job} is no longer on the chain"
         yield new.state, text, where | {"units": new.receipts, "earned_wei": str(new.earned)}
+
+
+def report_reachability(reporter: EventReporter, status: dict[str, Any], last: str) -> str:
+    """Print how requesters reach a miner whose port is or was closed. Return the latest printed line."""
+    if status["summary"] == last or not (last or status["relays"] or status["state"] == "private"):
+        return last
+    reporter.report("reachability", status["summary"], state=status["state"], relays=status["relays"])
+    return str(status["summary"])

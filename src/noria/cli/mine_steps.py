@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.formatting import count_of, per_core_hour, short_amount
 from noria.cli.mine_network import host_and_port
-from noria.cli.mine_report import MinerSnapshot, OracleEvents, changes, enclave_line
+from noria.cli.mine_report import MinerSnapshot, OracleEvents, changes, enclave_line, report_reachability
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR, Wei
@@ -144,7 +144,7 @@ class MiningRun:
         before = await self._snapshot()
         self._first = before.totals
         last_summary = loop.time()
-        problem = ""
+        problem = route = ""
         while True:
             await asyncio.sleep(POLL_SECONDS)
             if self._full.market is None:
@@ -154,6 +154,7 @@ class MiningRun:
                 self._reporter.report(event, text, **values)
             before = after
             await self._change_terms()
+            route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._report_enclave()
             await self._oracle.report(self._full.oracle)
             status = self._market.status()

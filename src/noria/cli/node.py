@@ -19,6 +19,7 @@ from noria.cli.mine_oracle import (
     OracleProxyOption,
     OracleRootsOption,
 )
+from noria.cli.relay import RelayOption, relay_settings
 from noria.cli.start_options import CheckpointOption, FullOption
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ def node(
         list[str] | None,
         typer.Option(metavar="ADDRESS", help="Public address to advertise. May be repeated."),
     ] = None,
+    relay: RelayOption = None,
     mdns: Annotated[
         bool | None,
         typer.Option("--mdns/--no-mdns", help="Discover peers on the LAN with mDNS.", show_default="no"),
@@ -158,8 +160,8 @@ def node(
     Flags override `NORIA_…` environment variables, which override the configuration file. `noria config show`
     prints the resulting settings.
     """
-    given = {name: value for name, value in locals().items() if name != "config"}
-    settings, _ = load(config, given)
+    given = {name: value for name, value in locals().items() if name not in ("config", "relay")}
+    settings, _ = load(config, given | relay_settings(relay))
     from noria.node.logs import configure_logging
     from noria.rpc.config import InvalidRpcConfig, RpcConfig
 

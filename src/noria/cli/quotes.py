@@ -70,7 +70,7 @@ async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Of
     try:
         async with asyncio.timeout(QUOTE_SECONDS):
             contact = await access.contact(terms.miner)
-        if contact is None or not contact.addresses:
+        if contact is None or not (contact.addresses or contact.relays):
             return Offer(terms, None, "address unknown")
         connection = Connection(transport, work_protocol(access.genesis_root).name)
         await connection.connect(contact)

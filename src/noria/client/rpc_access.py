@@ -113,6 +113,7 @@ class _Numbered(msgspec.Struct):
 class _Contact(msgspec.Struct):
     peer: str
     addresses: list[str]
+    relays: tuple[str, ...] = ()
 
 
 class _Facts(msgspec.Struct):
@@ -335,7 +336,9 @@ class RpcAccess:
     async def contact(self, miner: Address) -> MinerContact | None:
         """Return a miner's peer id and addresses; None if it is not registered."""
         found = await self.ask("noria_contact", "0x" + miner.hex(), kind=_Contact | None)
-        return None if found is None else MinerContact(found.peer, tuple(found.addresses[:ADDRESSES_MAX]))
+        if found is None:
+            return None
+        return MinerContact(found.peer, tuple(found.addresses[:ADDRESSES_MAX]), found.relays[:ADDRESSES_MAX])
 
     # ------------------------------------------------------------ the connection
 

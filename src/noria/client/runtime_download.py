@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.market.access import ChainAccess, ChainAccessError
+from noria.market.access import ChainAccess, ChainAccessError, MinerContact
 from noria.market.miner_list import PAGE, read_miner_addresses
 from noria.market.requester.connection import NotReachable, dial_miner
 from noria.market.requester.errors import first_of, plain_text
@@ -106,10 +106,11 @@ async def _from_any(
 ) -> None:
     """Ask the miners one by one, in the order in which they accept the connection."""
 
-    async def dial(miner: Address) -> PeerId:
+    async def dial(miner: Address) -> MinerContact:
         if (contact := await access.contact(miner)) is None:
             raise NotReachable("a miner is no longer registered")
-        return await dial_miner(transport, contact)
+        await dial_miner(transport, contact)
+        return contact
 
     miners = await read_miner_addresses(access, PAGE)
     secrets.SystemRandom().shuffle(miners)
@@ -134,13 +135,25 @@ async def _from_any(
 
 
 async def _from_peer(
-    transport: Transport, peer: PeerId, name: BlobName, path: Path, progress: Progress
+    transport: Transport, contact: MinerContact, name: BlobName, path: Path, progress: Progress
 ) -> None:
+    """Download from one miner, over further circuits for as long as each brings new pieces."""
+    peer, received = PeerId(contact.peer), 0
     async with asyncio.timeout(IDLE_SECONDS) as idle:
 
         def on_piece(pieces: int, count: int) -> None:
+            nonlocal received
+            received = max(received, pieces)
             if not idle.expired():
                 idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS)
             progress(STAGE, pieces / count)
 
-        await fetch(transport, name, [peer], path, bytes_max=MODULE_MAX, progress=on_piece)
+        while True:
+            before = received
+            try:
+                return await fetch(transport, name, [peer], path, bytes_max=MODULE_MAX, progress=on_piece)
+            except BlobUnavailable:
+                if not contact.relays or received == before:
+                    raise
+            with suppress(NotReachable):  # The next fetch reports it.
+                await dial_miner(transport, contact)

@@ -107,10 +107,13 @@ class MinerContact:
         The miner's registered peer id.
     addresses
         Multiaddresses known to the queried node; may be empty.
+    relays
+        Multiaddresses of the relays that lead to the miner, each with the relay's peer id.
     """
 
     peer: str
     addresses: tuple[str, ...]
+    relays: tuple[str, ...] = ()
 
 
 class ChainAccess(Protocol):

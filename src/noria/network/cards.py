@@ -45,7 +45,7 @@ class ContactCard:
     addresses
         At most four addresses, in the order in which requesters should try them.
     relays
-        At most three relays. Nodes pass them on, but list none on their own cards.
+        At most three relays at which the miner holds a reservation, the preferred one first.
     rpc_port
         The port on which the node serves JSON-RPC to other machines, or 0.
     signature

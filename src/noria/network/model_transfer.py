@@ -54,7 +54,11 @@ class ModelFiles:
 
 def is_local_peer(peers: Sequence[PeerInfo], peer: PeerId) -> bool:
     """Return whether a peer is connected through this machine's loopback address."""
-    return any(info.address.startswith(("/ip4/127.", "/ip6/::1/")) for info in peers if info.peer == peer)
+    return any(
+        info.address.startswith(("/ip4/127.", "/ip6/::1/"))
+        for info in peers
+        if info.peer == peer and not info.relayed
+    )
 
 
 def serve_locally(transport: TransportProtocol, server: BlobServer) -> None:

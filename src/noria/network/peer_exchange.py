@@ -181,7 +181,11 @@ class PeerExchange:
         if len(peers) >= self._wanted:
             return []
         now = self._now()
-        return [info for info in peers if info.agent and self._source(info.peer).ask_from <= now]
+        return [
+            info
+            for info in peers
+            if info.agent and not info.relayed and self._source(info.peer).ask_from <= now
+        ]
 
     async def _ask(self, source: PeerInfo) -> None:
         try:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import struct
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -21,6 +22,8 @@ PEERS_MAX: Final = 32
 """Maximum number of peers per list."""
 ADDRESSES_MAX: Final = 4
 """Maximum number of addresses per peer."""
+RELAY_AGENT: Final = "noria-relay"
+"""The agent of a relay without a chain, which is of no use to other nodes."""
 NAME_BYTES_MAX: Final = 64
 REQUEST_BYTES_MAX: Final = 4
 _PORT: Final = struct.Struct(">H")
@@ -105,6 +108,19 @@ def connection_scope(peer: PeerInfo) -> Scope:
     return Scope.PUBLIC if address is None or address.scope is None else address.scope
 
 
+def spread(peers: Iterable[PeerInfo]) -> list[PeerInfo]:
+    """Sort peers by scope, the widest first, and let their networks (/16, or /32 for IPv6) take turns."""
+    seen: Counter[bytes] = Counter()
+
+    def rank(info: PeerInfo) -> tuple[int, int]:
+        address = read_address(info.address)
+        network = b"" if address is None else address.ip.packed[: 2 if address.ip.version == 4 else 4]
+        seen[network] += 1
+        return -connection_scope(info), seen[network]
+
+    return sorted(peers, key=rank)
+
+
 def shareable_peers(peers: Iterable[PeerInfo], asker: PeerInfo) -> list[PeerRecord]:
     """Return the identified peers with a non-negative score, at addresses that `asker` may be able to reach.
 
@@ -114,7 +130,7 @@ def shareable_peers(peers: Iterable[PeerInfo], asker: PeerInfo) -> list[PeerReco
     least = connection_scope(asker)
     found: list[PeerRecord] = []
     for info in peers:
-        if info.peer == asker.peer or not info.agent or info.score < 0:
+        if info.peer == asker.peer or info.agent in ("", RELAY_AGENT) or info.score < 0:
             continue
         texts = [*([info.address] if info.outbound else []), *info.listens]
         read = dict.fromkeys(filter(None, map(read_address, texts)))

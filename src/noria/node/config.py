@@ -29,6 +29,8 @@ CONFIG_BYTES_MAX: Final = 1 << 20
 PORT_MAX: Final = 65_535
 WORKERS_MAX: Final = 1_024
 PEERS_MAX: Final = 256
+RELAY_MODES: Final = ("auto", "off")
+OWN_RELAYS_MAX: Final = 3
 LIST_MAX: Final = 256
 JOB_STORAGE_MB_MIN: Final = 64
 JOB_STORAGE_MB_MAX: Final = 1 << 24
@@ -58,6 +60,10 @@ class NodeConfig:
         Addresses to advertise to peers, if they differ from ``listen``.
     bootstrap
         Addresses of peers that the node keeps dialling.
+    relay
+        ``auto`` relays for registered miners while this node is public; ``off`` never does.
+    own_relays
+        Addresses of at most three relays that a miner uses before those of public nodes.
     mdns
         Whether to discover peers on the local network.
     peers
@@ -126,6 +132,8 @@ class NodeConfig:
     listen: tuple[str, ...] = ("/ip4/0.0.0.0/tcp/30400",)
     external: tuple[str, ...] = ()
     bootstrap: tuple[str, ...] = ()
+    relay: str = "auto"
+    own_relays: tuple[str, ...] = ()
     mdns: bool = False
     peers: int = 16
     rpc_host: str = "127.0.0.1"
@@ -181,6 +189,7 @@ class NodeConfig:
         check_start(self.checkpoint, replays=self.full or self.archive)
         if self.log_level not in LEVELS:
             raise InvalidConfiguration(f"log_level: {self.log_level!r} is not one of {', '.join(LEVELS)}")
+        _check_relays(self.relay, self.own_relays)
         if not self.listen:
             raise InvalidConfiguration("listen: is empty; give an address like /ip4/0.0.0.0/tcp/30400")
         for name in ("listen", "external", "bootstrap"):
@@ -409,6 +418,19 @@ def _is_multiaddress(text: str) -> bool:
         return ip_address(found["host"]).version == int(found["kind"][2])
     except ValueError:
         return False
+
+
+def _check_relays(mode: str, addresses: tuple[str, ...]) -> None:
+    if mode not in RELAY_MODES:
+        raise InvalidConfiguration(f"relay: {mode!r:.80} is neither auto nor off; addresses go in own_relays")
+    if len(addresses) > OWN_RELAYS_MAX:
+        raise InvalidConfiguration(f"own_relays: only {OWN_RELAYS_MAX} relays fit on a card: name fewer")
+    for address in addresses:
+        if not (_is_multiaddress(address) and address.startswith("/ip") and "/p2p/" in address):
+            raise InvalidConfiguration(
+                f"own_relays: {address!r:.80} is not an IP address with a peer id; use the address that"
+                " `noria relay` prints, such as /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…"
+            )
 
 
 def _check_address(name: str, value: str | None) -> None:

@@ -14,8 +14,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
+from noria.primitives.text import mask_unprintable
 from noria.primitives.times import format_time
 
 MIB: Final = 1024 * 1024
@@ -231,6 +232,30 @@ def check_processor() -> CheckResult:
             "use a newer processor; in a virtual machine, choose the host's processor type",
         )
     return CheckResult("processor", "ok", f"{machine} with {kernel.upper()} and FMA")
+
+
+def check_reachability(read_status: Callable[[], Any]) -> CheckResult:
+    """Check how others reach a running node. `read_status` returns its ``noria_status``."""
+    return _guarded("reachability", lambda: _reachability(read_status()))
+
+
+def _reachability(status: dict[str, Any]) -> CheckResult:
+    found = status["reachability"]
+    addresses, relays = (
+        ", ".join(text.partition("/p2p/")[0] for text in found[name]) or "none"
+        for name in ("addresses", "relays")
+    )
+    detail = (
+        f"{found['state']}: {found['summary']}; addresses: {addresses}; relays: {relays};"
+        f" {found['directPeers']} direct and {found['relayedPeers']} relayed peers"
+    )
+    problem = advice = (status["miner"] and found["problem"]) or ""
+    if status["miner"] and found["state"] != "public" and not problem:
+        command = f"noria relay --for {status['peerId']} --genesis {status['genesisRoot']}"
+        advice = f"optional: for your own relay, run `{command}` on a machine with an open port"
+    return CheckResult(
+        "reachability", "warn" if problem else "ok", mask_unprintable(detail), mask_unprintable(advice)
+    )
 
 
 def _size(count: int) -> str:

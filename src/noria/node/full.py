@@ -181,9 +181,9 @@ class FullNode:
         Raises
         ------
         Unreachable
-            If they cannot connect. The message names the port to forward.
+            If they cannot connect and no relay is available. The message names the port to forward.
         """
-        await self.discovery.reachability.require()
+        await self.discovery.require_reachable()
 
     async def fatal_problem(self) -> NodeError:
         """Wait until the node must stop, and return the reason. The miner has stopped signing by then."""
@@ -350,7 +350,15 @@ class FullNode:
         miner = None
         if key is not None and config.miner_address is not None:
             miner = MinerKey(Address(parse_address(config.miner_address)), key.secret)
-        self.discovery = Discovery(self.transport, genesis_root, self.folder, miner, self._progress)
+        self.discovery = Discovery(
+            self.transport,
+            genesis_root,
+            self.folder,
+            miner,
+            self._progress,
+            own_relays=config.own_relays,
+            relays_for_others=config.relay == "auto",
+        )
         self.discovery.start()
         stack.push_async_callback(self.discovery.stop)
 

@@ -254,7 +254,8 @@ class NodeAccess:
             found = await self.directory.addresses(miner, terms.peer, asks_peers=not found) + found
         # A requester on another machine would dial itself at a loopback address.
         found = [text for text in found if (at := socket_of(text)) and not at.ip.is_loopback] or found
-        return MinerContact(terms.peer, tuple(dict.fromkeys(found))[:ADDRESSES_MAX])
+        relays = () if self.directory is None else tuple(self.directory.relays(miner, terms.peer))
+        return MinerContact(terms.peer, tuple(dict.fromkeys(found))[:ADDRESSES_MAX], relays)
 
     def _addresses(self, peer: str) -> list[str]:
         if peer == self._transport.peer_id:
@@ -263,7 +264,7 @@ class NodeAccess:
             found = [
                 address
                 for info in self._transport.peers()
-                if info.peer == peer
+                if info.peer == peer and not info.relayed
                 for address in _reachable(info)
             ]
         return [address if "/p2p/" in address else f"{address}/p2p/{peer}" for address in found]

@@ -56,8 +56,7 @@ async def contact(node: FullNode, address: bytes) -> dict[str, Any] | None:
     found = await node.access.contact(Address(address))
     if found is None:
         return None
-    relays = node.discovery.directory.relays(Address(address), found.peer)
-    return {"peer": found.peer, "addresses": list(found.addresses), "relays": relays}
+    return {"peer": found.peer, "addresses": list(found.addresses), "relays": list(found.relays)}
 
 
 def market(node: FullNode) -> dict[str, Any] | None:

@@ -44,7 +44,7 @@ class NodeView:
     def status(self) -> dict[str, Any]:
         """Return the node's identity, head, checkpoints, sync state and miner activity."""
         node, at = self._node, self._node.chain.status
-        lag, reachability = max(0, at.epoch - at.finalised.epoch), node.discovery.reachability
+        lag = max(0, at.epoch - at.finalised.epoch)
         stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
         problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
         if node.enclave is not None and node.enclave.problem:
@@ -82,11 +82,7 @@ class NodeView:
             "oracle": oracle,
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
-            "reachability": {
-                "state": reachability.state,
-                "addresses": node.discovery.bootstrap_addresses(),
-                "problem": reachability.problem,
-            },
+            "reachability": node.discovery.status(),
             "problems": [*node.discovery.problems(), *filter(None, problems)],
         }
 

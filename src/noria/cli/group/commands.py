@@ -26,6 +26,7 @@ from noria.cli.mine_oracle import (
     OracleRootsOption,
     oracle_settings,
 )
+from noria.cli.relay import RelayOption, relay_settings
 from noria.cli.start_options import CheckpointOption, FullOption, check_start_options
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ def create(
     port: PortOption = None,
     rpc_port: RpcPortOption = None,
     address: AddressOption = None,
+    relay: RelayOption = None,
     cores: CoresOption = None,
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
@@ -143,6 +145,7 @@ def create(
         port=port,
         rpc_port=rpc_port,
         address=address,
+        relay=tuple(relay) if relay else None,
         cores=cores,
         service=service,
         enclave=enclave,
@@ -173,6 +176,7 @@ def join(
     port: PortOption = None,
     rpc_port: RpcPortOption = None,
     address: AddressOption = None,
+    relay: RelayOption = None,
     cores: CoresOption = None,
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
@@ -217,6 +221,7 @@ def join(
         port=port,
         rpc_port=rpc_port,
         address=address,
+        relay=tuple(relay) if relay else None,
         cores=cores,
         service=service,
         enclave=enclave,
@@ -338,6 +343,7 @@ def _changed(member: Member, **options: object) -> Member:
         member = replace(member, pccs="")
     if member.oracle.get("oracle") and not member.bond:
         raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
+    relay_settings(member.relay)
     _check_enclave(member)
     return member
 

@@ -48,6 +48,8 @@ class Member(msgspec.Struct, frozen=True):
         Where the node starts, as the last `join` command has chosen. An empty `checkpoint` means any.
     science
         Whether this machine creates the group with ``python-science``.
+    relay
+        The values of ``--relay``.
     """
 
     name: str
@@ -67,6 +69,7 @@ class Member(msgspec.Struct, frozen=True):
     science: bool = False
     checkpoint: str = ""
     full: bool = False
+    relay: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

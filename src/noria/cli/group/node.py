@@ -20,6 +20,7 @@ from noria.cli.mine_network import NetworkTarget
 from noria.cli.mine_node import MinerNode
 from noria.cli.mine_options import MiningOptions
 from noria.cli.mine_report import EventReporter
+from noria.cli.relay import relay_settings
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
 from noria.node.group.invitation import GroupKeys
@@ -112,8 +113,8 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
-    config = replace(config, rpc_host=member.host)
     config = replace(config, checkpoint=member.checkpoint or None, full=member.full)
+    config = replace(config, rpc_host=member.host, **relay_settings(member.relay))
     return _MemberNode(
         home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, keys, selects_network
     )

@@ -87,6 +87,7 @@ def _ask(url: str) -> dict[str, Any]:
         "bootstrap": at["addresses"],
         "enclave": at.get("enclave"),
         "oracle": at.get("oracle"),
+        "reachability": at.get("reachability", {}),
         "problems": at["problems"],
     }
 
@@ -101,6 +102,8 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
             f"epoch {found['epoch']}, final up to epoch {found['finalized_epoch']}."
         )
         say(f"The node at {found['rpc']} is connected to {', '.join(found['peers']) or 'no other machine'}.")
+        if found["running"] and (summary := found["reachability"].get("summary")):
+            say(one_line(f"This machine is {summary}."))
         if (enclave := found["enclave"]) and not enclave["problem"]:
             say(enclave_line(enclave, enclave["registeredUntil"]))
         if oracle := found["oracle"]:

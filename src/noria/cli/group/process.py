@@ -35,6 +35,8 @@ STALL_SECONDS: Final = 150.0
 """Time limit for one step of a node's start. The node's own limits are shorter and give better reasons."""
 ALONE_SECONDS: Final = 15.0
 """Time after which the command stops waiting for the peers of a registered miner."""
+RELAY_SECONDS: Final = 30.0
+"""Time for which the command waits for a private miner's first relay."""
 _ROUTINE: Final = ("node", "synced", "faucet")
 
 
@@ -65,6 +67,7 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
     select_own_network(member, parse_data(node.call("noria_status")["genesisRoot"]), node.call("noria_nodes"))
     if state.is_funded and is_ours:
         say(f"Joined {member.name}. The group's fund paid the bond. Work can arrive within a minute.")
+    _report_relays(node)
     restart = {
         Autostart.AT_BOOT: "It starts again when this machine starts.",
         Autostart.AT_LOGIN: "After a restart of this machine, it starts again when you log in.",
@@ -110,6 +113,20 @@ def miner_count(url: str) -> int:
 
     call = {"to": f"0x{MINER_REGISTRY.hex()}", "data": f"0x{function_selector('count()').hex()}"}
     return Endpoint(url).quantity("eth_call", call, "latest")
+
+
+def _report_relays(node: Endpoint) -> None:
+    """Wait for the first relay if this machine is behind a router, and print the result."""
+    progress, end = Progress(), time.monotonic() + RELAY_SECONDS
+    while (found := node.call("noria_status")["reachability"])["state"] == "private":
+        if found.get("relays"):
+            say(f"This machine is {found['summary']}.")
+            return
+        if time.monotonic() > end:
+            warn(found["problem"] or f"this machine is {found['summary']}")
+            return
+        progress("this machine's port is closed: looking for a relay")
+        time.sleep(POLL_SECONDS)
 
 
 def _launch(folder: Path, autostart: Autostart) -> subprocess.Popen[bytes] | None:

@@ -24,6 +24,7 @@ from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.claim_checks import Claimant, InvalidClaim, check_result
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.receipt_ledger import ReceiptLedger
+from noria.market.requester.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import AssignmentEvents, Claim, Replica
 from noria.market.typed_data import sign_session, sign_voucher
@@ -135,10 +136,16 @@ class AssignmentState:
         self._arrivals: deque[float] = deque(maxlen=RATE_SAMPLES)
 
     def attach(
-        self, *, wake_sender: Callable[[], None], wake_poller: Callable[[], None], on_end: Callable[[], None]
+        self,
+        *,
+        wake_sender: Callable[[], None],
+        wake_poller: Callable[[], None],
+        on_end: Callable[[], None],
+        is_relayed: Callable[[], bool] = bool,
     ) -> None:
-        """Set the callbacks that signal a pending order, an urgent poll and the assignment's end."""
+        """Set the callbacks for a pending order, an urgent poll, the assignment's end and its route."""
         self._wake_sender, self._wake_poller, self._on_end = wake_sender, wake_poller, on_end
+        self._is_relayed = is_relayed
 
     # ------------------------------------------------------------ queries
 
@@ -146,6 +153,11 @@ class AssignmentState:
     def is_usable(self) -> bool:
         """Whether the assignment accepts units now."""
         return self.state == "ready"
+
+    @property
+    def is_relayed(self) -> bool:
+        """Whether the miner is connected only through a relay."""
+        return self._is_relayed()
 
     @property
     def is_over(self) -> bool:
@@ -184,7 +196,12 @@ class AssignmentState:
         """Return how many more units the assignment can accept now."""
         if self.budget.allowed >= self.budget.cap > 0 and self._held:
             return 0
-        return max(0, self._limit() - len(self._replicas))
+        room = self._limit() - len(self._replicas)
+        if self.is_relayed:
+            # Skip units that wait for another miner, or two relayed miners could wait for each other.
+            busy = sum(each.commitment is None or each.reveal_requested for each in self._replicas.values())
+            room = min(room, RELAYED_UNITS_MAX - busy)
+        return max(0, room)
 
     def spare_capacity(self) -> float:
         """Return the unused share of the assignment's capacity."""
@@ -218,6 +235,7 @@ class AssignmentState:
             fuel=self.budget.fuel,
             units_per_second=round(self._rate, 2),
             silent_seconds=round(self._clock() - self._answered_at, 1),
+            relayed=self.is_relayed,
         )
 
     # ------------------------------------------------------------ commands from the scheduler and the job

@@ -42,7 +42,10 @@ class AssignmentSession:
         self._keys = None if custody is None else KeySender(assignment, connection, custody)
         self._ended = asyncio.Event()
         assignment.attach(
-            wake_sender=self._wake_senders, wake_poller=self._poller.wake, on_end=self._ended.set
+            wake_sender=self._wake_senders,
+            wake_poller=self._poller.wake,
+            on_end=self._ended.set,
+            is_relayed=lambda: connection.is_relayed,
         )
 
     def _wake_senders(self) -> None:

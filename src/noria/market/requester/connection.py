@@ -26,7 +26,7 @@ from noria.market.messages import (
 from noria.market.requester.claim_checks import Claimant, InvalidClaim
 from noria.market.requester.errors import closed_port, plain_text
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
-from noria.network.peers import PeerId, PeerInfo
+from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
 from noria.primitives.staggered import AllFailed, first_success
 from noria.work.ids import BlobId, ProgramId
@@ -39,6 +39,8 @@ REQUESTS_AT_ONCE: Final = 300.0
 DIAL_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 6.0
 """Timeout for an answer, on top of the time that the request asks the miner to wait."""
+REDIALS_MAX: Final = 2
+"""How often one request is repeated over a new circuit."""
 INPUT_KIND = "input"
 PROGRAM_KIND = "program"
 _TCP_ADDRESS: Final = re.compile(r"/(?:ip[46]|dns[46]?)/([\w.:-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
@@ -80,41 +82,54 @@ class NotReachable(Exception):
 
 
 async def dial_miner(transport: WorkTransport, contact: MinerContact) -> PeerId:
-    """Connect to a miner's peer, trying its addresses with staggered starts.
+    """Connect to a miner's peer, trying its addresses and then its relays with staggered starts.
+
+    The transport later replaces a relay's circuit with a direct connection, if the routers allow it.
 
     Raises
     ------
     NotReachable
         If no address leads to that peer. The message names the machines and ports.
     """
+    peer = PeerId(contact.peer)
 
     def is_connected() -> bool:
-        return any(info.peer == contact.peer for info in transport.peers())
+        return any(info.peer == peer for info in transport.peers())
 
-    async def dial(address: str) -> None:
-        if (match := _TCP_ADDRESS.fullmatch(address)) is None:
-            raise NotReachable(f"{plain_text(address)} is not a TCP address")
-        host, port = match.groups()
-        try:
-            async with asyncio.timeout(DIAL_SECONDS):
-                peer = await transport.dial(address)
-        except TimeoutError:
-            raise NotReachable(closed_port(host, port, f"no answer within {DIAL_SECONDS:g} s")) from None
-        except TransportError as error:
-            reason = str(error).removeprefix(f"{address}: ").partition(" (os error")[0]
-            raise NotReachable(closed_port(host, port, plain_text(reason) or "the dial failed")) from None
-        if peer != contact.peer:
-            raise NotReachable(f"another node than the miner's answers at {host} on port {port}")
+    async def dial_any(addresses: list[str]) -> None:
+        await first_success(addresses, lambda address: _dial(transport, address, peer), NotReachable)
 
     if not is_connected():
         # The swarm dials a named peer at one address at a time. Omit the name, and check it afterwards.
-        addresses = dict.fromkeys(address.partition("/p2p/")[0] for address in contact.addresses)
+        direct = list(dict.fromkeys(address.partition("/p2p/")[0] for address in contact.addresses))
+        relayed = [circuit_address(relay, peer) for relay in contact.relays]
         try:
-            await first_success(list(addresses), dial, NotReachable)
+            await first_success([route for route in (direct, relayed) if route], dial_any, AllFailed)
         except AllFailed as failed:
             if not is_connected():
                 raise NotReachable(str(failed) or "the node knows no address of the miner") from None
-    return PeerId(contact.peer)
+    return peer
+
+
+async def _dial(transport: WorkTransport, address: str, peer: PeerId) -> None:
+    bare, is_relayed, _ = address.partition("/p2p/")
+    if (match := _TCP_ADDRESS.fullmatch(bare)) is None:
+        raise NotReachable(f"{plain_text(address)} is not a TCP address")
+    host, port = match.groups()
+    seconds = DIAL_SECONDS * (2 if is_relayed else 1)
+    try:
+        async with asyncio.timeout(seconds):
+            if await transport.dial(address) != peer:
+                raise NotReachable(f"another node than the miner's answers at {host} on port {port}")
+            return
+    except TimeoutError:
+        reason = f"no answer within {seconds:g} s"
+    except TransportError as error:
+        cause = re.sub(r"^/\S+: ", "", str(error)).partition(" (os error")[0]
+        reason = plain_text(cause) or "the dial failed"
+    if is_relayed:
+        raise NotReachable(f"its relay at {host} on port {port} failed ({reason})")
+    raise NotReachable(closed_port(host, port, reason))
 
 
 class Connection:
@@ -133,6 +148,8 @@ class Connection:
     ----------
     pieces
         Number of transferred pieces of large inputs and outputs.
+    is_relayed
+        Whether the miner was connected only through a relay at its latest answer.
     """
 
     def __init__(
@@ -142,13 +159,16 @@ class Connection:
         self._protocol = protocol
         self._clock = clock
         self._peer: PeerId | None = None
+        self._contact = MinerContact("", ())
+        self._redialling = asyncio.Lock()
+        self.is_relayed = False
         self.pieces = 0
         self._tokens = REQUESTS_AT_ONCE
         self._filled_at = clock()
 
     async def connect(self, contact: MinerContact) -> None:
         """Connect to the miner's peer, or raise `NotReachable`."""
-        self._peer = await dial_miner(self._transport, contact)
+        self._peer, self._contact = await dial_miner(self._transport, contact), contact
 
     def disconnected(self) -> None:
         """Mark the connection as lost."""
@@ -170,13 +190,7 @@ class Connection:
             raise NotReachable("not connected")
         await self._throttle()
         try:
-            data = await request_with_retry(
-                self._transport,
-                self._peer,
-                self._protocol,
-                encode_message(request),
-                timeout_seconds=timeout_seconds,
-            )
+            data = await self._request(encode_message(request), timeout_seconds)
         except RequestRefused as error:
             name, _, message = str(error).partition(":")
             raise MinerRefused(name.strip()[:40], message.strip()[:300]) from None
@@ -189,7 +203,27 @@ class Connection:
         if not isinstance(answer, kind):
             raise MalformedWorkMessage(f"the answer is a {type(answer).__name__}, not a {kind.__name__}")
         self.pieces += isinstance(answer, Stored | Piece)
+        if self._contact.relays or self.is_relayed:
+            self.is_relayed = any(info.relayed for info in self._transport.peers() if info.peer == self._peer)
         return answer
+
+    async def _request(self, data: bytes, timeout_seconds: float) -> bytes:
+        """Send a request, and repeat it over a new circuit if the old one or its relay has ended.
+
+        Relays cut circuits routinely. The miner keeps the session, so streams and transfers just continue.
+        """
+        peer, redials = PeerId(self._contact.peer), REDIALS_MAX if self._contact.relays else 0
+        while True:
+            try:
+                return await request_with_retry(
+                    self._transport, peer, self._protocol, data, timeout_seconds=timeout_seconds
+                )
+            except PeerNotConnected:
+                async with self._redialling:
+                    if not redials or self._peer is None:
+                        raise
+                    redials -= 1
+                    await dial_miner(self._transport, self._contact)
 
     async def _throttle(self) -> None:
         now = self._clock()

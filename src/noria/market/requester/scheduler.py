@@ -17,6 +17,7 @@ from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
 from noria.market.requester.local_execution import LocalExecution, random_sampler
+from noria.market.requester.relay_limits import RELAYED_BLOB_BYTES_MAX
 from noria.market.requester.reservations import Reservations, UnreservedFunds
 from noria.market.requester.result_verifier import ResultVerifier
 from noria.market.requester.timeouts import StragglerDetector
@@ -230,11 +231,12 @@ class Scheduler:
     def _candidates(
         self, state: UnitState, usable: list[AssignmentLink], room: int = 1
     ) -> list[AssignmentLink]:
-        return [
-            assignment
-            for assignment in usable
-            if assignment.k not in state.tried and assignment.room() >= room
-        ]
+        untried = [assignment for assignment in usable if assignment.k not in state.tried]
+        if state.unit and any(len(part.data) > RELAYED_BLOB_BYTES_MAX for part in state.unit.parts):
+            direct = [assignment for assignment in untried if not assignment.is_relayed]
+            if len(direct) >= max(1, state.required - len(state.live())):
+                untried = direct
+        return [assignment for assignment in untried if assignment.room() >= room]
 
     def has_others(self, state: UnitState) -> bool:
         """Return whether a usable assignment has not tried this unit yet."""

@@ -9,6 +9,7 @@ import msgspec
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.market.contract_values import ASSIGN_AFTER_BLOCKS, ASSIGN_WITHIN_BLOCKS
+from noria.market.requester.relay_limits import RELAYED_BLOB_BYTES_MAX, RELAYED_UNITS_MAX
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Wei
 
@@ -46,6 +47,8 @@ class AssignmentView(msgspec.Struct, frozen=True):
         Recent throughput; 0 if unknown.
     silent_seconds
         Time since the miner's last answer.
+    relayed
+        Whether the miner is connected only through a relay.
     """
 
     k: int
@@ -69,6 +72,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     fuel: int = 0
     units_per_second: float = 0.0
     silent_seconds: float = 0.0
+    relayed: bool = False
 
 
 class JobView(msgspec.Struct, frozen=True):
@@ -355,6 +359,15 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> list[Reason]:
         found.append(Reason("note", f"{miner} says: {assignment.note}"))
     if assignment.silent_seconds > SILENT_SECONDS and assignment.ordered:
         found.append(Reason("slow", f"{miner} has not answered for {assignment.silent_seconds:.0f} seconds."))
+    if assignment.relayed:
+        found.append(
+            Reason(
+                "relayed",
+                f"{miner} works through a relay, because the routers have allowed no direct connection: it "
+                f"gets {RELAYED_UNITS_MAX} units at a time, and data above {RELAYED_BLOB_BYTES_MAX >> 20} "
+                "MiB only if other miners are missing.",
+            )
+        )
     return found
 
 

@@ -338,6 +338,11 @@ class AssignmentLink(Protocol):
         ...
 
     @property
+    def is_relayed(self) -> bool:
+        """Whether the miner is connected only through a relay."""
+        ...
+
+    @property
     def price(self) -> int:
         """Wei per fuel, royalty included."""
         ...

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 
 from noria.network.card_exchange import CardExchange
-from noria.network.cards import ContactCard, encode_card, sign_card
+from noria.network.cards import ContactCard, Relay, encode_card, sign_card
 from noria.network.errors import TransportError
 from noria.network.peer_lists import SocketAddress
 from noria.network.topics import Topics
@@ -42,6 +42,8 @@ class Announcer:
     deliver
         Hands an encoded card to peers over new connections. After the loss of an address, the old connections
         are dead, but both ends keep them until a ping times out.
+    relays
+        Returns the relays that lead to the node.
     """
 
     def __init__(
@@ -55,9 +57,10 @@ class Announcer:
         content: Callable[[], tuple[tuple[SocketAddress, ...], int]],
         has_nodes: Callable[[], bool],
         deliver: Callable[[bytes], Awaitable[None]],
+        relays: Callable[[], tuple[Relay, ...]] = tuple,
     ) -> None:
         self._transport, self._topics, self._exchange = transport, topics, exchange
-        self._miner, self._seed = miner, seed
+        self._miner, self._seed, self._relays = miner, seed, relays
         self._content, self._has_nodes, self._deliver = content, has_nodes, deliver
 
     async def run(self) -> None:
@@ -74,7 +77,7 @@ class Announcer:
                 lookup_due = loop.time() + LOOKUP_SECONDS
             addresses, rpc_port = self._content()
             if last is not None and (
-                (last.addresses, last.rpc_port) != (addresses, rpc_port)
+                (last.addresses, last.relays, last.rpc_port) != (addresses, self._relays(), rpc_port)
                 or table.get(self._miner) != last
                 or (has_nodes and not had_nodes)
             ):
@@ -96,7 +99,7 @@ class Announcer:
             return None
         held = table.get(self._miner)
         milliseconds = max(table.milliseconds(), held.milliseconds + 1 if held else 0)
-        card = ContactCard(self._miner, peer, milliseconds, addresses, rpc_port=rpc_port)
+        card = ContactCard(self._miner, peer, milliseconds, addresses, self._relays(), rpc_port)
         card = sign_card(card, table.genesis_root, self._seed)
         if await table.add(card) is not Verdict.ACCEPT:
             return None

@@ -58,7 +58,7 @@ class MinerDirectory:
         return address.is_routable and (not address.ip.is_loopback or self._is_local())
 
     def _is_local(self) -> bool:
-        peers = self._transport.peers()
+        peers = [info for info in self._transport.peers() if not info.relayed]
         if peers:
             return all(connection_scope(info) is Scope.LOOPBACK for info in peers)
         return all(own.ip.is_loopback for own in filter(None, map(socket_of, self._transport.addresses)))

@@ -12,7 +12,7 @@ import structlog
 from noria.consensus.wire import InvalidMessage
 from noria.network.dial_back import PORTS_MAX, DialBack, decode_dial_back, encode_ports
 from noria.network.errors import ProtocolUnsupported, TransportError
-from noria.network.peer_lists import ADDRESSES_MAX, Scope, SocketAddress, connection_scope, socket_of
+from noria.network.peer_lists import ADDRESSES_MAX, Scope, SocketAddress, connection_scope, socket_of, spread
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.errors import Unreachable
@@ -26,6 +26,8 @@ PAUSE_SECONDS: Final = 3.0
 """Minimum time between two checks."""
 RETRY_SECONDS: Final = 30.0
 RECHECK_SECONDS: Final = 600.0
+SILENCE_SECONDS: Final = 60.0
+"""Time without any peer's answer after which the node assumes that it needs relays."""
 REQUIRE_SECONDS: Final = 20.0
 """How long `Reachability.require` waits for a peer's answer."""
 
@@ -48,6 +50,9 @@ class Reachability:
         ``public`` if a peer has connected, ``private`` if all that tried have failed, otherwise ``unknown``.
     problem
         The failure and its remedy, if the state is ``private``.
+    needs_relays
+        Whether some peer has failed to connect, or none answers. One success is not enough, because it may
+        come from the same LAN or be false.
     """
 
     def __init__(self, transport: Transport, protocol: str, nodes: Callable[[], Sequence[PeerInfo]]) -> None:
@@ -58,6 +63,7 @@ class Reachability:
         self._witnesses: frozenset[PeerId] = frozenset()
         self.state: Literal["public", "private", "unknown"] = "unknown"
         self.problem: str | None = None
+        self.needs_relays = False
 
     def listening(self) -> tuple[SocketAddress, ...]:
         """Return the listen addresses, the widest scope first."""
@@ -70,17 +76,21 @@ class Reachability:
         found = list(dict.fromkeys([*self._external, *confirmed, *listening]))
         return tuple([address for address in found if not address.ip.is_loopback] or found)[:ADDRESSES_MAX]
 
+    def public_addresses(self) -> tuple[SocketAddress, ...]:
+        """Return the addresses that peers have confirmed, or that the user names and no peer has refuted."""
+        return () if self.state == "private" else (*self._external, *self._confirmed)
+
     async def require(self) -> None:
-        """Check now. Return without a result if no connected peer offers dial-backs.
+        """Find the state now. Return without a result if no connected peer offers dial-backs.
 
         Raises
         ------
         Unreachable
-            If the peers cannot connect, or give no answer within `REQUIRE_SECONDS`.
+            If the peers give no answer within `REQUIRE_SECONDS`.
         """
         try:
             async with asyncio.timeout(REQUIRE_SECONDS):
-                while not await self._check():
+                while not await self._check() and self.state == "unknown":
                     await asyncio.sleep(PAUSE_SECONDS)
         except TimeoutError:
             if self.state == "unknown":
@@ -88,17 +98,20 @@ class Reachability:
                     f"no peer has tested port {self._ports()[0]} of this machine within"
                     f" {REQUIRE_SECONDS:g} s: run this command again in a minute"
                 ) from None
-        if self.problem is not None:
-            raise Unreachable(f"{self.problem}, then run this command again")
 
     async def run(self) -> None:
         """Check periodically, and after the loss of an address or of the peers that confirmed it."""
         loop, due = asyncio.get_running_loop(), 0.0
+        silent_since = loop.time()
         while True:
             await asyncio.sleep(POLL_SECONDS)
             remote = {info.peer for info in self._nodes() if connection_scope(info) > Scope.LOOPBACK}
             if self.listening() != self._checked_with or (self._witnesses and not self._witnesses & remote):
                 due = 0.0
+            if not remote or self._external or self.state != "unknown":
+                silent_since = loop.time()
+            elif loop.time() - silent_since >= SILENCE_SECONDS:
+                self.needs_relays = True
             if remote and loop.time() >= due:
                 await self._check()
                 due = loop.time() + (RECHECK_SECONDS if self.state == "public" else RETRY_SECONDS)
@@ -107,7 +120,7 @@ class Reachability:
     async def _check(self) -> bool:
         """Ask peers to dial back. Return `False` if a later attempt may get the missing answer."""
         listening, ports = self.listening(), self._ports()
-        nodes = sorted(self._nodes(), key=lambda info: -connection_scope(info))[:ASKED_MAX] if ports else []
+        nodes = spread(self._nodes())[:ASKED_MAX] if ports else []
         # A peer on this machine cannot tell whether other machines get through.
         nodes = [info for info in nodes if connection_scope(info) > Scope.LOOPBACK] or nodes
         results: dict[PeerId, DialBack] = {}
@@ -139,6 +152,8 @@ class Reachability:
         external = {address.ip for address in self._external}
         tried = [result.address for result in results if not external or result.address.ip in external]
         self.state, self.problem = "public" if reached else "private" if tried else "unknown", None
+        if results:
+            self.needs_relays = any(not result.is_reached and result.address in tried for result in results)
         if self.state == "private":
             self.problem = (
                 f"other machines cannot reach port {tried[0].port} of this machine at {tried[0].ip}:"

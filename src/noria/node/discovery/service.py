@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 import structlog
 
@@ -17,7 +17,7 @@ from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
 from noria.network.card_table import CardTable
 from noria.network.dial_back import DialBackServer
 from noria.network.errors import TransportError
-from noria.network.peer_lists import socket_of
+from noria.network.peer_lists import RELAY_AGENT, SocketAddress, socket_of
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.probe import probe
 from noria.network.topics import chain_topics
@@ -28,6 +28,9 @@ from noria.node.discovery.isolation import explain_isolation
 from noria.node.discovery.key_guard import KeyGuard, MinerKey
 from noria.node.discovery.known_peers import KnownPeers, listen_address
 from noria.node.discovery.reachability import Reachability
+from noria.node.discovery.relay_duty import relay_for_miners
+from noria.node.discovery.relays import RelayReservations
+from noria.node.errors import Unreachable
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
 from noria.node.sync import Sync
@@ -41,6 +44,8 @@ REPEAT_SECONDS: Final = 60.0
 """Interval at which the node repeats that it has no peers."""
 WARN_SECONDS: Final = 600.0
 """Interval at which the node repeats a wrong clock or a closed port."""
+RELAY_SECONDS: Final = 20.0
+"""Time that a private miner gets to find a relay before that counts as a problem."""
 UNBONDED_CARDS: Final = 1_024
 """Room for the cards of miners without a bond, even if the miner registry is full."""
 DELIVERIES: Final = 3
@@ -60,10 +65,12 @@ class Discovery:
         The miner's key, or `None` if the node does not mine.
     report
         Receives one line for the user about each problem.
+    own_relays, relays_for_others
+        The multiaddresses of the user's relays, and whether this node relays while it is public.
 
     Attributes
     ----------
-    reachability, guard, known, directory
+    reachability, relays, guard, known, directory
         The services. `directory` exists after `start_cards`.
     rpc_port
         The RPC port for the miner's card, or 0.
@@ -78,6 +85,9 @@ class Discovery:
         folder: NodeFolder,
         key: MinerKey | None,
         report: Callable[[str], None],
+        *,
+        own_relays: Sequence[str] = (),
+        relays_for_others: bool = True,
     ) -> None:
         self._transport, self._folder, self._report = transport, folder, report
         self._miner = None if key is None else key.address
@@ -90,6 +100,8 @@ class Discovery:
         self.known = KnownPeers(folder.known_peers, transport, self.nodes)
         self.reachability = Reachability(transport, self._topics.dial_back, self.nodes)
         self.guard = KeyGuard(transport, genesis_root, key, self.reachability, self.entries)
+        self.relays = RelayReservations(transport, own_relays, self.nodes, self._uses_public_relays)
+        self._relays_for_others = relays_for_others
         self.rpc_port = 0
 
     def start(self) -> None:
@@ -128,6 +140,8 @@ class Discovery:
         self._tasks.spawn(self.known.keep_saving())
         self._tasks.spawn(self.reachability.run())
         self._tasks.spawn(self._warn(sync.clocks.problem))
+        if self._relays_for_others:
+            self._tasks.spawn(relay_for_miners(transport, self.reachability, table))
         if self._miner is not None:
             announcer = Announcer(
                 transport,
@@ -135,12 +149,15 @@ class Discovery:
                 self._exchange,
                 self._miner,
                 self._folder.seed(),
-                content=lambda: (self.reachability.addresses(), self.rpc_port),
+                content=self._card_content,
                 has_nodes=lambda: bool(self.nodes()),
                 deliver=self._deliver,
+                relays=self.relays.held,
             )
             self._tasks.spawn(announcer.run())
-            self._tasks.spawn(self._warn(lambda: self.reachability.problem))
+            self._tasks.spawn(self.relays.run())
+            self._tasks.spawn(self._warn(self.relays.own_problem))
+            self._tasks.spawn(self._warn(self._port_problem, RELAY_SECONDS))
 
     async def stop(self) -> None:
         """Store the peers and stop all services. Further calls are harmless."""
@@ -152,7 +169,7 @@ class Discovery:
     def nodes(self) -> list[PeerInfo]:
         """Return the peers that report a chain status. Outbound ones are harder to fake and go first."""
         statuses = {} if self._sync is None else self._sync.peers
-        found = [info for info in self._transport.peers() if info.peer in statuses]
+        found = [info for info in self._transport.peers() if info.peer in statuses and not info.relayed]
         return sorted(found, key=lambda info: (not info.outbound, -info.connected_seconds))
 
     def entries(self) -> list[str]:
@@ -167,8 +184,62 @@ class Discovery:
     def problems(self) -> list[str]:
         """Return one line for each current problem with peers, the clock or a miner's port."""
         clock = None if self._sync is None else self._sync.clocks.problem()
-        port = None if self._miner is None else self.reachability.problem
-        return [line for line in (self._isolation, clock, port) if line]
+        port = None if self._miner is None else self._port_problem()
+        return [line for line in (self._isolation, clock, port, self.relays.own_problem()) if line]
+
+    async def require_reachable(self) -> None:
+        """Raise `Unreachable` unless peers can connect to this node, or a relay is available."""
+        await self.reachability.require()
+        if self.reachability.problem and not await self.relays.wait_for_offer(RELAY_SECONDS):
+            raise Unreachable(f"{self._port_problem() or 'no node relays'}, then run this command again")
+
+    def summary(self) -> str:
+        """Say in one line how requesters reach this node."""
+        state, count = self.reachability.state, len(self.relays.held())
+        relays = f"through {count} relay{'s' * (count != 1)}"
+        if state == "public":
+            return f"reachable directly, and {relays}" if count else "reachable directly"
+        if count:
+            return f"reachable {relays}, and directly if the routers allow it"
+        if state == "unknown":
+            return "not yet tested by another machine"
+        return "behind a router or firewall" + (", and looking for a relay" if self._miner else "")
+
+    def status(self) -> dict[str, Any]:
+        """Return the field ``reachability`` of the node's status."""
+        peers = self._transport.peers()
+        relayed = sum(info.relayed for info in peers)
+        return {
+            "state": self.reachability.state,
+            "summary": self.summary(),
+            "addresses": self.bootstrap_addresses(),
+            "relays": [relay.address.text(relay.peer) for relay in self.relays.held()],
+            "directPeers": len(peers) - relayed,
+            "relayedPeers": relayed,
+            "relayingFor": self._transport.statistics()["relay_reservations"],
+            "problem": self._port_problem(),
+        }
+
+    def _uses_public_relays(self) -> bool:
+        if self._miner is None or self._exchange is None:
+            return False
+        return self.reachability.needs_relays and self._exchange.table.get(self._miner) is not None
+
+    def _port_problem(self) -> str | None:
+        problem = self.reachability.problem
+        if problem is None or self._miner is None:
+            return problem
+        # Public nodes relay for a new miner only once it has registered.
+        if self.relays.held() or (not self._uses_public_relays() and self.relays.offered()):
+            return None
+        return (
+            f"no node relays for this miner, and {problem}, or run {self.relays.relay_command()} on a machine"
+            " with an open port and pass its address with --relay"
+        )
+
+    def _card_content(self) -> tuple[tuple[SocketAddress, ...], int]:
+        # A private miner's addresses still serve its own LAN, but clients must not save its RPC as an entry.
+        return self.reachability.addresses(), 0 if self.reachability.state == "private" else self.rpc_port
 
     async def _deliver(self, card: bytes) -> None:
         async def send(address: str) -> None:
@@ -185,7 +256,8 @@ class Discovery:
         return peer
 
     def _is_alone(self) -> bool:
-        return not any(info.agent and (info.outbound or info.listens) for info in self._transport.peers())
+        peers = [info for info in self._transport.peers() if info.agent not in ("", RELAY_AGENT)]
+        return not any((info.outbound or info.listens) and not info.relayed for info in peers)
 
     async def _watch_isolation(self) -> None:
         loop = asyncio.get_running_loop()
@@ -201,8 +273,12 @@ class Discovery:
                     _log.warning("no_peers", reason=line)
                     self._report(line)
 
-    async def _warn(self, problem: Callable[[], str | None]) -> None:
+    async def _warn(self, problem: Callable[[], str | None], grace_seconds: float = 0.0) -> None:
         while True:
+            if not problem():
+                await asyncio.sleep(POLL_SECONDS)
+                continue
+            await asyncio.sleep(grace_seconds)
             if line := problem():
                 self._report(line)
-            await asyncio.sleep(WARN_SECONDS if line else POLL_SECONDS)
+                await asyncio.sleep(WARN_SECONDS)

@@ -48,10 +48,11 @@ class _Guest:
     host: str
     session: bytes = field(default_factory=lambda: secrets.token_bytes(messages.NONCE_BYTES))
     founder: Founder | None = None
+    is_public: bool = True
 
 
 class Lobby:
-    """Seats the machines that know the code and can be dialled. A seat lasts as long as its connection.
+    """Seats the machines that know the code. A seat lasts as long as its connection.
 
     Parameters
     ----------
@@ -118,7 +119,9 @@ class Lobby:
             return False
         founders = (sign(timestamp), *(guest.founder for guest in self._seats if guest.founder))
         spec = group_spec(self._name, self._keys, timestamp, founders, science=self._science)
-        peers = tuple(seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items())
+        peers = tuple(
+            seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items() if guest.is_public
+        )
         keep(spec, peers)
         self._founded = Founded(timestamp, founders, blake3(spec.to_json()), peers)
         # A founder that misses the result gets the specification from any running member.
@@ -167,17 +170,15 @@ class Lobby:
             except GroupError as error:
                 self._tell(f"{machine} cannot join: {error}")
                 raise
-            self._tell(f"{machine} has joined: {self.machines} machines.")
-            return Waiting(f"this machine is founder {self.machines} of {self._name}")
+            closed = f"; its port {request.machine.port} is closed, so other members must relay for it"
+            note = "" if guest.is_public else closed
+            self._tell(f"{machine} has joined: {self.machines} machines{note}.")
+            return Waiting(f"this machine is founder {self.machines} of {self._name}{note}")
         return self._founded or Waiting(self.reason, self._timestamp)
 
     async def _seat(self, guest: _Guest, request: Enter) -> None:
         machine = request.machine
-        if problem := await port_problem(guest.host, machine.port, machine.peer_id):
-            raise GroupError(
-                f"other machines cannot reach port {machine.port} of {guest.host} ({problem}): open the port "
-                "in the firewall or forward it in the router, then join again"
-            )
+        guest.is_public = not await port_problem(guest.host, machine.port, machine.peer_id)
         for host, seat in [("the lobby", self._own), *((g.host, s) for g, s in self._seats.items())]:
             if _identifiers(seat) & _identifiers(request):
                 raise GroupError(

@@ -27,7 +27,7 @@ class Reception:
         if not isinstance(request, Hello):
             return Refused("the network has started: run this command again")
         node = self._node
-        peers = [info for info in node.transport.peers() if info.peer in node.sync.peers]
+        peers = node.discovery.nodes()
         addresses = [
             f"{address.partition('/p2p/')[0]}/p2p/{info.peer}"
             for info in peers

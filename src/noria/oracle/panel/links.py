@@ -9,7 +9,7 @@ from typing import Final
 
 from noria.market.access import ChainAccess, ChainAccessError
 from noria.network.errors import PeerNotConnected, Refusal, RequestRefused, TransportError
-from noria.network.peers import PeerId
+from noria.network.peers import PeerId, circuit_address
 from noria.network.transport import Handler, Request, TransportProtocol
 from noria.oracle.hub.views import read_miner_of
 from noria.oracle.observation import InvalidReport
@@ -118,7 +118,8 @@ class Links:
                     return
                 link.peer = PeerId(contact.peer)
                 if link.peer not in (transport.peer_id, *(info.peer for info in transport.peers())):
-                    await first_success(contact.addresses, transport.dial, TransportError)
+                    circuits = [circuit_address(relay, link.peer) for relay in contact.relays]
+                    await first_success([*contact.addresses, *circuits], transport.dial, TransportError)
 
     async def _send(self, peer: PeerId | None, data: bytes, timeout_seconds: float) -> bytes:
         if peer is None:
