@@ -122,14 +122,15 @@ class StepFollower:
     async def claim(self, peer: PeerId, epoch: int | None, findings: Findings) -> Anchor | None:
         """Return a peer's anchor of an epoch, or its newest. Nothing proves that the checkpoint is real."""
         wanted = Wanted(1, LAST_EPOCH, True) if epoch is None else Wanted(epoch, epoch, True)
+        checked = None
         with self._recording(peer, findings):
             data, _ = await self._ask(peer, wanted)
             if not data:
                 raise Unproven("it does not have the checkpoint")
             anchor = await asyncio.to_thread(read_anchor, self.rules, data)
             self._check_epoch(anchor, wanted)
-            return anchor
-        return None
+            checked = anchor
+        return checked
 
     def blame(self, peer: PeerId, reason: str, findings: Findings) -> None:
         """Name a liar, and lower its score."""
