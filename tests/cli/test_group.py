@@ -122,6 +122,9 @@ def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_pat
     joining = late.start("join", line, *LOCAL)
     assert_one_line_error(laptop.run("use", line[:-1] + "0"), 1, "mistyped or old")
     assert "Your wallet contains 100 NOR." in laptop.output("use", line)
+    assert Path(
+        json.loads((laptop.home / "noria" / "group-network.json").read_text())["folder"], "peers"
+    ).exists()
     line_with(joining, "The group's fund paid the bond.")
     assert joining.wait(LIMIT_SECONDS) == 0
     script = file_with(tmp_path / "script.py", "def main(x):\n    return x * 1111\n")

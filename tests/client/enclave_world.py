@@ -231,7 +231,7 @@ class EnclaveWorld:
         for name in ("watch_finality", "close_orphaned_jobs"):
             monkeypatch.setattr(job_thread, name, returning(None))
         for module in ("noria.cli.job", "noria.cli.enclave.listing"):
-            monkeypatch.setattr(f"{module}.connected", connected)
+            monkeypatch.setattr(f"{module}.requester_access", connected)
         monkeypatch.setenv("NORIA_JOBS", str(home / "jobs.sqlite"))
         return self
 

@@ -121,4 +121,4 @@ def failing_on_blocked_port(lab: Lab, laptop: Machine, line: str) -> Iterator[No
         use, job = laptop.noria(f"network use {line}"), start_job(laptop)
         yield
         assert f"10.77.0.11 {CLOSED} 30400" in use.finish(1)
-        assert re.search(rf"error: no miner .*10\.77\.0\.\d+ {CLOSED} 30400.*firewall", job.finish(1))
+        assert re.search(rf"error: no node .*10\.77\.0\.\d+ {CLOSED} 30400.*firewall", job.finish(1))

@@ -80,6 +80,9 @@ async def test_the_quote_is_renewed_daily_and_after_a_reorganisation(start: Any)
         chain.dropped = chain.block().hash
         await chain.advance(1)
         assert enclave.attestation().block_number == 4
+        chain.number += supervisor.RENEW_BLOCKS - 1
+        await chain.advance(1)
+        assert enclave.attestation().block_number == chain.number
 
 
 async def test_old_collateral_bridges_an_outage(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
 from noria.cli.job_run import EXAMPLES as RUN_EXAMPLES
 from noria.cli.job_run import run
-from noria.cli.node_access import JsonOption, NodeOption, connected
+from noria.cli.node_access import JsonOption, NodeOption, requester_access
 
 if TYPE_CHECKING:
     from noria.market.requester.journal import JobJournal, StoredJob, StoredReceipt
@@ -109,7 +109,7 @@ def explain(number: JobArgument = None, node: NodeOption = None, json_output: Js
         from noria.market.access import ChainAccessError
 
         try:
-            async with connected(node or _node_of(stored)) as access:
+            async with requester_access(node or _node_of(stored)) as access:
                 return await read_on_chain(access, stored)
         except (NoNode, ChainAccessError):
             return None
@@ -280,7 +280,7 @@ async def _read_chain_values(node: str | None, stored: StoredJob) -> tuple[dict[
     from noria.market.access import ChainAccessError
 
     try:
-        async with connected(node or _node_of(stored)) as access:
+        async with requester_access(node or _node_of(stored)) as access:
             found = await read_on_chain(access, stored)
     except (NoNode, ChainAccessError) as error:
         if node is not None:
@@ -365,7 +365,7 @@ async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJo
             f"the job belongs to {checksum_address(stored.requester)}, not to wallet {wallet}: set "
             "NORIA_WALLET to the owner's wallet folder"
         )
-    async with connected(node or _node_of(stored)) as access:
+    async with requester_access(node or _node_of(stored)) as access:
         if access.genesis_root != stored.chain:
             raise CommandError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"

@@ -11,7 +11,7 @@ from noria.cli.errors import BadArgument, CommandError
 from noria.primitives.times import format_iso_time
 
 if TYPE_CHECKING:
-    from noria.client.rpc_access import RpcAccess
+    from noria.client.network_access import RequesterAccess
     from noria.market.contracts import ChainAssignment, Job
     from noria.market.requester.journal import JobJournal, StoredJob
     from noria.market.requester.status import Explanation, JobView
@@ -143,7 +143,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
     return answer
 
 
-async def read_on_chain(access: RpcAccess, stored: StoredJob) -> JobOnChain | None:
+async def read_on_chain(access: RequesterAccess, stored: StoredJob) -> JobOnChain | None:
     """Read a job's on-chain state. Return None if it was never opened on this chain."""
     from noria.market.contracts import read_assignments, read_job, read_rules
 

@@ -11,7 +11,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, connected
+from noria.cli.node_access import JsonOption, NodeOption, requester_access
 
 if TYPE_CHECKING:
     from noria.work.ids import ProgramId
@@ -147,5 +147,5 @@ async def _fetch(
     from noria.client.model_market import fetch_model
 
     progress("looking for miners that have the model", -1)
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         return await fetch_model(access, program, store, name=name, progress=progress)

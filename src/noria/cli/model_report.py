@@ -13,7 +13,7 @@ import typer
 from noria._core import ModelPlan
 from noria.cli.errors import describe
 from noria.cli.formatting import short_amount
-from noria.cli.node_access import connected
+from noria.cli.node_access import requester_access
 from noria.cli.quotes import read_offers
 from noria.client.local_network import NoNode
 from noria.execution.parameters import DEVNET
@@ -58,7 +58,7 @@ def report_models(models: list[InstalledModel], node: str | None, *, as_json: bo
 async def _fuel_price(node: str | None) -> tuple[int, str]:
     """Return a price in wei per fuel, and its origin. The commands also work without a network."""
     try:
-        async with asyncio.timeout(PRICE_SECONDS), connected(node) as access:
+        async with asyncio.timeout(PRICE_SECONDS), requester_access(node) as access:
             if asks := [offer.terms.ask_price for offer in await read_offers(access, ask=False)]:
                 return statistics.median_low(asks), "the miners' median price"
             return await read_floor_price(access), "the network's floor price"

@@ -11,6 +11,7 @@ import typer
 from noria.cli.errors import BadArgument, one_line
 
 if TYPE_CHECKING:
+    from noria.client.network_access import RequesterAccess
     from noria.client.rpc_access import RpcAccess
     from noria.primitives.types import Address, Wei
 
@@ -20,7 +21,7 @@ NodeOption = Annotated[
     typer.Option(
         "--node",
         envvar="NORIA_NODE",
-        help="URL of a node, or folder of a local network.",
+        help="URL of a node, or folder of a network.",
         metavar="NODE",
         show_default="the saved network, else the local one",
     ),
@@ -31,20 +32,38 @@ JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 @asynccontextmanager
 async def connected(node: str | None) -> AsyncIterator[RpcAccess]:
-    """Connect to the first node that answers, and close the connection on exit.
+    """Connect by RPC to the first node that answers, and close the connection on exit.
 
     Raises
     ------
     NoNode
         If no node answers, or `node` is neither a URL nor a network's folder.
     """
-    from noria.client.network_access import finality_problem, open_access
+    from noria.client.network_access import open_access
 
     access = await open_access(node, _warn)
+    async with _in_use(access):
+        yield access
+
+
+@asynccontextmanager
+async def requester_access(node: str | None) -> AsyncIterator[RequesterAccess]:
+    """Connect like `connected`, but as a light client if the network is set up for that."""
+    from noria.client.network_access import open_requester_access
+
+    access = await open_requester_access(node, _warn)
+    async with _in_use(access):
+        yield access
+
+
+@asynccontextmanager
+async def _in_use(access: RequesterAccess) -> AsyncIterator[None]:
+    from noria.client.network_access import finality_problem
+
     try:
         if problem := await finality_problem(access):
             _warn(problem)
-        yield access
+        yield
     finally:
         await access.close()
 

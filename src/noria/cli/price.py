@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, connected
+from noria.cli.node_access import JsonOption, NodeOption, requester_access
 
 if TYPE_CHECKING:
     from noria.cli.quotes import Offer
@@ -70,7 +70,7 @@ async def _price(
     from noria.work.ids import program_id
 
     name = None if program is None else program_id(read_module(program))
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         offers, floor = await asyncio.gather(read_offers(access, ask=ask), read_floor_price(access))
         published = None if name is None else await read_program(access, name)
     royalty = 0 if published is None else published.royalty

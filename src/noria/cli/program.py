@@ -12,10 +12,10 @@ import typer
 
 from noria.cli.errors import EXIT_FAILURE, BadArgument, CommandError
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, amount_option, connected
+from noria.cli.node_access import JsonOption, NodeOption, amount_option, requester_access
 
 if TYPE_CHECKING:
-    from noria.client.rpc_access import RpcAccess
+    from noria.client.network_access import RequesterAccess
     from noria.market.contracts import Published
     from noria.primitives.types import Hash32
 
@@ -125,7 +125,7 @@ async def _publish(node: str | None, program: bytes, royalty: int, metadata: byt
     from noria.primitives.amounts import format_amount
 
     wallet = open_wallet()
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         existing = await read_program(access, program)
         if existing is not None and existing.pinned:
             raise CommandError(f"0x{program.hex()} is pinned by the chain and cannot be published")
@@ -154,13 +154,15 @@ async def _list(node: str | None) -> list[dict[str, Any]]:
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
 
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         notes: dict[Hash32, str] = {program: name for name, program in access.facts.programs.items()}
         for event in await _published(access):
             notes.setdefault(event.program_id, event.metadata.decode(errors="replace"))
         rows = []
         for program, note in notes.items():
             known = await read_program(access, program)
+            if known is None and program not in access.facts.programs.values():
+                continue  # A node invented the event.
             pinned = known is None or known.pinned
             rows.append(
                 {
@@ -175,7 +177,7 @@ async def _list(node: str | None) -> list[dict[str, Any]]:
         return rows
 
 
-async def _published(access: RpcAccess) -> list[Published]:
+async def _published(access: RequesterAccess) -> list[Published]:
     from noria.client.node_errors import CallFailed
     from noria.market.contracts import PROGRAM_REGISTRY, PUBLISHED_TOPIC, Published, decode_event
 
@@ -194,7 +196,10 @@ async def _published(access: RpcAccess) -> list[Published]:
             continue
         first = end + 1
         for log in logs:
-            event = decode_event(log)
+            try:
+                event = decode_event(log)
+            except OverflowError:
+                continue  # An invented event may state any length.
             if isinstance(event, Published):
                 found.append(event)
     if oldest:

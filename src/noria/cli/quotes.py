@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from noria.cli.errors import one_line
 
 if TYPE_CHECKING:
-    from noria.client.rpc_access import RpcAccess
+    from noria.client.network_access import RequesterAccess
     from noria.market.access import ChainAccess
     from noria.market.contracts import MinerTerms
     from noria.market.messages import Quote
@@ -49,7 +49,7 @@ async def read_miners(access: ChainAccess) -> list[MinerTerms]:
     return sorted((each for each in terms if each is not None), key=lambda each: (each.ask_price, each.miner))
 
 
-async def read_offers(access: RpcAccess, *, ask: bool = True) -> list[Offer]:
+async def read_offers(access: RequesterAccess, *, ask: bool = True) -> list[Offer]:
     """Return every miner's offer, with live quotes if `ask` is true."""
     terms = await read_miners(access)
     if not ask or not terms:
@@ -61,7 +61,7 @@ async def read_offers(access: RpcAccess, *, ask: bool = True) -> list[Offer]:
     return [*asked, *(Offer(each, None, "not asked") for each in terms[ASKED_MAX:])]
 
 
-async def _ask(access: RpcAccess, transport: Transport, terms: MinerTerms) -> Offer:
+async def _ask(access: RequesterAccess, transport: Transport, terms: MinerTerms) -> Offer:
     from noria.market.access import ChainAccessError
     from noria.market.messages import Ask, MalformedWorkMessage, Quote
     from noria.market.protocol import work_protocol

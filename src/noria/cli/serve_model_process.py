@@ -17,7 +17,7 @@ from noria.cli.errors import DEBUG_VARIABLE, one_line
 from noria.cli.formatting import short_amount
 from noria.cli.job import close_orphaned
 from noria.cli.job_store import opened_journal
-from noria.cli.node_access import connected
+from noria.cli.node_access import requester_access
 from noria.client.chain_setup import Connected
 from noria.client.inference.app import GatewayApp
 from noria.client.inference.errors import LOGGER
@@ -75,7 +75,7 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # Respect `nohup`.
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    async with connected(service.node) as access, AsyncExitStack() as stack:
+    async with requester_access(service.node) as access, AsyncExitStack() as stack:
 
         def open_job(budget: int) -> AbstractAsyncContextManager[StreamingJob]:
             _note(f"looking for miners of {model.name}, with a budget of {short_amount(budget)}")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from noria.cli.help import examples
-from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option, connected
+from noria.cli.node_access import JsonOption, NodeOption, address_option, amount_option, requester_access
 
 if TYPE_CHECKING:
     from noria.primitives.types import Address, Wei
@@ -104,7 +104,7 @@ def faucet(
 
 
 async def _balance(node: str | None, owner: Address) -> Wei:
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         return await access.balance(owner)
 
 
@@ -113,7 +113,7 @@ async def _faucet(node: str | None, receiver: Address, amount: Wei) -> dict[str,
     from noria.primitives.addresses import checksum_address
     from noria.primitives.amounts import format_amount
 
-    async with connected(node) as access:
+    async with requester_access(node) as access:
         result = await request_funds(access, receiver, amount)
         left = await access.balance(receiver)
     return {

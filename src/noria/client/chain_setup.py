@@ -10,9 +10,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from noria.client.network_access import open_access
+from noria.client.light.access import LightAccess
+from noria.client.network_access import RequesterAccess, open_requester_access
 from noria.client.programs import GivenProgram, ProgramTooLarge
-from noria.client.rpc_access import ChainFacts, RpcAccess
+from noria.client.rpc_access import ChainFacts
 from noria.client.runtime_download import RUNTIME
 from noria.client.wallet import FAUCET_WEI, NoFaucet, Wallet, faucet
 from noria.market.access import ChainAccess, ChainAccessError
@@ -80,7 +81,7 @@ class JobProgram:
 class Connected:
     """A connection to a node, with factories for objects that depend on its chain."""
 
-    access: RpcAccess
+    access: RequesterAccess
 
     @property
     def domain(self) -> Domain:
@@ -98,11 +99,18 @@ class Connected:
     async def _until_draw_is_safe(self) -> None:
         """Wait for the next epoch if this one is about to end."""
         facts = self.access.facts
-        try:
-            slot = await self.access.ask("noria_slot", kind=int)
-        except ChainAccessError:
-            return  # Opening the job will report the node's failure.
-        await asyncio.sleep(slots_to_wait(slot, facts.number("epoch_slots")) * facts.number("slot_seconds"))
+        if isinstance(self.access, LightAccess):
+            # A light client asks for the draw only when the opening is confirmed.
+            slot, lag = self.access.slot, self.access.confirmation_slots
+        else:
+            try:
+                slot, lag = await self.access.ask("noria_slot", kind=int), 0
+            except ChainAccessError:
+                return  # Opening the job will report the node's failure.
+        for later in range(lag + 1):
+            if left := slots_to_wait(slot + later, facts.number("epoch_slots")):
+                await asyncio.sleep((later + left) * facts.number("slot_seconds"))
+                return
 
     async def floor_price(self) -> int:
         """Return the floor price in wei per fuel."""
@@ -129,8 +137,8 @@ async def requester_transport(access: ChainAccess, *protocols: ProtocolSpec) -> 
 
 
 async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None) -> Connected:
-    """Connect to the user's network, as `open_access` does."""
-    return Connected(await open_access(node, warn))
+    """Connect to the user's network, as `open_requester_access` does."""
+    return Connected(await open_requester_access(node, warn))
 
 
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:

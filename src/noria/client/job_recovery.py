@@ -6,7 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from noria.client.rpc_access import RpcAccess
+from noria.client.light.access import LightAccess
+from noria.client.network_access import RequesterAccess
 from noria.client.wallet import Wallet
 from noria.market.access import CallReverted, ChainAccessError
 from noria.market.contracts import (
@@ -19,6 +20,7 @@ from noria.market.contracts import (
     address_topic,
     decode_event,
     read_job,
+    read_job_count,
     read_rules,
 )
 from noria.market.requester.errors import OPENING_MAY_COME
@@ -26,11 +28,14 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
 from noria.market.sending import TransactionReverted, TransactionSender
 from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
 
 LOG_BLOCKS: Final = 50_000
 """Blocks per log query when searching for a job whose number was not recorded."""
 REORGANISED_BLOCKS: Final = 64
 """How far a reorganisation may move a job's opening below the head at the time of sending."""
+SCANNED_MAX: Final = 512
+"""Most jobs that a light client reads in search of one."""
 JOBS_MAX: Final = 16
 """Maximum number of jobs per pass. The least recently updated go first, so that none starves."""
 ACTIVE_STATES: Final = (JobState.OPEN, JobState.ASSIGNED)
@@ -61,7 +66,7 @@ class OrphanedJob:
 
 
 async def close_orphaned_jobs(
-    access: RpcAccess, wallet: Wallet, journal: JobJournal | None = None, *, first: int | None = None
+    access: RequesterAccess, wallet: Wallet, journal: JobJournal | None = None, *, first: int | None = None
 ) -> list[OrphanedJob]:
     """Close orphaned jobs and claim the refunds that are due.
 
@@ -111,7 +116,7 @@ async def close_orphaned_jobs(
             journal.close()
 
 
-async def _end(access: RpcAccess, chain: JobContract, stored: StoredJob) -> tuple[str, str, int | None]:
+async def _end(access: RequesterAccess, chain: JobContract, stored: StoredJob) -> tuple[str, str, int | None]:
     job = await _find(access, stored)
     if job is None and not stored.is_alive:
         if not await _is_past(access, stored):
@@ -151,13 +156,13 @@ async def _end(access: RpcAccess, chain: JobContract, stored: StoredJob) -> tupl
     return "closed", "it is over, and the rest is paid back", number
 
 
-async def _is_past(access: RpcAccess, stored: StoredJob) -> bool:
+async def _is_past(access: RequesterAccess, stored: StoredJob) -> bool:
     """Return whether a missing job can never open: it was never sent, or a final block used its nonce."""
     nonce = stored.opening_nonce
     return nonce is None or await access.final_nonce(stored.requester) > nonce
 
 
-async def _find(access: RpcAccess, stored: StoredJob) -> Job | None:
+async def _find(access: RequesterAccess, stored: StoredJob) -> Job | None:
     """Find a job on chain by its session key, since its stored number may now belong to another job."""
     key = PrivateKey(stored.session_key).address
     if stored.number is not None:
@@ -166,6 +171,8 @@ async def _find(access: RpcAccess, stored: StoredJob) -> Job | None:
             return job
     last = (await access.head()).number
     sent = last - LOG_BLOCKS if stored.opening_block is None else stored.opening_block - REORGANISED_BLOCKS
+    if isinstance(access, LightAccess):
+        return await _scan(access, key, sent)
     topics = ([OPENED_TOPIC], None, [address_topic(stored.requester)])
     while last >= max(0, sent):
         first = max(0, sent, last - LOG_BLOCKS + 1)
@@ -176,4 +183,21 @@ async def _find(access: RpcAccess, stored: StoredJob) -> Job | None:
                 if job is not None and job.session_key == key:
                     return job
         last = first - 1
+    return None
+
+
+async def _scan(access: LightAccess, key: Address, first_block: int) -> Job | None:
+    """Search the proven jobs since a block. A node that withheld an event would strand the job's budget."""
+    count = await read_job_count(access)
+    low, high = 1, count + 1
+    while low < high:
+        middle = (low + high) // 2
+        job = await read_job(access, middle)
+        low, high = (middle + 1, high) if job and job.opened_block < first_block else (low, middle)
+    numbers = range(low, count + 1)
+    for number in numbers[:SCANNED_MAX]:
+        if (job := await read_job(access, number)) is not None and job.session_key == key:
+            return job
+    if len(numbers) > SCANNED_MAX:
+        raise ChainAccessError("too many later jobs for a light client to search: name a node with --node")
     return None

@@ -15,6 +15,8 @@ from noria.client.saved_network import GroupNetwork, SavedNetworkError, load_net
 NODE_VARIABLE: Final = "NORIA_NODE"
 """Environment variable that names a node's URL, or the folder of a network."""
 FILE: Final = "network.json"
+SPEC_FILE: Final = "chain.json"
+PEERS_FILE: Final = "peers"
 HERE: Final = "noria-network"
 """Default folder of a local network."""
 POINTER: Final = "local-network"
@@ -49,10 +51,11 @@ def pointer_file() -> Path:
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """The nodes of one network, best first. `group` is set for the saved network."""
+    """The nodes of one network, best first. `group` marks the saved one, `folder` a light client's."""
 
     urls: tuple[str, ...]
     group: GroupNetwork | None = None
+    folder: Path | None = None
 
 
 def find_networks(node: str | None = None) -> list[Candidate]:
@@ -74,10 +77,10 @@ def find_networks(node: str | None = None) -> list[Candidate]:
     """
     named = node or os.environ.get(NODE_VARIABLE)
     if named:
-        return [Candidate(tuple(_named(named)))]
+        return [_named(named)]
     try:
         if (group := load_network()) is not None:
-            return [Candidate(group.nodes, group)]
+            return [Candidate(group.nodes, group, Path(group.folder) if group.folder else None)]
     except SavedNetworkError as error:
         raise NoNode(str(error)) from None
     found = [*local_networks().values(), (miner_url() or DEFAULT_URL,), (DEFAULT_URL,)]
@@ -95,21 +98,23 @@ def local_networks() -> dict[Path, tuple[str, ...]]:
     return {folder: tuple(urls) for folder in folders if folder is not None and (urls := _nodes(folder))}
 
 
-def _named(named: str) -> list[str]:
+def _named(named: str) -> Candidate:
     if "://" in named:
         try:
             socket_url(named)
         except InvalidUrl as error:
             raise NoNode(str(error)) from None
-        return [named]
+        return Candidate((named,))
     folder = Path(named).expanduser()
     nodes = _nodes(folder)
+    if not nodes and os.path.isfile(folder / SPEC_FILE):  # noqa: PTH113 - never raises
+        return Candidate((), folder=folder)
     if not nodes:
         raise NoNode(
             f"{named} is neither a URL like {DEFAULT_URL} nor a folder with a network: "
             f"make one with `noria network up --dir {named}`"
         )
-    return nodes
+    return Candidate(tuple(nodes))
 
 
 def pointed_folder() -> Path | None:

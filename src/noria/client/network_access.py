@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from noria.client.light.access import LightAccess
 from noria.client.local_network import NODE_VARIABLE, Candidate, NoNode, find_networks, local_networks
 from noria.client.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
@@ -24,13 +25,35 @@ FINALITY_LAG_MAX: Final = 4
 FINALITY_POLL_SECONDS: Final = 10.0
 _REPORTED_URL: Final = re.compile(r"http://(?:([0-9.]{7,15})|\[([0-9a-fA-F]*:[0-9a-fA-F:]*)\]):([0-9]{1,5})")
 
+RequesterAccess = RpcAccess | LightAccess
+
 
 class _Finality(msgspec.Struct):
     lagEpochs: int
 
 
+async def open_requester_access(node: str | None, warn: Callable[[str], None]) -> RequesterAccess:
+    """Connect as a light client if the selected network has a folder for that, else as `open_access` does.
+
+    A light client never falls back to RPC: a dishonest node could provoke that.
+    """
+    network = find_networks(node)[0]
+    if network.folder is None:
+        return await open_access(node, warn)
+    if network.group is not None:
+        await _warn_of_local_network(network.group, warn)
+    try:
+        return await LightAccess.open(network.folder, warn)
+    except NodeUnreachable as error:
+        name = f"in {network.folder}" if network.group is None else network.group.name
+        raise NoNode(
+            f"no node answers for the network {name}: {error}. Check the connection and the firewall, run "
+            "`noria network use` with a new invitation, or name a node that you trust with --node"
+        ) from None
+
+
 async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAccess:
-    """Connect to the network that `find_networks` selects for `node`.
+    """Connect by RPC to the network that `find_networks` selects for `node`.
 
     `warn` receives a message if the saved network takes precedence over a running local one.
 
@@ -42,6 +65,10 @@ async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAcces
         If the server is not a Noria node.
     """
     networks = find_networks(node)
+    if not networks[0].urls:
+        raise NoNode(
+            f"{networks[0].folder} is a light client's folder, but this needs a node: name its RPC URL"
+        )
     errors = []
     for network in networks:
         group = network.group
@@ -137,22 +164,26 @@ def _is_usable(url: str, source: str) -> bool:
 # ---------------------------------------------------------------- finality
 
 
-async def finality_problem(access: RpcAccess) -> str:
+async def finality_problem(access: RequesterAccess) -> str:
     """Return a warning if finality has stopped; empty if it continues or the node does not say."""
-    try:
-        async with asyncio.timeout(ADVISORY_SECONDS):
-            lag = (await access.ask("noria_finality", kind=_Finality)).lagEpochs
-    except (ChainAccessError, TimeoutError):
-        return ""
+    if isinstance(access, LightAccess):
+        observer, lag = "this machine", access.finality_lag_epochs
+    else:
+        try:
+            async with asyncio.timeout(ADVISORY_SECONDS):
+                lag = (await access.ask("noria_finality", kind=_Finality)).lagEpochs
+        except (ChainAccessError, TimeoutError):
+            return ""
+        observer = access.url
     if lag <= FINALITY_LAG_MAX:
         return ""
     return (
-        f"finality has stopped: {access.url} has seen no block become final for {lag} epochs. Results are "
+        f"finality has stopped: {observer} has seen no block become final for {lag} epochs. Results are "
         "still verified, but payments can be reverted: bring the network's offline machines back"
     )
 
 
-async def watch_finality(access: RpcAccess, warn: Callable[[str], None]) -> None:
+async def watch_finality(access: RequesterAccess, warn: Callable[[str], None]) -> None:
     """Call `warn` once and return, as soon as finality has stopped."""
     while not (problem := await finality_problem(access)):
         await asyncio.sleep(FINALITY_POLL_SECONDS)

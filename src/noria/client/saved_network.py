@@ -41,6 +41,8 @@ class GroupNetwork:
         The line that admits other machines.
     fund_key
         Private key of the group's fund.
+    folder
+        The network's folder if jobs use a light client; empty if they trust `nodes`.
     """
 
     name: str
@@ -48,6 +50,7 @@ class GroupNetwork:
     nodes: tuple[str, ...]
     invitation: str = field(repr=False)
     fund_key: bytes = field(repr=False)
+    folder: str = ""
 
 
 def network_file() -> Path:

@@ -30,6 +30,7 @@ from noria.market.sending import TransactionSender
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
+from noria.network.light import light_protocol
 from noria.network.model_transfer import ModelFiles
 from noria.network.peer_exchange import PeerExchange
 from noria.network.peers import PeerId
@@ -44,6 +45,7 @@ from noria.node.discovery.key_guard import MinerKey
 from noria.node.discovery.service import Discovery
 from noria.node.errors import InvalidConfiguration, NodeError
 from noria.node.gossip import Gossip
+from noria.node.light_server import LightServer
 from noria.node.market import account_key, start_market
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
@@ -249,6 +251,7 @@ class FullNode:
         stack.push_async_callback(self.gossip.stop)
         stack.push_async_callback(self.discovery.stop)
         self.discovery.start_cards(self.chain, self.access, self.sync)
+        LightServer(self.chain, self.access).serve(self.transport)
         self.sync.start()
         stack.push_async_callback(self.sync.stop)
         self.backfill = share_history(self.transport, topics, self.chain, self.sync)
@@ -327,6 +330,7 @@ class FullNode:
                 protocols=(
                     *protocol_specs(topics, parameters),
                     *checkpoint_protocols(genesis_root, parameters),
+                    light_protocol(genesis_root),
                     work_protocol(genesis_root),
                     steps_protocol(genesis_root),
                     oracle_protocol(genesis_root),

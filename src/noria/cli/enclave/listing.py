@@ -12,7 +12,7 @@ import typer
 from noria.cli.errors import one_line
 from noria.cli.help import examples
 from noria.cli.job_run import rule_option
-from noria.cli.node_access import JsonOption, NodeOption, connected
+from noria.cli.node_access import JsonOption, NodeOption, requester_access
 
 if TYPE_CHECKING:
     from noria.market.enclaves.rule import EnclaveRule
@@ -47,7 +47,7 @@ async def _read(node: str | None, rule: EnclaveRule | None) -> dict[str, Any]:
     from noria.market.enclaves.verifier import EnclaveVerifier
     from noria.market.requester.enclave_search import ASKED_AT_ONCE, ASKED_MAX, EnclaveSearch
 
-    async with connected(node) as access, await Connected(access).transport() as transport:
+    async with requester_access(node) as access, await Connected(access).transport() as transport:
         search = EnclaveSearch(EnclaveVerifier(access), transport)
         candidates = await search.candidates()
         if rule is not None and (listed := rule.miners) is not None:

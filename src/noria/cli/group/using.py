@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import Final
 
 from noria.cli.errors import CommandError
@@ -12,6 +12,9 @@ from noria.cli.formatting import count_of, short_amount
 from noria.cli.group.folder import Member
 from noria.cli.group.output import Progress, say, warn
 from noria.cli.quotes import ASKED_MAX, read_offers
+from noria.client.light.access import LightAccess
+from noria.client.light.folder import save_folder
+from noria.client.light.nodes import NodesTooOld
 from noria.client.rpc_access import RpcAccess
 from noria.client.saved_network import GroupNetwork, SavedNetworkError, load_network, save_network
 from noria.client.wallet import FAUCET_WEI, faucet, open_wallet
@@ -35,24 +38,31 @@ def select_own_network(member: Member, genesis_root: bytes, others: Sequence[str
 
 
 async def use_network(invitation: Invitation, wait_seconds: float) -> None:
-    """Save a group's nodes, fill the wallet from its fund, and report the miners that answer."""
+    """Save a group's folder, fill the wallet from its fund, and report the miners that answer."""
     keys = GroupKeys(invitation.code)
     inviter = await _started(invitation, keys, wait_seconds)
     name, running = inviter.welcome.group, inviter.welcome.running
     assert running is not None
-    inviter.running_chain()
+    spec, peers = inviter.running_chain()
     for problem in filter(None, (inviter.clock_problem(), inviter.version_problem())):
         warn(problem)
     await inviter.check_peer_port()
     url, wallet = f"http://{inviter.host}:{invitation.port}", open_wallet()
-    async with RpcAccess(url) as access:
+    folder = save_folder(spec, peers)
+    async with RpcAccess(url) as rpc, AsyncExitStack() as stack:
+        light = None
+        try:
+            light = await stack.enter_async_context(await LightAccess.open(folder, warn))
+        except NodesTooOld:
+            warn("the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this")
+        access = light or rpc
         if (balance := await access.balance(wallet.address)) < FAUCET_WEI // 2:
             Progress()("the group's fund is filling your wallet")
             await faucet(access, wallet.address, Wei(FAUCET_WEI - balance), fund_key=keys.fund.secret)
             balance = FAUCET_WEI
         offers = (await read_offers(access))[:ASKED_MAX]
-        nodes = await access.ask("noria_nodes", kind=list[str])
-    _save(name, running.genesis_root, [url, *nodes], invitation, keys)
+        nodes = await rpc.ask("noria_nodes", kind=list[str])
+    _save(name, running.genesis_root, [url, *nodes], invitation, keys, light.url if light else "")
     for offer in offers:
         if offer.quote is None:
             warn(f"miner {checksum_address(offer.terms.miner)} does not answer: {offer.problem}")
@@ -85,9 +95,11 @@ async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float)
     )
 
 
-def _save(name: str, root: bytes, nodes: list[str], invitation: Invitation, keys: GroupKeys) -> None:
+def _save(
+    name: str, root: bytes, nodes: list[str], invitation: Invitation, keys: GroupKeys, folder: str = ""
+) -> None:
     with suppress(SavedNetworkError):
         if (before := load_network()) is not None and before.genesis_root == root:
             nodes = [*nodes, *before.nodes]
     urls = tuple(dict.fromkeys(nodes))
-    save_network(GroupNetwork(name, root, urls, invitation.line, keys.fund.secret))
+    save_network(GroupNetwork(name, root, urls, invitation.line, keys.fund.secret, folder))

@@ -33,6 +33,8 @@ from noria.work.sealing import JobKey
 from noria.work.workers import MachineFailure
 
 RENEW_SECONDS: Final = 86_400
+RENEW_BLOCKS: Final = 4_096
+"""Light clients can prove the hashes of only the last 8,191 blocks."""
 POLL_SECONDS: Final = 0.5
 RESTART_SECONDS: Final = (0.25, 300.0)
 RETRY_SECONDS: Final = (5.0, 600.0)
@@ -252,6 +254,7 @@ class EnclaveSupervisor:
             quoted is None
             or self._is_seal_key_lost
             or block.timestamp >= quoted.block.timestamp + RENEW_SECONDS
+            or block.number >= quoted.block.number + RENEW_BLOCKS
             or quoted.block.number < self._oldest_block <= block.number
             or not self._is_canonical(quoted.block.hash)
         )
