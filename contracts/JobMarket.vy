@@ -30,6 +30,11 @@ interface AttestationRegistry:
     def offer(miner: address) -> Drawn: view
 
 # end fork
+# fork court
+interface Court:
+    def note_job(job: uint256): nonpayable
+
+# end fork
 interface ProgramRegistry:
     def program(program_id: bytes32) -> (address, uint256): view
 
@@ -116,6 +121,9 @@ SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
 PROGRAM_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000007
 # fork enclaves
 ATTESTATION_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000009
+# end fork
+# fork court
+COURT: constant(address) = 0x4e6f726961000000000000000000000000000006
 # end fork
 
 MINERS_MAX: constant(uint256) = 16
@@ -477,6 +485,9 @@ def _open(
     assert royalty <= max_price, "JobMarket: the royalty alone is above the highest price"
     job: uint256 = self.job_count + 1
     self.job_count = job
+    # fork court
+    extcall Court(COURT).note_job(job)
+    # end fork
     head: uint256 = (
         convert(msg.sender, uint256) | (block.number << OPENED_AT) | (miners << MINERS_AT) | (replicas << REPLICAS_AT)
     )

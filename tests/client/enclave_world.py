@@ -20,7 +20,7 @@ from noria.client import job_thread
 from noria.client.chain_setup import Connected
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
-from noria.execution.forks import FORKS_AT_GENESIS
+from noria.execution.forks import ENCLAVES
 from noria.market.access import Head, MinerContact
 from noria.market.attestation_registry import ATTESTATION_REGISTRY, register_call
 from noria.market.contracts import read_rules
@@ -128,7 +128,7 @@ class EnclaveWorld:
         self.folder, self.runtime = folder, python_runtime()
         spec = replace(market_spec(), programs=(self.runtime.program_id,))
         if has_fork:
-            spec = replace(spec, forks=FORKS_AT_GENESIS, simulated_enclaves=True)
+            spec = replace(spec, forks=((ENCLAVES, 0),), simulated_enclaves=True)
         self.market = Market.start(folder / "chain", spec)
         self.market.network.extend(slot=int(time.time() - GENESIS_SECONDS) // spec.parameters.slot_seconds)
         self.access = Access(self.market)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from noria.execution.spec import ChainSpec
+from tests.contracts.court import Court
 from tests.contracts.market import Market
 from tests.contracts.network import Network, network_spec
 
@@ -42,3 +43,11 @@ def market(tmp_path: Path) -> Iterator[Market]:
     market = Market.start(tmp_path / "engine")
     yield market
     market.network.engine.close()
+
+
+@pytest.fixture
+def court(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Court]:
+    """A chain with the court. An indirect parameter is a function that returns its specification."""
+    court = Court.start(tmp_path / "court", request.param() if hasattr(request, "param") else None)
+    yield court
+    court.close()

@@ -1,6 +1,6 @@
 """A test chain with miners and `begin_slot` calls, and with stand-ins for some contracts.
 
-A forwarding contract at the address of the planned Court lets tests make calls as the Court. Another replaces
+A forwarding contract at the address of the Court lets tests make calls as the Court. Another replaces
 Settlement, unless the chain starts with the market.
 """
 

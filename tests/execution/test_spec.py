@@ -234,10 +234,10 @@ def test_to_json_and_back_is_the_same_specification(spec: ChainSpec) -> None:
         ("stack_max", 100, "write 65535; the sandbox"),
         ("table_max", 10, "write 1000000; the sandbox"),
         ("output_bytes_max", 1 << 20, "write 67108864; the sandbox"),
-        ("data_blocks", 65, "write 64 or 7200; the chain has no audits and no court yet"),
-        ("audit_blocks", 9, "write 8 or 600; the chain"),
-        ("court_blocks", 17, "write 16 or 600; the chain"),
-        ("cases_max", 5, "write 4 or 8; the chain"),
+        ("data_blocks", 65, "write 64 or 7200; neither audits nor the court use it"),
+        ("audit_blocks", 9, "write 8 or 600; neither"),
+        ("court_blocks", 17, "write 32 or more"),
+        ("cases_max", 5, "write 4 or 8; neither"),
     ],
 )
 def test_values_without_effect_are_refused(tmp_path: Path, name: str, value: int, reason: str) -> None:

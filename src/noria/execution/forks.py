@@ -17,6 +17,7 @@ from noria.execution.spec_checks import SpecError, check_length, check_range, qu
 from noria.execution.system_contracts import (
     ATTESTATION_REGISTRY,
     CHAIN_HUB,
+    COURT,
     JOB_MARKET,
     ORACLE_FEED,
     ORACLE_HUB,
@@ -50,6 +51,9 @@ ORACLE: Final = "oracle"
 SCIENCE: Final = "science"
 """The fork that lets units with large inputs carry weight. It changes only consensus rules."""
 
+COURT_FORK: Final = "court"
+"""The fork that lets juries convict miners of invalid results."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fork:
@@ -61,10 +65,14 @@ class Fork:
         The artefact to install at each address. A replacement must keep the storage layout.
     precompiles
         The engine's names of the precompiles to enable.
+    changes_results
+        Whether any unit gets another result. Such a fork must install `Court` again, which voids all earlier
+        cases and receipts.
     """
 
     contracts: Mapping[Address, str]
     precompiles: tuple[str, ...] = ()
+    changes_results: bool = False
 
 
 FORKS: Final = {
@@ -82,6 +90,7 @@ FORKS: Final = {
         }
     ),
     SCIENCE: Fork(contracts={}),
+    COURT_FORK: Fork(contracts={COURT: "Court", JOB_MARKET: "JobMarket.court"}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -105,17 +114,20 @@ def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) ->
         "quote": {"root": format_data(root)},
         "execute": {"gateway": artifact("Gateway").runtime_bytecode},
     }
+    versions = itertools.accumulate(int(FORKS[name].changes_results) for name, _ in forks)
     return [
         {
             "name": name,
             "time": time,
             "precompiles": [{"name": each, **settings.get(each, {})} for each in FORKS[name].precompiles],
             "contracts": {
-                format_data(address): format_data(artifact(contract).deployed_code(values))
+                format_data(address): format_data(
+                    artifact(contract).deployed_code(values | {"RESULTS_VERSION": version})
+                )
                 for address, contract in FORKS[name].contracts.items()
             },
         }
-        for name, time in forks
+        for (name, time), version in zip(forks, versions, strict=True)
     ]
 
 

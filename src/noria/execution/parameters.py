@@ -15,6 +15,8 @@ EPOCH_SLOTS_MIN: Final = 8
 """Miners vote after a quarter of an epoch and may wait another eighth. Both must be at least one slot."""
 FLOOR_MIN_LEAST_WEI: Final = 8
 """The floor price moves by an eighth, rounded down, so a lower price could never rise."""
+COURT_BLOCKS_MIN: Final = 32
+"""Shortest phase of a case. It also applies to development networks, whose ``court_blocks`` is 16."""
 
 
 class InvalidParameters(ValueError):
@@ -59,15 +61,13 @@ class ChainParameters:
     challenge_blocks: int
     """``T_CHALLENGE``: time from a batch's commit to ``finalize`` and ``credit``."""
     data_blocks: int
-    """``T_DATA`` (planned): time to answer a demand."""
+    """Without effect, like `audit_blocks` and `cases_max`. The genesis root covers them."""
     audit_blocks: int
-    """``T_AUDIT`` (planned): time for an audit."""
     close_blocks: int
     """``T_CLOSE``: time from a job's ``close`` to its ``refund``."""
     court_blocks: int
-    """``T_COURT`` (planned): time per court case."""
+    """``PHASE``: time for jurors to seal, and again to reveal; at least `COURT_BLOCKS_MIN` apply."""
     cases_max: int
-    """``CASES`` (planned): length of the court's queue."""
     jail_epochs: int
     """``JAIL``: time in jail after a full slash."""
     fee_basis_points: int
@@ -194,7 +194,7 @@ _BOUNDS: Final[dict[str, tuple[int, int]]] = {
 
 
 _SANDBOX: Final = "the sandbox has this limit on every chain"
-_COURT: Final = "the chain has no audits and no court yet"
+_COURT: Final = "neither audits nor the court use it"
 _WITHOUT_EFFECT: Final[dict[str, tuple[tuple[int, ...], str]]] = {
     "memory_bytes_max": ((_SAME_EVERYWHERE["memory_bytes_max"],), _SANDBOX),
     "stack_max": ((_SAME_EVERYWHERE["stack_max"],), _SANDBOX),
@@ -202,7 +202,6 @@ _WITHOUT_EFFECT: Final[dict[str, tuple[tuple[int, ...], str]]] = {
     "output_bytes_max": ((_SAME_EVERYWHERE["output_bytes_max"],), _SANDBOX),
     "data_blocks": ((64, 7_200), _COURT),
     "audit_blocks": ((8, 600), _COURT),
-    "court_blocks": ((16, 600), _COURT),
     "cases_max": ((4, 8), _COURT),
 }
 """Parameters that no rule reads, each with its allowed values (devnet and mainnet) and the reason."""
@@ -215,6 +214,11 @@ def check_effects(parameters: ChainParameters) -> None:
         if value not in allowed:
             choices = " or ".join(map(str, allowed))
             raise InvalidParameters(f"{name}: {value} would have no effect: write {choices}; {reason}")
+    if DEVNET.court_blocks != parameters.court_blocks < COURT_BLOCKS_MIN:
+        raise InvalidParameters(
+            f"court_blocks: {parameters.court_blocks} would have no effect: write {COURT_BLOCKS_MIN} or more;"
+            " no phase of a case is shorter"
+        )
 
 
 def _require_range(name: str, value: object, least: int, most: int) -> None:

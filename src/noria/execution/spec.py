@@ -12,9 +12,11 @@ from typing import Any, Final, Self
 
 import msgspec
 
+from noria.execution.court_parameters import check_penalty, court_immutables
 from noria.execution.fork_parameters import as_immutables, file_section, read_section
 from noria.execution.forks import (
     CHILDREN,
+    COURT_FORK,
     ENCLAVES,
     MAX_TIMESTAMP_SECONDS,
     ORACLE,
@@ -166,6 +168,8 @@ class ChainSpec:
         check_enclave_root(self.enclave_root, self.simulated_enclaves, self.forks)
         check_hub(self.hub, self.forks, self.gas_limit)
         check_oracle(self.oracle, self.forks)
+        if COURT_FORK in dict(self.forks):
+            check_penalty(self.parameters)
         _check_alloc(self.alloc)
         _check_programs(self.programs)
         check_miners(self.miners, self.parameters, self.origin)
@@ -320,7 +324,7 @@ class ChainSpec:
         if self.forks:
             root = trusted_root(self.enclave_root, self.simulated_enclaves)
             immutables = immutable_values(self.parameters, self.timestamp)
-            immutables |= as_immutables(self.hub, self.oracle)
+            immutables |= as_immutables(self.hub, self.oracle) | court_immutables(self.parameters)
             rules["forks"] = engine_forks(self.forks, immutables, root)
         return _pretty({**rules, **self._genesis(), "alloc": alloc})
 

@@ -37,7 +37,7 @@ SETTLEMENT: Final = Address(_NAMESPACE + b"\x00\x05")
 """Pays and credits batches of receipts, and forwards the protocol fees."""
 
 COURT: Final = Address(_NAMESPACE + b"\x00\x06")
-"""Reserved for the court, which will decide challenges, void batches and penalise miners."""
+"""Juries, penalties and refunds, from the fork ``court`` on."""
 
 PROGRAM_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x07")
 """Published programs and their royalties."""

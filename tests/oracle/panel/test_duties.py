@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from noria.cli.miner_oracle import join_oracle, leave_oracle
-from noria.execution.forks import FORKS_AT_GENESIS, ORACLE, SCIENCE
+from noria.execution.forks import CHILDREN, ENCLAVES
 from noria.execution.spec import GenesisAccount
 from noria.network.errors import RequestRefused
 from noria.oracle.hub import calls, views
@@ -189,7 +189,7 @@ async def test_after_300_reports_a_slow_member_has_its_seat_and_a_dropped_one_en
 
 @virtual
 async def test_a_reporter_waits_for_the_fork(tmp_path):
-    forks = {name: time for name, time in dict(FORKS_AT_GENESIS).items() if name not in (ORACLE, SCIENCE)}
+    forks = {ENCLAVES: 0, CHILDREN: 0}
     async with local_parent(tmp_path / "chain", automine=False, forks=tuple(forks.items())) as parent:
         net = PanelNetwork(OracleChain(parent.chain, 0, False), tmp_path, 1)
         [member] = net.members

@@ -1,0 +1,1 @@
+"""Python bindings of the contract `Court` (protocol 6)."""
