@@ -354,15 +354,7 @@ class FullNode:
         miner = None
         if key is not None and config.miner_address is not None:
             miner = MinerKey(Address(parse_address(config.miner_address)), key.secret)
-        self.discovery = Discovery(
-            self.transport,
-            genesis_root,
-            self.folder,
-            miner,
-            self._progress,
-            own_relays=config.own_relays,
-            relays_for_others=config.relay == "auto",
-        )
+        self.discovery = Discovery(self.transport, genesis_root, self.folder, miner, self._progress, config)
         self.discovery.start()
         stack.push_async_callback(self.discovery.stop)
 

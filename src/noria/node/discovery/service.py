@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ from noria.network.peers import PeerId, PeerInfo
 from noria.network.probe import probe
 from noria.network.topics import chain_topics
 from noria.network.transport import Transport
+from noria.node.config import NodeConfig
 from noria.node.discovery.announcer import Announcer
 from noria.node.discovery.directory import MinerDirectory
 from noria.node.discovery.isolation import explain_isolation
@@ -65,8 +66,8 @@ class Discovery:
         The miner's key, or `None` if the node does not mine.
     report
         Receives one line for the user about each problem.
-    own_relays, relays_for_others
-        The multiaddresses of the user's relays, and whether this node relays while it is public.
+    config
+        Supplies the settings for relays.
 
     Attributes
     ----------
@@ -85,9 +86,7 @@ class Discovery:
         folder: NodeFolder,
         key: MinerKey | None,
         report: Callable[[str], None],
-        *,
-        own_relays: Sequence[str] = (),
-        relays_for_others: bool = True,
+        config: NodeConfig,
     ) -> None:
         self._transport, self._folder, self._report = transport, folder, report
         self._miner = None if key is None else key.address
@@ -100,8 +99,8 @@ class Discovery:
         self.known = KnownPeers(folder.known_peers, transport, self.nodes)
         self.reachability = Reachability(transport, self._topics.dial_back, self.nodes)
         self.guard = KeyGuard(transport, genesis_root, key, self.reachability, self.entries)
-        self.relays = RelayReservations(transport, own_relays, self.nodes, self._uses_public_relays)
-        self._relays_for_others = relays_for_others
+        self.relays = RelayReservations(transport, config.own_relays, self.nodes, self._uses_public_relays)
+        self._relays_for_others = config.relay == "auto"
         self.rpc_port = 0
 
     def start(self) -> None:
