@@ -70,6 +70,7 @@ EXPECTED = [
     "net_peerCount",
     "net_version",
     "noria_parameters",
+    "noria_server",
     "personal_sign",
     "rpc_discover",
     "rpc_modules",

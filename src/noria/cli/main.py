@@ -34,6 +34,7 @@ from noria.cli import (
     send,
     serve_model,
     wallet,
+    web,
 )
 from noria.cli.errors import EXIT_FAILURE, EXIT_INTERRUPTED, describe, report
 from noria.cli.help import examples
@@ -61,6 +62,7 @@ app.add_typer(account.app, name="account")
 app.command("send", epilog=send.EXAMPLES)(send.send)
 app.command("run", epilog=run.EXAMPLES)(run.run)
 app.add_typer(job.app, name="job")
+app.command("web", epilog=web.EXAMPLES)(web.web)
 app.add_typer(program.app, name="program")
 app.add_typer(model.app, name="model")
 app.command("serve-model", epilog=serve_model.EXAMPLES)(serve_model.serve_model)

@@ -75,8 +75,10 @@ class MinerNode:
         self.reporter.report(
             "node",
             f"node listening on {server.listening}, logging to {self.home.path}/node.log; "
+            f"open {url}/#/miner for your earnings; "
             "other nodes join with " + " or ".join(f"--bootstrap {address}" for address in public[:3]),
             rpc=url,
+            pages=f"{url}/#/miner",
             peer=peer,
             bootstrap=public,
         )

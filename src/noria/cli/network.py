@@ -168,6 +168,7 @@ def up(
         network.save()
     if (used := saved_network.load_network()) is not None:
         _report(f"jobs still go to {used.name}: pass --node {folder}, or run `noria network forget`")
+    _report(f"pages: {network.nodes[0].rpc_url}/ shows the chain, and `noria web` also your jobs")
     _report(f"other nodes on this machine join with --bootstrap {network.nodes[0].multiaddress}")
     _report(
         "\nnext steps:\n"

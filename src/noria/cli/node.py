@@ -172,6 +172,7 @@ def node(
             port=settings.rpc_port,
             cors_origins=settings.cors_origins,
             allowed_hosts=settings.allowed_hosts,
+            shares_own=settings.rpc_own,
         )
     except InvalidRpcConfig as error:
         raise BadArgument(str(error)) from None
@@ -236,7 +237,9 @@ async def _run(config: NodeConfig, server_config: RpcConfig) -> None:
             if not _is_loopback(config.rpc_host):
                 full.announce_rpc(server.port)
             joins = [f"Other nodes join with --bootstrap {at}" for at in full.discovery.bootstrap_addresses()]
-            print(f"Listening on {server.listening}", *joins, sep="\n", flush=True)
+            print(
+                f"Listening on {server.listening}", *joins, f"Pages: {server.http_url}/", sep="\n", flush=True
+            )
             problem = await full.fatal_problem()
     raise problem
 

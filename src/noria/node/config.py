@@ -69,7 +69,9 @@ class NodeConfig:
     peers
         Target number of connections, 0 to 256. Below it, the node dials known peers.
     rpc_host, rpc_port
-        The address that serves JSON-RPC, metrics and health.
+        The address that serves JSON-RPC, the web pages, metrics and health.
+    rpc_own
+        Whether other machines may also see the earnings by day and the state of this machine.
     cors_origins, allowed_hosts
         Additional browser origins and host names that the RPC server accepts.
     workers
@@ -169,6 +171,7 @@ class NodeConfig:
     log_json: bool = False
     models: Path | None = None
     install_models: bool = False
+    rpc_own: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.

@@ -33,12 +33,14 @@ from noria.market.protocol import work_protocol
 from noria.market.sending import TransactionSender
 from noria.market.typed_data import Domain
 from noria.network.transport import Transport
+from noria.node.block_income import follow_blocks
 from noria.node.bls_keystore import read_password_file
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.market_access import NodeAccess
 from noria.node.node_folder import NodeFolder
 from noria.primitives.addresses import parse_address
+from noria.primitives.background import BackgroundTasks
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -160,6 +162,9 @@ async def start_market(
     )
     await service.start()
     stack.push_async_callback(service.stop)
+    counting = BackgroundTasks("block-income")
+    counting.spawn(follow_blocks(chain, journal, key.address))
+    stack.push_async_callback(counting.stop)
     return service
 
 

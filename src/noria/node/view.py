@@ -18,6 +18,7 @@ from noria.consensus.slots import epoch_of
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.node import market_view
+from noria.node.explorer.explorer import Explorer
 from noria.node.full import FullNode
 from noria.node.sync_progress import SyncProgress, sync_progress
 from noria.primitives.hexes import format_data
@@ -96,6 +97,11 @@ class NodeView:
         from noria.node.oracle.view import PanelView
 
         return PanelView(self._node.access, self._node.transport, self._node.oracle)
+
+    @cached_property
+    def explorer(self) -> Explorer:
+        """The listings behind the web pages."""
+        return Explorer(self._node, self)
 
     def _is_stalled(self) -> bool:
         """Return whether finality is overdue, and not merely because this node is catching up."""

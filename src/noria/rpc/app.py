@@ -1,26 +1,29 @@
-"""The ASGI application: JSON-RPC in the body of a POST, and WebSocket connections."""
+"""The ASGI application: JSON-RPC in the body of a POST, WebSocket connections and the web pages."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 import structlog
 from starlette.types import Receive, Scope, Send
 
 from noria.rpc import errors
-from noria.rpc.context import Context, Services
+from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher, failure
-from noria.rpc.origins import header, origin_allowed
+from noria.rpc.origins import header
+from noria.rpc.page_files import requested_file
+from noria.rpc.registry import Registry
 from noria.rpc.websocket import WebSocketSession
+
+if TYPE_CHECKING:
+    from noria.node.view import NodeView
 
 _log = structlog.get_logger(__name__)
 
 _JSON_TYPES: Final = (b"application/json", b"application/json-rpc", b"application/jsonrequest")
 _CLOSE: Final = (b"connection", b"close")
-_CONTEXTS_KEPT: Final = 256
 HTTP_TOO_LARGE: Final = 413
 _PIECE_BYTES: Final = 256 * 1024
 _DISCARD_BYTES: Final = 64 * 1024 * 1024
@@ -36,15 +39,33 @@ class _Refused(Exception):
         self.body = body
 
 
-@dataclass(slots=True)
-class RpcApp:
-    """The ASGI application of one node. `noria.rpc.RpcServer` manages its parts, so it ignores lifespan."""
+class Clients(Protocol):
+    """Decides which pages may connect, and supplies the first argument of every method."""
 
-    services: Services
-    dispatcher: Dispatcher
-    _contexts: dict[str, Context] = field(default_factory=dict)
-    _buffered: int = 0
-    _websockets: int = 0
+    def allows_origin(self, scope: Scope) -> bool:
+        """Return whether a request's origin may open a WebSocket or fetch the pages."""
+        ...
+
+    def context(self, scope: Scope) -> object:
+        """Return the context of an HTTP request."""
+        ...
+
+    async def serve(self, scope: Scope, session: WebSocketSession) -> None:
+        """Serve a WebSocket connection with a context of its own."""
+        ...
+
+
+class RpcApp:
+    """The ASGI application of one server. It ignores lifespan. A `view` adds ``/health`` and ``/metrics``."""
+
+    def __init__(
+        self, config: RpcConfig, registry: Registry, clients: Clients, view: NodeView | None = None
+    ) -> None:
+        self._config, self._clients, self._view = config, clients, view
+        self._dispatcher = Dispatcher(
+            registry, config.max_batch, config.max_response_bytes, config.request_seconds
+        )
+        self._buffered = self._websockets = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one HTTP request, or serve one WebSocket connection."""
@@ -57,7 +78,12 @@ class RpcApp:
 
     async def _http(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["method"] != "POST" or scope["path"] not in ("/", ""):
-            if not await self._serve_monitoring(scope, send):
+            if (file := requested_file(scope)) is not None:
+                if self._clients.allows_origin(scope):
+                    await file.response(scope)(scope, receive, send)
+                else:
+                    await _respond(send, 403, failure(errors.invalid_request("origin not allowed")))
+            elif not await self._serve_monitoring(scope, send):
                 await _other_request(scope, send)
             return
         length, content_type = 0, b""
@@ -80,7 +106,7 @@ class RpcApp:
             return
         if body is None:
             return
-        answer = await self.dispatcher.answer(body, self._context(scope)) or b""
+        answer = await self._dispatcher.answer(body, self._clients.context(scope)) or b""
         if len(answer) > _PIECE_BYTES:
             await self._respond_in_pieces(send, answer)
         else:
@@ -88,7 +114,7 @@ class RpcApp:
 
     async def _serve_monitoring(self, scope: Scope, send: Send) -> bool:
         """Serve ``/health`` and ``/metrics``; return whether the request was for one of them."""
-        view = self.services.consensus
+        view = self._view
         if view is None or scope["method"] not in ("GET", "HEAD"):
             return False
         if scope["path"] == "/health":
@@ -103,7 +129,7 @@ class RpcApp:
 
     async def _body(self, receive: Receive, length: int) -> bytes | None:
         """Read the body; return ``None`` if the client has disconnected."""
-        limit = self.services.config.max_body_bytes
+        limit = self._config.max_body_bytes
         if length > limit:
             raise self._too_large()
         message = await receive() if length else None
@@ -118,7 +144,7 @@ class RpcApp:
         chunks: list[bytes] = []
         held = 0
         try:
-            async with asyncio.timeout(self.services.config.request_seconds):
+            async with asyncio.timeout(self._config.request_seconds):
                 while True:
                     if message is None:
                         message = await receive()
@@ -130,7 +156,7 @@ class RpcApp:
                     self._buffered += len(chunk)
                     if held > limit:
                         raise self._too_large()
-                    if self._buffered > self.services.config.max_buffered_bytes:
+                    if self._buffered > self._config.max_buffered_bytes:
                         busy = errors.limit_exceeded("server busy: too many large requests, try again later")
                         raise _Refused(503, failure(busy))
                     if not message.get("more_body", False):
@@ -143,13 +169,13 @@ class RpcApp:
 
     async def _respond_in_pieces(self, send: Send, answer: bytes) -> None:
         """Send a large response with backpressure, within the request time limit."""
-        if self._buffered + len(answer) > self.services.config.max_buffered_bytes:
+        if self._buffered + len(answer) > self._config.max_buffered_bytes:
             busy = errors.limit_exceeded("server busy: too many large responses, try again later")
             await _respond(send, 503, failure(busy))
             return
         self._buffered += len(answer)
         try:
-            async with asyncio.timeout(self.services.config.request_seconds):
+            async with asyncio.timeout(self._config.request_seconds):
                 await send({"type": "http.response.start", "status": 200, "headers": _headers(len(answer))})
                 for start in range(0, len(answer), _PIECE_BYTES):
                     piece, last = answer[start : start + _PIECE_BYTES], start + _PIECE_BYTES >= len(answer)
@@ -163,27 +189,17 @@ class RpcApp:
             self._buffered -= len(answer)
 
     def _too_large(self) -> _Refused:
-        limit = self.services.config.max_body_bytes
+        limit = self._config.max_body_bytes
         return _Refused(
             413, failure(errors.invalid_request(f"request body too large: at most {limit} bytes"))
         )
-
-    def _context(self, scope: Scope) -> Context:
-        client = scope.get("client")
-        owner = client[0] if client else ""
-        found = self._contexts.get(owner)
-        if found is None:
-            if len(self._contexts) >= _CONTEXTS_KEPT:
-                self._contexts.clear()
-            found = self._contexts[owner] = Context(self.services, owner)
-        return found
 
     # -- WebSocket
 
     async def _websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
         await receive()
-        config = self.services.config
-        if not origin_allowed(header(scope, b"origin"), config.cors_origins):
+        config = self._config
+        if not self._clients.allows_origin(scope):
             await _reject_websocket(send, 403, b"origin not allowed")
             return
         if self._websockets >= config.max_websockets:
@@ -192,7 +208,7 @@ class RpcApp:
         self._websockets += 1
         try:
             await send({"type": "websocket.accept"})
-            await WebSocketSession(self.services, self.dispatcher, receive, send).serve()
+            await self._clients.serve(scope, WebSocketSession(config, self._dispatcher, receive, send))
         except OSError:
             # The client disconnected during a send.
             _log.debug("rpc_websocket_lost")

@@ -37,6 +37,8 @@ class RpcConfig:
     """Web origins whose pages may call, ``("*",)`` for all; none by default."""
     allowed_hosts: tuple[str, ...] = ()
     """Host names accepted besides localhost and IP addresses. Supports ``*.example.org`` and ``*``."""
+    shares_own: bool = False
+    """Whether other machines may call the methods that are meant for the node's owner."""
 
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB
@@ -81,5 +83,5 @@ class RpcConfig:
             raise InvalidRpcConfig(f"port is {self.port}; use 0 for any free port, or 1 to 65535")
         for item in fields(self):
             value = getattr(self, item.name)
-            if item.name != "port" and isinstance(value, int | float) and value <= 0:
+            if item.name not in ("port", "shares_own") and isinstance(value, int | float) and value <= 0:
                 raise InvalidRpcConfig(f"{item.name} is {value}; it must be positive")

@@ -16,6 +16,7 @@ from noria.rpc.params import BlockRef
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
     from noria.node.child import ChildNode
+    from noria.node.explorer.explorer import Explorer
     from noria.node.view import NodeView
     from noria.rpc.backend import Backend
     from noria.rpc.config import RpcConfig
@@ -60,6 +61,7 @@ class Services:
     registry: Registry
     dev: DevState | None = None
     consensus: NodeView | None = None
+    explorer: Explorer | None = None
     child: ChildNode | None = None
     tip: tuple[bytes, int] | None = None
     """Cache of the suggested tip: (head hash, wei per gas)."""
@@ -89,6 +91,7 @@ class Services:
             registry=registry,
             dev=None if backend.accounts is None else DevState(),
             consensus=backend.consensus,
+            explorer=backend.consensus and backend.consensus.explorer,
             child=backend.child,
         )
 
@@ -178,8 +181,11 @@ class Context:
         Identifies the client for filter limits: its WebSocket connection, or its address over HTTP.
     subscriptions
         The subscriptions of a WebSocket connection, ``None`` over HTTP.
+    sees_own
+        Whether the client may call the methods that are meant for the node's owner.
     """
 
     node: Services
     owner: str
     subscriptions: Subscriptions | None = None
+    sees_own: bool = False

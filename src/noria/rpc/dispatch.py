@@ -22,6 +22,7 @@ from noria._core import (
 )
 from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
+from noria.market.access import ChainAccessError
 from noria.primitives.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc import errors
 from noria.rpc.errors import RpcError
@@ -300,7 +301,7 @@ def rpc_error(error: Exception, method: str) -> RpcError:
             return errors.server_error(error.message)
         case InvalidTransaction():
             return errors.server_error(str(error.args[-1]))
-        case InvalidTimestamp():
+        case InvalidTimestamp() | ChainAccessError():
             return errors.server_error(str(error))
         case ChainStopped():
             return errors.server_error("the node is shutting down")

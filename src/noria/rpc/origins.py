@@ -14,6 +14,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from noria.rpc.config import LOCAL_HOSTS
 
 _CACHED_HOSTS_MAX: Final = 64
+_PROXY_HEADERS: Final = (b"forwarded", b"x-forwarded-for", b"x-real-ip")
 _IP_HOST: Final = re.compile(rb"(?:([0-9.]{7,15})|\[([0-9a-fA-F:.]{2,45})\])(?::[0-9]{1,5})?")
 
 
@@ -80,3 +81,17 @@ def origin_allowed(origin: bytes | None, allowed: tuple[str, ...]) -> bool:
     except ValueError:
         return False
     return (f"[{host}]" if ":" in host else host) in LOCAL_HOSTS
+
+
+def is_own_origin(scope: Scope) -> bool:
+    """Return whether a request comes from a page of this server. Its ``Host`` must have passed the gate."""
+    origin, host = header(scope, b"origin") or b"", (header(scope, b"host") or b"").lower()
+    return bool(host) and origin.lower() in (b"http://" + host, b"https://" + host)
+
+
+def is_local_client(scope: Scope) -> bool:
+    """Return whether a request comes from this machine, and not through a proxy that declares itself."""
+    client, server = scope.get("client"), scope.get("server")
+    if not client or any(name in _PROXY_HEADERS for name, _ in scope["headers"]):
+        return False
+    return bool(client[0].startswith("127.") or (server and client[0] == server[0]))

@@ -13,11 +13,11 @@ from noria.rpc.app import RpcApp
 from noria.rpc.backend import Backend
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig
 from noria.rpc.context import Services
-from noria.rpc.dispatch import Dispatcher
 from noria.rpc.feed import ChainFeed
 from noria.rpc.filters import Filters
 from noria.rpc.http_server import HttpServer
 from noria.rpc.methods import registry_for
+from noria.rpc.node_clients import NodeClients
 from noria.rpc.origins import HostGate
 from noria.rpc.registry import Registry
 from noria.rpc.workers import Workers
@@ -63,10 +63,7 @@ class RpcServer:
             time.monotonic,
         )
         services = Services.of(backend, self._config, self._workers, self._feed, self._filters, methods)
-        dispatcher = Dispatcher(
-            methods, self._config.max_batch, self._config.max_response_bytes, self._config.request_seconds
-        )
-        app = _guarded(RpcApp(services, dispatcher), self._config)
+        app = _guarded(RpcApp(self._config, methods, NodeClients(services), backend.consensus), self._config)
         self._http = HttpServer(app, self._config, self._filters.expire)
 
     @property

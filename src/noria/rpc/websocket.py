@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from starlette.types import Receive, Send
 
-from noria.rpc.context import Context, Services
+from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher
-from noria.rpc.subscriptions import Subscriptions
 
-_numbers: Final = itertools.count(1)
 _READ_AGAIN_BELOW: Final = 1024 * 1024
 """The server stops reading requests while the outbox holds more bytes than this."""
 _TRY_AGAIN_LATER: Final = 1013
@@ -22,8 +20,8 @@ _TRY_AGAIN_LATER: Final = 1013
 class WebSocketSession:
     """Serves an accepted connection until it ends."""
 
-    def __init__(self, services: Services, dispatcher: Dispatcher, receive: Receive, send: Send) -> None:
-        self._config = services.config
+    def __init__(self, config: RpcConfig, dispatcher: Dispatcher, receive: Receive, send: Send) -> None:
+        self._config = config
         self._dispatcher = dispatcher
         self._receive = receive
         self._send = send
@@ -34,16 +32,12 @@ class WebSocketSession:
         self._end = asyncio.Event()
         self._end_reason = ""
         self._calls: set[asyncio.Task[None]] = set()
-        self._subscriptions = Subscriptions(
-            services, self.queue, self._drain, self._disconnect, services.config.max_subscriptions
-        )
-        self._context = Context(services, f"websocket-{next(_numbers)}", self._subscriptions)
 
-    async def serve(self) -> None:
-        """Serve requests until either side closes, then remove all subscriptions, filters and tasks."""
+    async def serve(self, context: object, on_answered: Callable[[], None] = lambda: None) -> None:
+        """Serve requests until either side closes. Call `on_answered` after queuing each response."""
         loop = asyncio.get_running_loop()
         ends = [
-            loop.create_task(self._read(), name="rpc-websocket-read"),
+            loop.create_task(self._read(context, on_answered), name="rpc-websocket-read"),
             loop.create_task(self._write(), name="rpc-websocket-write"),
             loop.create_task(self._end.wait(), name="rpc-websocket-end"),
         ]
@@ -53,8 +47,6 @@ class WebSocketSession:
                 ends[1].cancel()
                 await self._close(self._end_reason)
         finally:
-            self._subscriptions.close()
-            self._context.node.filters.uninstall_all(self._context.owner)
             for task in (*ends, *self._calls):
                 task.cancel()
             await asyncio.gather(*ends, *self._calls, return_exceptions=True)
@@ -64,45 +56,45 @@ class WebSocketSession:
         if self._end.is_set():
             return
         if self._outbox and self._outbox_bytes + len(message) > self._config.max_outbox_bytes:
-            self._disconnect("the client does not read its messages")
+            self.disconnect("the client does not read its messages")
             return
         self._outbox.append(message)
         self._outbox_bytes += len(message)
         self._changed.set()
 
-    def _disconnect(self, reason: str) -> None:
+    def disconnect(self, reason: str) -> None:
         """Close the connection with a reason and discard the outbox."""
         if not self._end.is_set():
             self._outbox.clear()
             self._end_reason = reason
             self._end.set()
 
-    async def _drain(self) -> None:
+    async def drain(self) -> None:
         """Wait until the client has read most of its messages."""
         while self._outbox_bytes > _READ_AGAIN_BELOW:
             self._drained.clear()
             await self._drained.wait()
 
-    async def _read(self) -> None:
+    async def _read(self, context: object, on_answered: Callable[[], None]) -> None:
         while True:
             message = await self._receive()
             if message["type"] == "websocket.disconnect":
                 return
             text = message.get("text")
             task = asyncio.get_running_loop().create_task(
-                self._answer(text if text is not None else message.get("bytes") or b"")
+                self._answer(text if text is not None else message.get("bytes") or b"", context, on_answered)
             )
             self._calls.add(task)
             task.add_done_callback(self._calls.discard)
             if len(self._calls) >= self._config.max_websocket_calls:
                 await asyncio.wait(self._calls, return_when=asyncio.FIRST_COMPLETED)
-            await self._drain()
+            await self.drain()
 
-    async def _answer(self, body: bytes | str) -> None:
-        answer = await self._dispatcher.answer(body, self._context)
+    async def _answer(self, body: bytes | str, context: object, on_answered: Callable[[], None]) -> None:
+        answer = await self._dispatcher.answer(body, context)
         if answer is not None:
             self.queue(answer)
-        self._subscriptions.release()
+        on_answered()
 
     async def _write(self) -> None:
         while True:

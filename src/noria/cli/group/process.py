@@ -80,6 +80,7 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
         say(f"{member.name} is running on this machine and keeps dialling the others. {restart}")
     else:
         say(f"{member.name} is running here and has {count_of(miner_count(member.url), 'miner')}. {restart}")
+    say(f"Pages: {member.url}/")
 
 
 def stop(folder: Path) -> None:

@@ -11,9 +11,11 @@ import asyncio
 import sqlite3
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import date
 from pathlib import Path
 from typing import Final, TypeVar
 
+from noria.market.miner import days
 from noria.market.miner.journal_records import (
     ASSIGNMENT_COLUMNS,
     RECEIPT_COLUMNS,
@@ -142,6 +144,7 @@ class MinerJournal:
                     f"{self._path} is the journal of another miner or chain: use another folder"
                 )
             _add_enclave_column(connection)
+            days.prepare(connection)
             _prune_assignments(connection)
 
     def _open_to_read(self) -> None:
@@ -292,6 +295,14 @@ class MinerJournal:
     async def totals(self) -> dict[str, int]:
         """Return lifetime totals: ``earned``, ``paid``, ``gas`` (wei), ``fuel``, ``credited``, ``jobs``."""
         return await self._read(_totals)
+
+    async def by_day(self, count: int, fee_basis_points: int) -> tuple[dict[date, days.DaySums], int]:
+        """Return the sums of the last `count` days and the unpaid amount; see `days.read`."""
+        return await self._read(lambda connection: days.read(connection, count, fee_basis_points))
+
+    async def counted_height(self) -> int | None:
+        """Return the height up to which the days include the miner's blocks, if they include any."""
+        return await self._read(days.counted_height)
 
 
 async def open_journal(path: Path, genesis_root: Hash32, miner: bytes) -> MinerJournal:

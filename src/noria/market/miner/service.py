@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Set
+from datetime import date
 from typing import Final
 
 import structlog
@@ -25,6 +26,7 @@ from noria.market.contracts import MarketRules
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.confidential import Enclave
+from noria.market.miner.days import DaySums
 from noria.market.miner.earnings import Earnings, MarketStatus, report
 from noria.market.miner.journal import MinerJournal
 from noria.market.miner.models import OfferedModels
@@ -130,6 +132,7 @@ class MinerService:
             domain=domain,
             clock=clock,
         )
+        self._fee_basis_points = rules.fee_basis_points
         self._tasks = BackgroundTasks("market")
         self._assigned: dict[tuple[int, int], int] = {}
 
@@ -228,3 +231,7 @@ class MinerService:
         assignments = await self._journal.assignments(limit=limit)
         active = {each.assignment.record.id: each.assignment for each in self._assignments}
         return report(assignments, active, await self._journal.totals())
+
+    async def earnings_by_day(self, count: int) -> tuple[dict[date, DaySums], int]:
+        """Return the miner's own share for each of the last `count` days, and the wei still to be paid."""
+        return await self._journal.by_day(count, self._fee_basis_points)

@@ -321,10 +321,10 @@ class JobJournal:
         """Ask the process that runs a job to close it."""
         self._do("update jobs set wants_close = 1 where id = ?", (job,))
 
-    def jobs(self, *, chain: Hash32 | None = None, limit: int = 1000) -> list[StoredJob]:
-        """Return this user's jobs, the latest first."""
-        where, values = ("where chain = ?", (chain,)) if chain is not None else ("", ())
-        rows = self._do(f"{_SELECT} {where} order by id desc limit ?", (*values, limit)).fetchall()
+    def jobs(self, *, chain: Hash32 | None = None, limit: int = 1000, before: int = 2**62) -> list[StoredJob]:
+        """Return this user's jobs in the rows below `before`, the latest first."""
+        where, values = ("id < ?", (before,)) if chain is None else ("id < ? and chain = ?", (before, chain))
+        rows = self._do(f"{_SELECT} where {where} order by id desc limit ?", (*values, limit)).fetchall()
         return [_job(row) for row in rows]
 
     def find(self, number: int, chain: Hash32 | None = None) -> StoredJob | None:

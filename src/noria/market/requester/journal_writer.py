@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from typing import Final
 
 import msgspec
@@ -12,9 +13,11 @@ import msgspec
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
 from noria.market.requester.status import JobView
+from noria.market.requester.unit_listing import UnitListing, traceback_of
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
+from noria.work.receipts import Receipt
 
 WRITE_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 30.0
@@ -58,6 +61,7 @@ class JournalWriter:
         self._has_warned = False
         self._row: int | None = None
         self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
+        self._exceptions: deque[tuple[Receipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._next_write = 0.0
 
     def begin(self) -> None:
@@ -84,6 +88,8 @@ class JournalWriter:
             # A sealed log is of no use without the job's key, which is never stored.
             log = result.log[:LOG_BYTES_MAX] if self._config.custody is None else b""
             self._receipts.extend((signed, log) for signed in result.replicas)
+            if (traceback := traceback_of(result.output)) is not None:
+                self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)
 
     def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> None:
         """Write the buffered receipts and the job's status, if a write is due or forced."""
@@ -91,6 +97,10 @@ class JournalWriter:
             return
         view = get_view()
         try:
+            if self._exceptions:
+                with closing(UnitListing(self._journal, self._row)) as listing:
+                    listing.note_exceptions(self._exceptions)
+                self._exceptions.clear()
             if self._receipts:
                 self._journal.add_receipts(self._row, self._receipts)
                 self._receipts.clear()

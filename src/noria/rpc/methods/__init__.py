@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from noria.rpc.methods import debug, dev, eth, eth_filters, eth_state, identity, net_web3, noria
+from noria.rpc.methods import debug, dev, eth, eth_filters, eth_state, explorer, identity, net_web3, noria
 from noria.rpc.registry import Registry
 
 
@@ -17,4 +17,6 @@ def registry_for(*, development: bool, consensus: bool = False) -> Registry:
     if development:
         registry.include(dev.registry)
     registry.include(noria.registry if consensus else identity.registry)
+    if consensus:
+        registry.include(explorer.registry)
     return registry

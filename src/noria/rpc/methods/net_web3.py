@@ -1,4 +1,4 @@
-"""``net_*``, ``web3_*`` and ``rpc_*``: the node itself."""
+"""``net_*``, ``web3_*``, ``rpc_*`` and ``noria_server``: the node itself."""
 
 from __future__ import annotations
 
@@ -54,3 +54,11 @@ def discover(context: Context) -> dict[str, Any]:
 def modules(context: Context) -> dict[str, str]:
     """Return the namespaces of this server and their versions."""
     return dict.fromkeys(sorted({method.name.partition("_")[0] for method in context.node.registry}), "1.0")
+
+
+@registry.method("noria_server", an_object("Server"))
+def server(context: Context) -> dict[str, Any]:
+    """Return the kind of this server, and whether the caller counts as its owner."""
+    node = context.node
+    kind = "full" if node.consensus else "child" if node.child else "dev"
+    return {"kind": kind, "version": node.version, "own": context.sees_own, "node": None}

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
-from noria.market.access import ChainAccessError
 from noria.market.miner.journal import MinerJournalError
 from noria.rpc.context import Context, unknown_block
 from noria.rpc.errors import server_error
@@ -18,7 +16,6 @@ if TYPE_CHECKING:
 
 registry: Final = Registry()
 
-_T = TypeVar("_T")
 _NUMBER: Final = {"type": "integer", "minimum": 0}
 NOW: Final = -1
 """Sentinel for an omitted epoch argument."""
@@ -84,13 +81,17 @@ async def weights(context: Context, epoch: CountArg = NOW) -> dict[str, Any]:
 @registry.method("noria_getBlock", nullable(an_object("Consensus block")))
 async def get_block(context: Context, block: BlockArg) -> dict[str, Any] | None:
     """Return a block's consensus fields by number, tag, payload hash or block root."""
-    return await context.node.workers.run(_view(context).block, _name(context, block))
+    view, name = _view(context), _name(context, block)
+    return await context.node.workers.run(view.block, name) or view.explorer.refutations.blocks.get(name)
 
 
 @registry.method("noria_getCertificate", nullable(an_object("Certificate")))
 async def get_certificate(context: Context, block: BlockArg) -> dict[str, Any] | None:
     """Return a block's work certificate and the result of this node's check."""
-    return await context.node.workers.run(_view(context).certificate, _name(context, block))
+    view, name = _view(context), _name(context, block)
+    return await context.node.workers.run(
+        view.certificate, name
+    ) or view.explorer.refutations.certificates.get(name)
 
 
 @registry.method("noria_miner", nullable(an_object("Miner")))
@@ -111,10 +112,7 @@ def parameters(context: Context) -> dict[str, Any]:
 @registry.method("noria_contact", nullable(an_object("Contact")))
 async def contact(context: Context, address: AddressArg) -> dict[str, Any] | None:
     """Return a miner's peer id and the addresses that this node knows for it."""
-    try:
-        return await _view(context).contact(address)
-    except ChainAccessError as error:
-        raise server_error(str(error)) from None
+    return await _view(context).contact(address)
 
 
 @registry.method("noria_nodes", array_of({"type": "string"}))
@@ -150,23 +148,16 @@ def oracle(context: Context) -> dict[str, Any] | None:
 @registry.method("noria_report", nullable(an_object("Report")))
 async def report(context: Context, feed: AddressArg) -> dict[str, Any] | None:
     """Return the panel's newest report for a feed, even if it was not posted."""
-    return await _from_panel(_view(context).panel.report(feed))
+    return await _view(context).panel.report(feed)
 
 
 @registry.method("noria_observations", array_of(an_object("Observation")))
 async def observations(context: Context, question: HashArg, time: CountArg) -> list[dict[str, Any]]:
     """Return what each member of the panel signed for a question and a time, or why it signed nothing."""
-    return await _from_panel(_view(context).panel.observations(question, time))
+    return await _view(context).panel.observations(question, time)
 
 
 @registry.method("noria_record", nullable(DATA))
 async def record(context: Context, record: HashArg, signer: AddressArg = b"") -> str | None:
     """Return the record of an observation, or null if no reporter has it. The signer is asked first."""
-    return await _from_panel(_view(context).panel.record(record, signer))
-
-
-async def _from_panel(query: Awaitable[_T]) -> _T:
-    try:
-        return await query
-    except ChainAccessError as error:
-        raise server_error(str(error)) from None
+    return await _view(context).panel.record(record, signer)

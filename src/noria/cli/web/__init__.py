@@ -1,0 +1,36 @@
+"""``noria web``: the web pages on a requester's machine."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import typer
+
+from noria.cli.help import examples
+from noria.cli.node_access import NodeOption
+
+EXAMPLES: Final = examples("noria web", "noria web --port 9000 --node http://127.0.0.1:8545")
+
+
+def web(
+    port: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            max=65_535,
+            help="Port on 127.0.0.1; 0 picks a free port.",
+            show_default="8550, or a free one",
+        ),
+    ] = None,
+    node: NodeOption = None,
+) -> None:
+    """Show your jobs and the chain in a browser.
+
+    The pages show each job's progress, money, logs and results, and why it waits. They change nothing.
+    Every user of this machine can open them, but no other machine. Press Ctrl-C to stop.
+    """
+    import uvloop
+
+    from noria.cli.web.server import run
+
+    uvloop.run(run(port, node))

@@ -1,0 +1,78 @@
+"""The reads that `noria web` passes to the node. A method that is not named here never reaches it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from msgspec import Raw
+
+from noria.cli.dev import client_version
+from noria.cli.web.upstream import Visitor
+from noria.client.node_errors import CallFailed
+from noria.market.access import ChainAccessError
+from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, server_error
+from noria.rpc.params import BOOLEAN, TEXT, JsonArg, TextArg, an_object
+from noria.rpc.registry import Registry
+
+FORWARDED: Final = (
+    "debug_traceTransaction", "eth_blockNumber", "eth_chainId", "eth_getBalance", "eth_getBlockByHash",
+    "eth_getBlockByNumber", "eth_getBlockReceipts", "eth_getCode", "eth_getTransactionByHash",
+    "eth_getTransactionCount", "eth_getTransactionReceipt", "noria_account", "noria_child", "noria_children",
+    "noria_earnings", "noria_earningsByDay", "noria_enclaves", "noria_events", "noria_feed", "noria_feeds",
+    "noria_finality", "noria_getBlock", "noria_getCertificate", "noria_getChild", "noria_job", "noria_jobs",
+    "noria_machine", "noria_market", "noria_miner", "noria_minerTerms", "noria_miners", "noria_overview",
+    "noria_parameters", "noria_peers", "noria_status", "noria_transactionEvents",
+)  # fmt: skip
+SUBSCRIPTIONS: Final = ("newHeads", "finality")
+_OMITTED: Final = b"null"
+
+registry: Final = Registry()
+
+
+def _forward(name: str) -> None:
+    async def ask(visitor: Visitor, first: JsonArg = _OMITTED, second: JsonArg = _OMITTED) -> Any:
+        """Return the node's answer."""
+        arguments = [first, second]
+        while arguments and arguments[-1] == _OMITTED:
+            arguments.pop()
+        try:
+            async with visitor.upstream.connected() as access:
+                return await access.ask(name, *map(Raw, arguments), kind=Raw)
+        except CallFailed as error:
+            return RpcError(error.code, error.reason)
+        except ChainAccessError as error:
+            return server_error(str(error))
+
+    async def ask_together(visitor: Visitor, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
+        return await asyncio.gather(*(ask(visitor, *arguments) for arguments in calls))
+
+    registry.method(name, {}, batch=ask_together)(ask)
+
+
+for _name in FORWARDED:
+    _forward(_name)
+
+
+@registry.method("noria_server", an_object("Server"))
+def server(visitor: Visitor) -> dict[str, Any]:
+    """Return the kind of this server, and the node that it uses."""
+    return {"kind": "web", "version": client_version(), "own": False, "node": visitor.upstream.url}
+
+
+@registry.method("eth_subscribe", TEXT)
+async def subscribe(visitor: Visitor, kind: TextArg) -> str:
+    """Subscribe to the node's newHeads or finality."""
+    if kind not in SUBSCRIPTIONS:
+        raise RpcError(METHOD_NOT_FOUND, f'no "{kind[:64]}" subscription in eth namespace')
+    try:
+        return await visitor.subscribe(kind)
+    except CallFailed as error:
+        raise RpcError(error.code, error.reason) from None
+
+
+@registry.method("eth_unsubscribe", BOOLEAN)
+async def unsubscribe(visitor: Visitor, identifier: TextArg) -> bool:
+    """End a subscription of this connection."""
+    return await visitor.unsubscribe(identifier)

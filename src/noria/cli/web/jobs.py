@@ -1,0 +1,210 @@
+"""``jobs_*``: the user's jobs, from the journal.
+
+Calls name a job by its row in the journal. Its number is missing at first, and repeats on other chains.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated, Any, Final, TypeVar
+
+from noria.cli import job_store
+from noria.cli.errors import CommandError
+from noria.cli.web.images import NoImage, read_image
+from noria.cli.web.upstream import Visitor
+from noria.market.access import ChainAccessError
+from noria.market.job_on_chain import JobOnChain, chain_values
+from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
+from noria.market.requester.unit_listing import START, ListedUnit, UnitKey, UnitListing
+from noria.primitives.addresses import checksum_address
+from noria.primitives.hexes import format_data
+from noria.rpc.errors import ParamError, server_error
+from noria.rpc.methods.explorer import page_size
+from noria.rpc.params import TEXT, BoolArg, Codec, CountArg, an_object, nullable
+from noria.rpc.registry import Registry
+
+registry: Final = Registry()
+
+ROWS_MAX: Final = 200
+CHAIN_SECONDS: Final = 3.0
+"""Longest time for which the node may delay the journal's data."""
+_NO_ROW: Final = 2**62
+_T = TypeVar("_T")
+
+
+def _key(text: str) -> UnitKey:
+    if not re.fullmatch(r"[012]-[0-9]{1,10}-[0-9]{1,18}", text):
+        raise ParamError("not a key from jobs_units")
+    return UnitKey(*map(int, text.split("-")))
+
+
+KeyArg = Annotated[UnitKey, Codec(str, _key, TEXT)]
+
+
+@registry.method("jobs_list", an_object("Page of jobs"))
+async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountArg = 50) -> dict[str, Any]:
+    """Return up to 200 of the user's jobs, newest first."""
+    count, before = page_size(count, ROWS_MAX), min(before, _NO_ROW)
+    rows = (
+        await _read(lambda journal: list(map(_job_row, journal.jobs(limit=count + 1, before=before)))) or []
+    )
+    return {"next": rows[count - 1]["id"] if len(rows) > count else None, "jobs": rows[:count]}
+
+
+@registry.method("jobs_show", nullable(an_object("Job")))
+async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
+    """Return a job's progress, money and state on the chain."""
+    if (stored := await _stored(job)) is None:
+        return None
+    found, problem = await _on_chain(visitor, stored)
+    latest = await _read(lambda journal: job_store.find_job(journal, stored.number))
+    return {
+        **_job_row(stored),
+        **_forecast(stored),
+        "chain": found and chain_values(found),
+        "chain_problem": problem,
+        "results": _shown(await _read_units(job, UnitListing.results)),
+        "is_latest": latest is not None and latest.id == stored.id,
+    }
+
+
+@registry.method("jobs_explain", nullable(an_object("Explanation")))
+async def explain(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
+    """Return a job's state in words, and the reasons why it waits."""
+    if (stored := await _stored(job)) is None:
+        return None
+    found, problem = (None, "") if stored.is_alive else await _on_chain(visitor, stored)
+    return {"job": stored.number, **asdict(job_store.explain_job(stored, found, problem))}
+
+
+@registry.method("jobs_units", an_object("Page of units"))
+async def units(
+    visitor: Visitor,
+    job: CountArg,
+    failed: BoolArg = False,
+    after: KeyArg = START,
+    count: CountArg = ROWS_MAX,
+) -> dict[str, Any]:
+    """Return up to 200 of a job's receipts, those of failed units first."""
+    count = page_size(count, ROWS_MAX)
+    found = await _read_units(job, lambda listing: listing.page(after, count + 1, only_failed=failed)) or []
+    rows = [_unit_row(unit) for unit in found[:count]]
+    return {"next": rows[-1]["key"] if len(found) > count else None, "units": rows}
+
+
+@registry.method("jobs_log", nullable(TEXT))
+async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
+    """Return the beginning of a unit's log, followed by its traceback if it raised."""
+    found = await _read_units(job, lambda listing: listing.log(key))
+    return None if found is None else found.decode(errors="replace")
+
+
+@registry.method("jobs_output", nullable(an_object("Output")))
+async def output(visitor: Visitor, job: CountArg, key: KeyArg) -> dict[str, Any] | None:
+    """Return the path of a unit's output, and its content if it is an image."""
+    unit = await _read_units(job, lambda listing: listing.find(key))
+    if unit is None or unit.output is None:
+        return None
+    try:
+        media_type, content = await asyncio.to_thread(read_image, unit.output, unit.receipt.output_id)
+    except NoImage as error:
+        return {"path": _shown(unit.output), "type": None, "base64": None, "problem": str(error)}
+    return {"path": _shown(unit.output), "type": media_type, "base64": content, "problem": ""}
+
+
+async def _read(read: Callable[[JobJournal], _T]) -> _T | None:
+    """Open the journal for each call, because it may appear or be replaced. Return None without one."""
+
+    def run() -> _T | None:
+        if not journal_path().exists():
+            return None
+        with job_store.opened_journal() as journal:
+            return read(journal)
+
+    try:
+        return await asyncio.to_thread(run)
+    except (JournalError, CommandError, OSError) as error:
+        raise server_error(str(error)) from None
+
+
+async def _read_units(job: int, read: Callable[[UnitListing], _T]) -> _T | None:
+    def run(journal: JobJournal) -> _T:
+        with closing(UnitListing(journal, min(job, _NO_ROW))) as listing:
+            return read(listing)
+
+    return await _read(run)
+
+
+async def _stored(job: int) -> StoredJob | None:
+    def find(journal: JobJournal) -> StoredJob | None:
+        for stored in journal.jobs(limit=1, before=min(job + 1, _NO_ROW)):
+            if stored.id == job:
+                job_store.view_of(stored)  # Reports a damaged snapshot.
+                return stored
+        return None
+
+    return await _read(find)
+
+
+async def _on_chain(visitor: Visitor, stored: StoredJob) -> tuple[JobOnChain | None, str]:
+    """Return the job's state on the chain, or None and the reason."""
+    if stored.number is None:
+        return None, "the job has not been opened on the chain"
+    try:
+        async with asyncio.timeout(CHAIN_SECONDS), visitor.upstream.connected() as access:
+            found = await job_store.read_on_chain(access, stored)
+    except TimeoutError:
+        return None, f"the node did not answer within {CHAIN_SECONDS:g} s"
+    except ChainAccessError as error:
+        return None, str(error)
+    return found, "" if found else f"{access.url} does not have this job: select its network with --node"
+
+
+def _job_row(stored: StoredJob) -> dict[str, Any]:
+    row = job_store.job_values(stored) | {"id": stored.id, "genesis_root": format_data(stored.chain)}
+    for values in (row, *row.get("places", ())):
+        values["fuel"] = str(values["fuel"])
+    return row
+
+
+def _forecast(stored: StoredJob) -> dict[str, Any]:
+    """Extrapolate the time and cost of a running job from its finished units."""
+    view = job_store.view_of(stored)
+    if view is None or not view.done or job_store.display_state(stored) != "running":
+        return {"seconds_left": None, "expected_wei": None}
+    left = max(view.units - view.done - view.failed - view.stopped, 0)
+    rate = sum(each.units_per_second for each in view.places if each.state == "ready")
+    # Results that still wait for a replica are paid for already, so count results instead of units.
+    results = max(sum(each.done for each in view.places), 1)
+    missing = min(max((view.done + left) * view.replicas - results, 0), left * view.replicas)
+    return {
+        "seconds_left": round(missing / rate) if rate else None,
+        "expected_wei": str(int(view.spent) * (results + missing) // results),
+    }
+
+
+def _unit_row(unit: ListedUnit) -> dict[str, Any]:
+    receipt = unit.receipt
+    return {
+        "key": "-".join(map(str, unit.key)),
+        "unit": format_data(receipt.unit_id),
+        "miner": checksum_address(receipt.miner),
+        "k": receipt.k,
+        "index": receipt.index,
+        "status": "raised" if unit.has_raised else receipt.status.name.lower(),
+        "fuel": str(receipt.fuel),
+        "output_id": format_data(receipt.output_id),
+        "price_wei": unit.price,
+        "milliseconds": unit.milliseconds,
+        "log_bytes": unit.log_bytes,
+        "output": _shown(unit.output),
+    }
+
+
+def _shown(path: Path | None) -> str | None:
+    return None if path is None else bytes(path).decode(errors="replace")

@@ -1,0 +1,91 @@
+"""The server of `noria web`."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+from starlette.types import Scope
+
+from noria.cli.web import forwarding, jobs
+from noria.cli.web.upstream import Upstream, Visitor
+from noria.client.local_network import find_networks
+from noria.node.logs import configure_logging
+from noria.rpc.app import RpcApp
+from noria.rpc.config import LOCAL_HOSTS, RpcConfig
+from noria.rpc.http_server import CannotListen, HttpServer
+from noria.rpc.origins import HostGate, header, is_own_origin
+from noria.rpc.registry import Registry
+from noria.rpc.websocket import WebSocketSession
+
+HOST: Final = "127.0.0.1"
+PORT: Final = 8550
+
+
+class _Visitors:
+    """Implements `noria.rpc.app.Clients`. Jobs are private, so even other local pages are refused."""
+
+    def __init__(self, upstream: Upstream) -> None:
+        self._upstream = upstream
+
+    def allows_origin(self, scope: Scope) -> bool:
+        return header(scope, b"origin") is None or is_own_origin(scope)
+
+    def context(self, scope: Scope) -> Visitor:
+        return Visitor(self._upstream)
+
+    async def serve(self, scope: Scope, session: WebSocketSession) -> None:
+        visitor = Visitor(self._upstream, session)
+        try:
+            await session.serve(visitor)
+        finally:
+            await visitor.close()
+
+
+@asynccontextmanager
+async def serving(port: int | None, node: str | None) -> AsyncIterator[str]:
+    """Serve the pages and yield their URL. Without a `port`, use `PORT` or any free one.
+
+    Raises
+    ------
+    CannotListen
+        If the named port is taken.
+    """
+    upstream = Upstream(node)
+    try:
+        server = _bound(PORT if port is None else port, upstream)
+    except CannotListen:
+        if port is not None:
+            raise
+        server = _bound(0, upstream)
+    await server.start()
+    try:
+        yield f"http://{HOST}:{server.port}/"
+    finally:
+        await server.stop()
+        await upstream.close()
+
+
+def _bound(port: int, upstream: Upstream) -> HttpServer:
+    config = RpcConfig(host=HOST, port=port, max_websockets=32, shutdown_seconds=1.0)
+    registry = Registry(jobs.registry.methods | forwarding.registry.methods)
+    server = HttpServer(HostGate(RpcApp(config, registry, _Visitors(upstream)), LOCAL_HOSTS), config)
+    server.bind()
+    return server
+
+
+async def run(port: int | None, node: str | None) -> None:
+    """Serve until SIGINT or SIGTERM."""
+    configure_logging("error")
+    if node:
+        # A node that is down may return, but a mistyped name should fail now.
+        find_networks(node)
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    async with serving(port, node) as url:
+        print(f"pages: {url}\nyour jobs: {url}#/mine\npress Ctrl-C to stop", flush=True)
+        await stop.wait()

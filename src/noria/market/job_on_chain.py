@@ -1,0 +1,100 @@
+"""A job's state on the chain, and its JSON form."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from noria.market.access import ChainAccess
+from noria.market.contract_values import ASSIGN_WITHIN_BLOCKS, ChainAssignment, Job, JobState, MarketRules
+from noria.market.contracts import read_assignments, read_job, read_rules
+from noria.primitives.addresses import checksum_address
+
+
+@dataclass(frozen=True, slots=True)
+class JobOnChain:
+    """A job's on-chain state.
+
+    Attributes
+    ----------
+    job, assignments
+        The contract's records of the job and its assignments.
+    block
+        Number of the head block.
+    close_blocks
+        Blocks during which miners can still commit batches after the job closes (``T_CLOSE``).
+    """
+
+    job: Job
+    assignments: list[ChainAssignment]
+    block: int
+    close_blocks: int
+
+    @property
+    def committed(self) -> int:
+        """The price of all committed batches in wei."""
+        return sum(assignment.committed for assignment in self.assignments)
+
+    @property
+    def locked(self) -> int:
+        """The wei that a refund would return if no further batch were committed."""
+        if self.job.state is JobState.ENDED:
+            return 0
+        return self.job.free + sum(assignment.cap for assignment in self.assignments) - self.committed
+
+    @property
+    def refund_block(self) -> int | None:
+        """The first block that allows the refund; None while the job runs, and after it has ended."""
+        if self.job.state is JobState.OPEN:
+            return self.job.opened_block + ASSIGN_WITHIN_BLOCKS + 1
+        return self.job.closing_block + self.close_blocks + 1 if self.job.state is JobState.CLOSING else None
+
+
+async def read_job_on_chain(
+    access: ChainAccess, number: int, rules: MarketRules | None = None
+) -> JobOnChain | None:
+    """Return a job's state, or None if it does not exist. Pass `rules` if they are known already."""
+    job, rules = await read_job(access, number), rules or await read_rules(access)
+    assignments: list[ChainAssignment] = []
+    # A block between the reads can move money from the job to an assignment, where it would count twice.
+    for _ in range(3):
+        if job is not None:
+            before, assignments = job, await read_assignments(access, number)
+            if (job := await read_job(access, number)) == before:
+                break
+    return job and JobOnChain(job, assignments, (await access.head()).number, rules.close_blocks)
+
+
+def chain_values(found: JobOnChain) -> dict[str, Any]:
+    """Return a job's on-chain state as JSON values."""
+    job = found.job
+    return {
+        "state": job.state.name.lower(),
+        "job": job.number,
+        "requester": checksum_address(job.requester),
+        "public": job.public,
+        "directed": job.directed,
+        "miners": job.miners,
+        "replicas": job.replicas,
+        "deadline": str(job.deadline),
+        "max_price_wei": str(job.max_price),
+        "royalty_wei": str(job.royalty),
+        "opened_block": job.opened_block,
+        "closing_block": job.closing_block or None,
+        "head_block": found.block,
+        "refund_block": found.refund_block,
+        "committed_wei": str(found.committed),
+        "locked_wei": str(found.locked),
+        "free_wei": str(job.free),
+        "places": [
+            {
+                "k": assignment.k,
+                "miner": checksum_address(assignment.miner),
+                "price_wei": str(assignment.price),
+                "cap_wei": str(assignment.cap),
+                "committed_wei": str(assignment.committed),
+                "receipts": assignment.next_index,
+            }
+            for assignment in found.assignments
+        ],
+    }

@@ -1,0 +1,86 @@
+"""Joins the listings of one running node."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from noria.market.contracts import ASSIGNED_TOPIC, JOB_MARKET, OPENED_TOPIC, address_topic, read_floor_price
+from noria.node.explorer import events
+from noria.node.explorer.jobs import OpenJobs
+from noria.node.explorer.machine import Machine
+from noria.node.explorer.miners import MinerListing
+from noria.node.explorer.reader import ChainReader
+from noria.node.explorer.refutations import Refutations
+from noria.primitives.times import DAY_SECONDS
+from noria.primitives.types import Address
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+    from noria.node.view import NodeView
+
+ACCOUNT_EVENTS_MAX: Final = 50
+
+
+class Explorer:
+    """Create it when the node has started: it watches refutations and the store's growth from then on."""
+
+    def __init__(self, node: FullNode, view: NodeView) -> None:
+        self._node = node
+        self.reader = ChainReader(node.access, node.execution)
+        self.miners = MinerListing(self.reader, node.chain.snapshot)
+        self.machine = Machine(node.folder)
+        self._open_jobs = OpenJobs(node.execution.engine)
+        self.refutations = Refutations(node.chain, view)
+
+    async def overview(self) -> dict[str, Any]:
+        """Return the chain's totals."""
+        node, final = self._node, self._node.chain.payload_at("finalized")
+        kept_days = 0 if node.config.archive else node.config.keep_blocks_days
+        return {
+            **await node.execution.read(self._open_jobs.count, node.execution.head.hash, final.hash),
+            **(await self.miners.ranking()).totals,
+            "floorPriceWei": str(await read_floor_price(node.access)),
+            "finalHeight": final.number,
+            "historySeconds": kept_days * DAY_SECONDS or None,
+            "refuted": list(reversed(self.refutations.blocks.values())),
+        }
+
+    async def account(self, address: Address) -> dict[str, Any]:
+        """Return the roles of an address, and its latest jobs and assignments."""
+        from noria.node.explorer import enclaves
+        from noria.oracle.hub.views import has_oracle, read_feed
+
+        access = self.reader.access
+        found: dict[str, Any] = {
+            "miner": await self.miners.one(address),
+            "enclave": await enclaves.one(self.reader, address),
+            "contract": events.CONTRACTS.get(address),
+            "feed": await has_oracle(access) and await read_feed(access, address) is not None,
+            "fromBlock": 0,
+        }
+        for name, topic in (("opened", OPENED_TOPIC), ("assigned", ASSIGNED_TOPIC)):
+            topics = [[topic], None, [address_topic(address)]]
+            logs, first = await self.reader.newest_logs(JOB_MARKET, topics, ACCOUNT_EVENTS_MAX)
+            found |= {name: events.describe(logs), "fromBlock": max(found["fromBlock"], first)}
+        return found
+
+    async def earnings_by_day(self, count: int) -> dict[str, Any] | None:
+        """Return the miner's own share by day, or None if the node takes no jobs."""
+        if self._node.market is None:
+            return None
+        days, unpaid = await self._node.market.earnings_by_day(count)
+        rows = [
+            {
+                "day": day.isoformat(),
+                "earnedWei": str(sums.earned),
+                "paidWei": str(sums.paid),
+                "lostWei": str(sums.lost),
+                "gasWei": str(sums.gas),
+                "rewardWei": str(sums.reward),
+                "fuel": str(sums.fuel),
+                "units": sums.units,
+                "blocks": sums.blocks,
+            }
+            for day, sums in days.items()
+        ]
+        return {"days": rows, "unpaidWei": str(unpaid)}

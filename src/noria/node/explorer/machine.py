@@ -1,0 +1,105 @@
+"""The load, memory, disk and sensors of the node's machine. A value that Linux does not offer is None."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from noria.node.node_folder import NodeFolder
+from noria.primitives.times import DAY_SECONDS
+from noria.work.runtimes.memory import total_memory_bytes
+
+SAMPLE_SECONDS: Final = 600
+"""The shortest time over which the store's growth is measured."""
+_PLAUSIBLE_MILLIDEGREES: Final = range(1, 125_000)
+"""Unconnected sensors report values such as 0 or 127 °C."""
+
+
+class Machine:
+    """Reads the state of the machine whose ``proc`` and ``sys`` folders are in `root`. Thread-safe."""
+
+    def __init__(
+        self, folder: NodeFolder, root: Path = Path("/"), clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._folder, self._root, self._clock = folder, root, clock
+        self._lock = threading.Lock()
+        self._sizes = deque([(clock(), self._store_bytes())])
+
+    def report(self) -> dict[str, Any]:
+        """Return the present values. Reads the disk."""
+        disk, size = shutil.disk_usage(self._folder.engine), self._store_bytes()
+        growth, load = self._growth(size), _text(self._root / "proc/loadavg").split()
+        return {
+            "cores": len(os.sched_getaffinity(0)),
+            "load": float(load[0]) if load else None,
+            "memoryBytes": total_memory_bytes(),
+            "memoryFreeBytes": self._free_memory(),
+            "diskBytes": disk.total,
+            "diskFreeBytes": disk.free,
+            "storeBytes": size,
+            "growthBytesPerDay": growth,
+            "diskDays": disk.free // growth if growth else None,
+            "celsius": self._celsius(),
+            "battery": self._battery(),
+        }
+
+    def _store_bytes(self) -> int:
+        """Count allocated blocks, because the engine's file can be sparse."""
+        blocks, size = self._folder.blocks, 0
+        for path in (*self._folder.engine.rglob("*"), *blocks.parent.glob(f"{blocks.name}*")):
+            with suppress(OSError):
+                size += path.stat().st_blocks * 512
+        return size
+
+    def _growth(self, size: int) -> int | None:
+        """Compare with the newest sample that is a day old, or else with the start."""
+        with self._lock:
+            now, sizes = self._clock(), self._sizes
+            if now - sizes[-1][0] >= SAMPLE_SECONDS:
+                sizes.append((now, size))
+            while len(sizes) > 1 and now - sizes[1][0] >= DAY_SECONDS:
+                sizes.popleft()
+            then, before = sizes[0]
+        return (
+            int(max(size - before, 0) * DAY_SECONDS / (now - then)) if now - then >= SAMPLE_SECONDS else None
+        )
+
+    def _free_memory(self) -> int | None:
+        found = re.search(r"MemAvailable:\s+(\d+) kB", _text(self._root / "proc/meminfo"))
+        if found is None:
+            return None
+        # A container sees the host's free memory, but must stay within its own limit.
+        used = re.search(r"^anon (\d+)", _text(self._root / "sys/fs/cgroup/memory.stat"), re.MULTILINE)
+        return max(0, min(int(found[1]) << 10, total_memory_bytes() - (int(used[1]) if used else 0)))
+
+    def _celsius(self) -> float | None:
+        readings = map(_text, self._root.glob("sys/class/hwmon/*/temp*_input"))
+        values = [int(text) for text in readings if text.isdecimal() and int(text) in _PLAUSIBLE_MILLIDEGREES]
+        return max(values) / 1000 if values else None
+
+    def _battery(self) -> dict[str, Any] | None:
+        for supply in sorted(self._root.glob("sys/class/power_supply/*")):
+            percent = _text(supply / "capacity")
+            # The battery of a mouse has the scope "Device".
+            if (
+                _text(supply / "type") == "Battery"
+                and _text(supply / "scope") != "Device"
+                and percent.isdecimal()
+            ):
+                return {"percent": int(percent), "charging": _text(supply / "status") != "Discharging"}
+        return None
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace").strip()
+    except OSError:
+        return ""

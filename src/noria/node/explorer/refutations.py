@@ -1,0 +1,43 @@
+"""Remembers refuted blocks. They never become canonical, so no listing of the chain would show them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from noria.chain.block_tree import KnownBlock
+from noria.chain.certificate_checker import CheckState
+from noria.chain.consensus_chain import ConsensusChain
+from noria.consensus.blocks import Block
+from noria.primitives.types import Hash32
+
+if TYPE_CHECKING:
+    from noria.node.view import NodeView
+
+REFUTATIONS_MAX: Final = 20
+
+
+class Refutations:
+    """A listener of the chain. It keeps the view's answers for the latest refuted roots, oldest first."""
+
+    def __init__(self, chain: ConsensusChain, view: NodeView) -> None:
+        self._view = view
+        self.blocks: dict[bytes, dict[str, Any]] = {}
+        self.certificates: dict[bytes, dict[str, Any]] = {}
+        for root in chain.refuted:
+            self.certificate_checked(root, CheckState.REFUTED)
+        chain.listeners.append(self)
+
+    def certificate_checked(self, root: Hash32, state: CheckState) -> None:
+        """Note a refuted block now, because finality deletes it."""
+        if state is not CheckState.REFUTED:
+            return
+        if (block := self._view.block(root)) and (certificate := self._view.certificate(root)):
+            self.blocks[root], self.certificates[root] = block, certificate
+        for old in list(self.blocks)[:-REFUTATIONS_MAX]:
+            del self.blocks[old], self.certificates[old]
+
+    def imported(self, block: Block, known: KnownBlock) -> None:
+        """Ignore the event."""
+
+    def finalised(self, final: KnownBlock) -> None:
+        """Ignore the event."""
