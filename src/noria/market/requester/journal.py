@@ -1,4 +1,4 @@
-"""Persistent storage for a requester's jobs, session keys, receipts and banned miners.
+"""Persistent storage for a requester's jobs, session keys, receipts, evidence and banned miners.
 
 The journal is one SQLite file in the user's data folder, readable only by its owner. A session key can spend
 only its job's budget. Each of the user's processes writes its own jobs and can list all jobs.
@@ -10,12 +10,13 @@ import os
 import sqlite3
 import threading
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from noria.market.requester import evidence as stored
 from noria.market.requester.verified_result import SignedReceipt
 from noria.primitives.databases import open_database, run_script, transaction
 from noria.primitives.types import Address, Hash32
@@ -38,7 +39,7 @@ BAN_SECONDS: Final = 7 * 24 * 3600
 """How long a miner stays banned after an invalid claim."""
 LIVE_STATES: Final = ("opening", "assigning", "running", "closing")
 VERSION: Final = 2
-"""Schema version. Added columns do not change it, so that the previous release can still open the file."""
+"""Schema version. Added columns and tables do not change it, so that earlier releases can open the file."""
 
 _SCHEMA: Final = """
 create table if not exists jobs (
@@ -225,12 +226,13 @@ class JobJournal:
     def _prepare(self) -> None:
         """Create missing tables and columns."""
         database = self._database
-        if self._version() == VERSION and not _missing(database):
+        has_evidence = database.execute("pragma table_info(evidence)").fetchall()
+        if self._version() == VERSION and has_evidence and not _missing(database):
             return
         with transaction(database):
             # Check again: another process may have migrated the file meanwhile.
             self._version()
-            run_script(database, _SCHEMA)
+            run_script(database, _SCHEMA + stored.EVIDENCE_SCHEMA)
             for name in _missing(database):
                 database.execute(f"alter table jobs add column {name} {_ADDED[name]}")
             database.execute(f"pragma user_version = {VERSION}")
@@ -376,6 +378,16 @@ class JobJournal:
         ).fetchall()
         return [StoredReceipt(*row) for row in rows]
 
+    def add_evidence(self, job: int, evidence: stored.Evidence) -> None:
+        """Store evidence, and keep only the most useful of its assignment."""
+        with self._lock, self._guard(), transaction(self._database) as database:
+            database.execute(stored.INSERT_EVIDENCE, stored.evidence_row(job, evidence))
+            database.execute(stored.TRIM_EVIDENCE, (job, evidence.receipt.k))
+
+    def evidence(self, job: int) -> list[stored.Evidence]:
+        """Return a job's evidence. Units that the court can decide cheaply come first."""
+        return [stored.evidence_of(row) for row in self._do(stored.SELECT_EVIDENCE, (job,)).fetchall()]
+
     # ------------------------------------------------------------ miners
 
     def ban(self, chain: Hash32, miner: Address, reason: str) -> None:
@@ -400,23 +412,12 @@ class JobJournal:
         with self._lock, self._guard():
             return self._database.execute(statement, values)
 
-    def _guard(self) -> _Guard:
-        return _Guard(self.path)
-
-
-class _Guard:
-    """Converts SQLite errors to `JournalError`."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def __enter__(self) -> None:
-        """Enter the guarded block."""
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        """Re-raise an SQLite error as `JournalError`."""
-        if isinstance(error, sqlite3.Error):
-            raise JournalError(f"the journal {self._path} cannot be used: {error}") from None
+    @contextmanager
+    def _guard(self) -> Iterator[None]:
+        try:
+            yield
+        except sqlite3.Error as error:
+            raise JournalError(f"the journal {self.path} cannot be used: {error}") from None
 
 
 _SELECT: Final = (

@@ -113,6 +113,13 @@ class JobView(msgspec.Struct, frozen=True):
         Verified units that fewer than `replicas` miners ran, and that this machine ran instead.
     confidential
         ``attested`` or ``simulated`` if the job runs in enclaves; empty for an ordinary job.
+    audit, audited
+        Requested share of audits, and the number of units that were chosen for one.
+    invalid
+        Number of signed results that another result contradicts.
+    rerun, corrected, unchecked
+        Results that came under suspicion after they were returned: those that ran again, those of them that
+        changed, and those that could not run again.
     """
 
     state: str
@@ -140,6 +147,12 @@ class JobView(msgspec.Struct, frozen=True):
     stopped: int = 0
     substituted: int = 0
     confidential: str = ""
+    audit: float = 0.0
+    audited: int = 0
+    invalid: int = 0
+    rerun: int = 0
+    corrected: int = 0
+    unchecked: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +207,24 @@ def shortfalls(view: JobView) -> list[str]:
             f"{view.replicas} miners ran them"
         )
     return lines
+
+
+def audit_lines(view: JobView) -> list[str]:
+    """Return lines about a job's audits and their consequences; none for a job without audits."""
+    if not view.audit or not view.units:
+        return []
+    lines = [f"audits checked {view.audited:,} of {view.units:,} units"]
+    if view.invalid:
+        lines.append(f"miners signed {_results(view.invalid, 'invalid')}")
+    if view.rerun:
+        lines.append(f"{_results(view.rerun, 'earlier')} ran again, and {view.corrected:,} changed")
+    if view.unchecked:
+        lines.append(f"{_results(view.unchecked, 'earlier')} could not run again and may be wrong")
+    return lines
+
+
+def _results(count: int, kind: str) -> str:
+    return f"{count:,} {kind} result{'' if count == 1 else 's'}"
 
 
 def confidentiality(protection: str) -> list[str]:
