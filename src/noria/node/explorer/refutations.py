@@ -36,6 +36,9 @@ class Refutations:
         for old in list(self.blocks)[:-REFUTATIONS_MAX]:
             del self.blocks[old], self.certificates[old]
 
+    def forwardable(self, block: Block) -> None:
+        """Ignore the event."""
+
     def imported(self, block: Block, known: KnownBlock) -> None:
         """Ignore the event."""
 
