@@ -176,6 +176,26 @@ def test_a_job_gives_what_this_machine_gives(user: User, run: Run, tmp_path: Pat
     assert ended.returncode == 0, ended
     assert json_of(run("job", "show", "--json"))["chain"]["state"] == "ended"
 
+    with web(user) as ask:
+        shown = ask("jobs_show", 1)
+        assert (shown["results"], shown["chain"]["state"]) == (str(out), "ended")
+        raised = ask("jobs_units", 1, True)["units"]
+        assert [unit["status"] for unit in raised] == ["raised"] * 2
+        assert re.search("(?s)saw bad.*ValueError: not this", ask("jobs_log", 1, raised[0]["key"]))
+        assert ask("noria_account", shown["requester"])["opened"][0]["args"]["budget"] == shown["budget_wei"]
+    days = [day for node in user.network.nodes for day in rpc(node.rpc_url, "noria_earningsByDay")["days"]]
+    assert sum(day["units"] for day in days) >= 10
+
+
+@contextmanager
+def web(user: User) -> Iterator[Callable[..., Any]]:
+    """Run `noria web`, yield a function that calls it, and stop it with Ctrl-C."""
+    with command(user, "web", "--port", "0") as process:
+        url = process.stdout.readline().removeprefix("pages: ").strip()
+        yield lambda method, *params: rpc(url, method, *params)
+        process.send_signal(signal.SIGINT)
+        assert (process.communicate(timeout=LIMIT_SECONDS)[1], process.returncode) == ("", 0)
+
 
 def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path: Path) -> None:
     program = tmp_path / "echo.wasm"
@@ -195,6 +215,9 @@ def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path
     shared = ("status", "ending", "fuel", "unit", "output_id", "log")
     assert [rows[0][name] for name in shared] == [here[name] for name in shared]
     assert [(results / f"{name}.out").read_text() for name in ("one", "two")] == ["to be", "or not to be"]
+    with web(user) as ask:
+        units = ask("jobs_units", ask("jobs_list")["jobs"][0]["id"])["units"]
+        assert {unit["output"] for unit in units} == {row["output_file"] for row in rows}
     price = 5000 + int(priced["median"]["wei_per_fuel"])
     assert [int(row["cost_wei"]) for row in rows] == [2 * row["fuel"] * price for row in rows]
     assert run("receipt", "verify", *sorted(kept.iterdir())).stdout.count(": valid") == 2

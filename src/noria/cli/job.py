@@ -275,9 +275,10 @@ def _receipt_values(stored: StoredReceipt) -> dict[str, Any]:
 
 async def _read_chain_values(node: str | None, stored: StoredJob) -> tuple[dict[str, Any] | None, str]:
     """Return the job's on-chain state, or None and the reason why it is unavailable."""
-    from noria.cli.job_store import chain_values, read_on_chain
+    from noria.cli.job_store import read_on_chain
     from noria.client.local_network import NoNode
     from noria.market.access import ChainAccessError
+    from noria.market.job_on_chain import chain_values
 
     try:
         async with requester_access(node or _node_of(stored)) as access:

@@ -29,6 +29,7 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.work.receipts import Status
 
 if TYPE_CHECKING:
+    from noria.cli.job_outputs import OutputNotes
     from noria.client.network_futures import NetworkFuture
     from noria.client.program_executor import ProgramExecutor
 
@@ -95,7 +96,12 @@ def _base(name: str) -> str:
 
 
 def run_inputs(
-    executor: ProgramExecutor, tasks: Sequence[ProgramTask], receipts: Path | None, *, as_json: bool
+    executor: ProgramExecutor,
+    tasks: Sequence[ProgramTask],
+    receipts: Path | None,
+    notes: OutputNotes,
+    *,
+    as_json: bool,
 ) -> None:
     """Run the program once per input and write the outputs in order as they arrive.
 
@@ -107,6 +113,8 @@ def run_inputs(
         The inputs and their output files.
     receipts
         Folder for receipt files, or None to save none.
+    notes
+        Receives the file of each output.
     as_json
         Print one line of JSON per input to standard output.
 
@@ -123,7 +131,9 @@ def run_inputs(
             while not wait([future], REFRESH_SECONDS).done:
                 display.update(done, f"{done:,} of {len(tasks):,}", executor.job.state)
             problem = _write_result(task, future, receipts, as_json=as_json)
-            if problem is not None:
+            if problem is None:
+                notes.note(future.receipt.unit_id, task.output)
+            else:
                 failed.append(problem)
                 if len(tasks) > 1:
                     print(one_line(str(problem)), file=sys.stderr)

@@ -7,7 +7,7 @@ import sys
 import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO, TypeVar
 
@@ -27,6 +27,7 @@ from noria.cli.node_access import NodeOption, amount_option
 from noria.cli.run_script import CallResult
 
 if TYPE_CHECKING:
+    from noria.cli.job_outputs import OutputNotes
     from noria.cli.run_map import MapRunner
     from noria.cli.units import ProgressDisplay
     from noria.client.executor_settings import JobOptions
@@ -267,6 +268,7 @@ def _run_script(
 ) -> None:
     from noria.cli.inputs.parameters import read_parameters
     from noria.cli.job_confidential import protected_results
+    from noria.cli.job_outputs import OutputNotes
     from noria.cli.run_map import map_lines
     from noria.cli.run_script import read_function
     from noria.market.enclaves.rule import protection_of
@@ -283,7 +285,8 @@ def _run_script(
             lambda: Executor(budget, runtime=called.runtime, progress=False, **options), views
         ) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
-            yield ExecutorRunner(executor, called, receipts, limit)
+            with closing(OutputNotes(executor.job, output)) as notes:
+                yield ExecutorRunner(executor, called, receipts, limit, notes)
 
     with protected_results(output, protection_of(options.get("confidential"))):
         map_lines(
@@ -302,14 +305,18 @@ def _run_program(
     as_json: bool,
     views: list[JobView],
 ) -> None:
+    from noria.cli.job_outputs import OutputNotes
     from noria.cli.job_program import plan_tasks, run_inputs
     from noria.client.program_executor import ProgramExecutor
 
     tasks = plan_tasks(inputs, output, output_dir)
-    with _managed_executor(
-        lambda: ProgramExecutor(program, budget, progress=False, **options), views
-    ) as executor:
-        run_inputs(executor, tasks, receipts, as_json=as_json)
+    with (
+        _managed_executor(
+            lambda: ProgramExecutor(program, budget, progress=False, **options), views
+        ) as executor,
+        closing(OutputNotes(executor.job, output_dir or output)) as notes,
+    ):
+        run_inputs(executor, tasks, receipts, notes, as_json=as_json)
 
 
 @contextmanager
@@ -359,12 +366,17 @@ class ExecutorRunner:
         Folder for receipt files, or None to save none.
     fuel
         Highest fuel limit of a call.
+    notes
+        Learns of each result.
     """
 
-    def __init__(self, executor: Executor, called: ScriptFunction, receipts: Path | None, fuel: int) -> None:
+    def __init__(
+        self, executor: Executor, called: ScriptFunction, receipts: Path | None, fuel: int, notes: OutputNotes
+    ) -> None:
         from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 
         self._executor, self._called, self._receipts, self._fuel = executor, called, receipts, fuel
+        self._notes = notes
         self._unit_ids: dict[Future[CallResult], str] = {}
         self._protection = executor.job.view().confidential
         self.in_flight_max = IN_FLIGHT_MAX
@@ -392,6 +404,7 @@ class ExecutorRunner:
 
         assert isinstance(future, NetworkFuture)
         receipt = future.receipt
+        self._notes.note(receipt.unit_id)
         if self._receipts is not None:
             receipt.save(self._receipts / f"{receipt.unit_id.hex()}.json")
         record = result_record(answer, future.fuel, self._unit_ids.pop(future)) | {

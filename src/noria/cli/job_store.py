@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.cli.errors import BadArgument, CommandError
@@ -12,31 +11,11 @@ from noria.primitives.times import format_iso_time
 
 if TYPE_CHECKING:
     from noria.client.network_access import RequesterAccess
-    from noria.market.contracts import ChainAssignment, Job
+    from noria.market.job_on_chain import JobOnChain
     from noria.market.requester.journal import JobJournal, StoredJob
     from noria.market.requester.status import Explanation, JobView
 
 FINAL_STATES: Final = ("closed", "failed")
-
-
-@dataclass(frozen=True, slots=True)
-class JobOnChain:
-    """A job's on-chain state.
-
-    Attributes
-    ----------
-    job, assignments
-        The contract's records of the job and its assignments.
-    block
-        Number of the head block.
-    close_blocks
-        Blocks during which miners can still commit batches after the job closes (``T_CLOSE``).
-    """
-
-    job: Job
-    assignments: list[ChainAssignment]
-    block: int
-    close_blocks: int
 
 
 @contextmanager
@@ -145,45 +124,16 @@ def job_values(job: StoredJob) -> dict[str, Any]:
 
 async def read_on_chain(access: RequesterAccess, stored: StoredJob) -> JobOnChain | None:
     """Read a job's on-chain state. Return None if it was never opened on this chain."""
-    from noria.market.contracts import read_assignments, read_job, read_rules
+    from noria.market.job_on_chain import read_job_on_chain
 
     if stored.number is None or access.genesis_root != stored.chain:
         return None
-    job = await read_job(access, stored.number)
-    if job is None or job.requester != stored.requester:
-        return None
-    assignments = await read_assignments(access, stored.number)
-    rules = await read_rules(access)
-    return JobOnChain(job, assignments, (await access.head()).number, rules.close_blocks)
+    found = await read_job_on_chain(access, stored.number)
+    return found if found is not None and found.job.requester == stored.requester else None
 
 
-def chain_values(found: JobOnChain) -> dict[str, Any]:
-    """Return a job's on-chain state as JSON values."""
-    from noria.primitives.addresses import checksum_address
-
-    job = found.job
-    return {
-        "state": job.state.name.lower(),
-        "opened_block": job.opened_block,
-        "closing_block": job.closing_block or None,
-        "head_block": found.block,
-        "free_wei": str(job.free),
-        "places": [
-            {
-                "k": assignment.k,
-                "miner": checksum_address(assignment.miner),
-                "price_wei": str(assignment.price),
-                "cap_wei": str(assignment.cap),
-                "committed_wei": str(assignment.committed),
-                "receipts": assignment.next_index,
-            }
-            for assignment in found.assignments
-        ],
-    }
-
-
-def explain_job(stored: StoredJob, found: JobOnChain | None) -> Explanation:
-    """Explain a job's state from its last snapshot and its current on-chain state."""
+def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") -> Explanation:
+    """Explain a job's state from its last snapshot and its on-chain state, or the `problem` with that."""
     from noria.market.contracts import JobState
     from noria.market.requester.errors import OPENING_MAY_COME
     from noria.market.requester.status import Explanation, Reason, explain
@@ -209,6 +159,8 @@ def explain_job(stored: StoredJob, found: JobOnChain | None) -> Explanation:
         text = f"Its process has exited: the next job, or `{end}`, closes it and recovers the rest."
     elif stored.number is None and stored.opening_nonce is not None:
         text = f"Its process has exited; {OPENING_MAY_COME}."
+    elif problem:
+        text = f"Its process has exited, and its state on chain is unknown: {problem}."
     else:
         text = "Its process has exited, and the job was not found on chain."
     # The process has exited, so the reasons in its last snapshot are stale.

@@ -53,7 +53,7 @@ class NodeSocket:
         self._connection = connection
         self._ids = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[_Message | ChainAccessError]] = {}
-        self._on_head: Callable[[msgspec.Raw | None], Awaitable[None]] | None = None
+        self._on_notice: Callable[[msgspec.Raw | None], Awaitable[None]] | None = None
         self.is_open = True
         self._listener = asyncio.create_task(self._listen())
 
@@ -81,9 +81,14 @@ class NodeSocket:
 
     async def follow_heads(self, on_head: Callable[[msgspec.Raw | None], Awaitable[None]]) -> None:
         """Pass each new header to `on_head`, and None when the connection ends."""
-        self._on_head = on_head
+        self._on_notice = on_head
         # This is the only subscription, so its id in the answer is not needed.
         await self._send(0, "eth_subscribe", ("newHeads",))
+
+    async def subscribe(self, kind: str, on_notice: Callable[[msgspec.Raw | None], Awaitable[None]]) -> None:
+        """Like `follow_heads` and in its place, for any kind. Wait until the node has accepted."""
+        self._on_notice = on_notice
+        await self.ask("eth_subscribe", kind, kind=str)
 
     async def ask(self, method: str, *params: object, kind: Any) -> Any:
         """Call a method as `RpcAccess.ask` does. The caller limits the time."""
@@ -138,13 +143,13 @@ class NodeSocket:
             for waiting in self._waiting.values():
                 if not waiting.done():
                     waiting.set_result(reason)
-            if self._on_head is not None:
-                await self._on_head(None)
+            if self._on_notice is not None:
+                await self._on_notice(None)
 
     async def _on_message(self, message: _Message) -> None:
         if message.method == "eth_subscription":
-            if message.params is not None and self._on_head is not None:
-                await self._on_head(message.params.result)
+            if message.params is not None and self._on_notice is not None:
+                await self._on_notice(message.params.result)
         elif (waiting := self._waiting.get(message.id or 0)) is not None and not waiting.done():
             waiting.set_result(message)
 

@@ -62,7 +62,9 @@ async def read_job_on_chain(
             before, assignments = job, await read_assignments(access, number)
             if (job := await read_job(access, number)) == before:
                 break
-    return job and JobOnChain(job, assignments, (await access.head()).number, rules.close_blocks)
+    if job is None:
+        return None
+    return JobOnChain(job, assignments, (await access.head()).number, rules.close_blocks)
 
 
 def chain_values(found: JobOnChain) -> dict[str, Any]:

@@ -91,7 +91,7 @@ class Services:
             registry=registry,
             dev=None if backend.accounts is None else DevState(),
             consensus=backend.consensus,
-            explorer=backend.consensus and backend.consensus.explorer,
+            explorer=None if backend.consensus is None else backend.consensus.explorer,
             child=backend.child,
         )
 

@@ -78,7 +78,7 @@ def ask(
 
 
 def _find_source(reference: str, node: str | None) -> SourceDocument:
-    from noria.client.oracle.names import published_document
+    from noria.oracle.descriptions import published_document
     from noria.oracle.source_file import read_source
     from noria.primitives.hexes import parse_data
     from noria.primitives.types import HASH_BYTES, Hash32

@@ -84,7 +84,8 @@ def feed(
     json_output: JsonOption = False,
 ) -> None:
     """Open a feed and print its address. Nobody can change it afterwards."""
-    from noria.client.oracle.trust import describe_trust, require_panel
+    from noria.client.oracle.trust import require_panel
+    from noria.oracle.descriptions import describe_trust
     from noria.oracle.hub.views import read_feed
     from noria.oracle.terms import FeedDefinition
     from noria.primitives.addresses import checksum_address

@@ -23,10 +23,10 @@ from noria.cli.oracle.session import note, run_on_node, table
 from noria.cli.oracle.verify import conclusion
 
 if TYPE_CHECKING:
-    from noria.client.oracle.names import TitledFeed
     from noria.client.oracle.trust import Seats
     from noria.client.oracle.verification import Verification
     from noria.client.rpc_access import RpcAccess
+    from noria.oracle.descriptions import TitledFeed
     from noria.oracle.hub.state import FeedState
     from noria.primitives.types import Address
 
@@ -51,8 +51,8 @@ def list_feeds(
 async def _list(access: RpcAccess, reference: str | None, json_output: bool) -> None:
     from noria.client.oracle.clock import chain_now
     from noria.client.oracle.mirrors import MIRROR_LIMITS, list_mirrors
-    from noria.client.oracle.names import with_titles
     from noria.client.oracle.trust import survey_seats
+    from noria.oracle.descriptions import with_titles
     from noria.oracle.hub.views import read_feed_count
 
     count, seats = await read_feed_count(access), await survey_seats(access)
@@ -125,7 +125,7 @@ async def _check_latest(
 
 
 def _rows(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> Iterator[tuple[str, str]]:
-    from noria.client.oracle.trust import describe_trust
+    from noria.oracle.descriptions import describe_trust
     from noria.oracle.source_values import show_number
     from noria.primitives.addresses import checksum_address
     from noria.primitives.times import format_duration
@@ -174,7 +174,7 @@ def _warnings(feed: TitledFeed, now: int, check: Verification | None, namesakes:
 
 
 def _fields(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> dict[str, object]:
-    from noria.client.oracle.trust import describe_trust
+    from noria.oracle.descriptions import describe_trust
 
     state, definition, latest = feed.state, feed.state.definition, feed.state.latest
     return {

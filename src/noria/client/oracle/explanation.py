@@ -10,11 +10,11 @@ import msgspec
 
 from noria.client.oracle.errors import NotVerifiable
 from noria.client.oracle.history import TOO_OLD, find_event, find_request
-from noria.client.oracle.names import published_document
 from noria.client.oracle.requests import quote, show_answer
 from noria.client.oracle.trust import require_panel
 from noria.client.rpc_access import RpcAccess
 from noria.market.requester.errors import plain_text
+from noria.oracle.descriptions import published_document
 from noria.oracle.hub.events import Answered
 from noria.oracle.hub.state import FeedState
 from noria.oracle.hub.views import read_request

@@ -2,58 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from noria.client.oracle.errors import AmbiguousTitle, UnknownFeed
 from noria.market.access import ChainAccess
 from noria.market.requester.errors import plain_text
+from noria.oracle.descriptions import with_titles
 from noria.oracle.hub.state import FeedState
-from noria.oracle.hub.views import read_feed, read_feed_count, read_feeds, read_source
-from noria.oracle.source import InvalidSource, SourceDocument, parse_published
+from noria.oracle.hub.views import read_feed, read_feed_count, read_feeds
 from noria.primitives.addresses import checksum_address, parse_address
-from noria.primitives.types import ZERO_HASH, Address, Hash32
+from noria.primitives.types import Address
 
 SEARCHED_MAX: Final = 4096
 CANDIDATES_SHOWN: Final = 4
-
-
-@dataclass(frozen=True, slots=True)
-class TitledFeed:
-    """A feed and its source, which is None if the feed has none or the document is invalid."""
-
-    state: FeedState
-    source: SourceDocument | None
-
-    @property
-    def title(self) -> str:
-        """The opener's words, as one printable line."""
-        args = plain_text(self.state.definition.args.decode(errors="replace"))
-        if self.source is None:
-            return args
-        return plain_text(self.source.title) + (f" ({args})" if args else "")
-
-    def is_called(self, title: str) -> bool:
-        """Compare a title, ignoring case and spacing. A source's arguments may be left out."""
-        titles = (self.title,) if self.source is None else (self.title, plain_text(self.source.title))
-        return plain_text(title).casefold() in map(str.casefold, titles)
-
-
-async def published_document(access: ChainAccess, name: Hash32) -> SourceDocument | None:
-    """Return a published source, or None if there is none that reporters would serve."""
-    published = None if name == ZERO_HASH else await read_source(access, name)
-    try:
-        return None if published is None else parse_published(published.terms, published.document)
-    except InvalidSource:
-        return None
-
-
-async def with_titles(access: ChainAccess, feeds: Sequence[FeedState]) -> list[TitledFeed]:
-    """Read the feeds' sources, each once."""
-    names = {feed.definition.source for feed in feeds}
-    sources = {name: await published_document(access, name) for name in names}
-    return [TitledFeed(feed, sources[feed.definition.source]) for feed in feeds]
 
 
 async def feeds_called(access: ChainAccess, title: str, signer: Address | None = None) -> list[FeedState]:

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from noria.client.oracle.errors import NotVerifiable, Unanswered
 from noria.client.oracle.history import TOO_OLD, find_event, find_request, transaction_input
-from noria.client.oracle.names import published_document
 from noria.client.oracle.requests import show_answer
 from noria.client.rpc_access import RpcAccess
+from noria.oracle.descriptions import published_document
 from noria.oracle.hub.calls import decode_answer_call, decode_report_call
 from noria.oracle.hub.events import Answered, Reported
 from noria.oracle.hub.state import FeedState

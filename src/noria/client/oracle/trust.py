@@ -17,7 +17,7 @@ from noria.oracle.hub.views import (
     read_valid_panels,
 )
 from noria.oracle.observation import quorum
-from noria.oracle.terms import PANEL_MIN, SIGNERS_MAX, FeedDefinition
+from noria.oracle.terms import PANEL_MIN, SIGNERS_MAX
 
 FEW_SEATS: Final = 100
 
@@ -71,22 +71,3 @@ def draw_chances(seats: int, held: int) -> tuple[float, float]:
         return ways / comb(seats, size)
 
     return at_least(quorum(size)), at_least(size - quorum(size) + 1)
-
-
-def describe_trust(feed: FeedDefinition, panel: Panel | None) -> str:
-    """Say who can falsify or stop a feed, and at what cost."""
-    if len(feed.signers) == 1:
-        return "this one key can report any value or stop the feed, and risks only its reputation"
-    if feed.signers:
-        return f"{_thresholds(len(feed.signers), 'signers')}; they risk only their reputations"
-    if panel is None:
-        return "no panel is valid; two thirds of the next one can report any value and lose no bond"
-    return f"{_thresholds(len(panel.signers), 'reporters')}; they lose no bond, and the websites can lie too"
-
-
-def _thresholds(size: int, members: str) -> str:
-    needed = quorum(size)
-    return (
-        f"{needed} of the {size} {members} can report any value, {(needed + 1) // 2} can shift it within "
-        f"the spread, {size - needed + 1} can stop the feed"
-    )
