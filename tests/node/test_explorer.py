@@ -123,6 +123,8 @@ async def test_miners_are_paged_by_price_and_many_are_ranked_rarely(market, read
     market.network.grow_to_epoch(1)
     market.network.send(0, MINER_REGISTRY, "update(bytes,uint256,uint256)", b"<b>\xff", capacity, 2**90 + 1)
     monkeypatch.setattr(miners, "MINERS_PER_SECOND", 0.001)
+    assert (await listing.page(0, 1))["block"] < market.block
+    await listing._ranking
     rows = await all_rows(lambda at: listing.page(at, 3), "miners", 0)
     assert len(rows) == 4
     assert (rows[-1]["askPriceWei"], rows[-1]["peerId"]) == (str(2**90 + 1), "<b>\ufffd")

@@ -37,8 +37,6 @@ class RpcConfig:
     """Web origins whose pages may call, ``("*",)`` for all; none by default."""
     allowed_hosts: tuple[str, ...] = ()
     """Host names accepted besides localhost and IP addresses. Supports ``*.example.org`` and ``*``."""
-    shares_own: bool = False
-    """Whether other machines may call the methods that are meant for the node's owner."""
 
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB
@@ -77,6 +75,8 @@ class RpcConfig:
     """Upper bound on the gas of ``eth_call``, ``eth_estimateGas`` and traces."""
     workers: int = field(default_factory=_default_workers)
     """Number of threads for calls that would block the event loop."""
+    shares_own: bool = False
+    """Whether other machines may call the methods that are meant for the node's owner."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.port <= 65535:

@@ -85,6 +85,7 @@ class MinerListing:
     def __init__(self, reader: ChainReader, snapshot_of: Callable[[int], Snapshot | None]) -> None:
         self._reader, self._snapshot_of = reader, snapshot_of
         self._ranking: asyncio.Task[Ranking] | None = None
+        self._last: Ranking | None = None
 
     async def ranking(self) -> Ranking:
         """Return a recent ranking. A caller that gives up does not cancel or repeat the work."""
@@ -94,12 +95,15 @@ class MinerListing:
             self._ranking = asyncio.create_task(
                 execution.read(Ranking, execution.engine, leak_epochs, self._snapshot_of)
             )
-        return await asyncio.shield(self._ranking)
+        # Ranking many miners takes seconds, so the previous ranking answers meanwhile.
+        if self._last is None or len(self._last.order) < MINERS_PER_SECOND or self._ranking.done():
+            self._last = await asyncio.shield(self._ranking)
+        return self._last
 
     def _is_outdated(self, done: asyncio.Task[Ranking]) -> bool:
         if done.cancelled() or done.exception():
             return True
-        ranking = done.result()
+        ranking = self._last = done.result()
         return ranking.head.hash != self._reader.execution.head.hash and time.monotonic() >= ranking.expires
 
     async def page(self, first: int, count: int) -> dict[str, Any]:
