@@ -90,6 +90,9 @@ class Machine:
         assert program == PROGRAM
         return self.at_once(input, fuel_limit)
 
+    async def prepare(self, program: ProgramId) -> None:
+        pass
+
     async def confirm(self, program: ProgramId, input: bytes, fuel_limit: int) -> Outcome:
         return self.at_once(input, fuel_limit, "pulley")
 

@@ -33,6 +33,9 @@ class Runner:
         self.begun.append(asyncio.get_running_loop().time())
         return Outcome(Status.OK, self.first, b"", FUEL, 0.001)
 
+    async def prepare(self, program: ProgramId) -> None:
+        pass
+
     async def confirm(self, program: ProgramId, input: bytes, fuel_limit: int) -> Outcome:
         await asyncio.sleep(60)
         if self.second is None:
@@ -115,5 +118,34 @@ def test_inputs_that_wait_have_so_many_bytes_and_the_latest_is_among_them(
         assert checker._skipped_bytes == sum(len(check.input) for check in checker._skipped.values())
         assert roots[7] in [check.root for check in checker._heap]
         assert len(checker._heap) <= 3
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_other_checks_continue_while_the_second_engine_compiles(fails: bool) -> None:
+    async def story() -> None:
+        runner, compiled, found = Runner(b"false", None if fails else b"false"), asyncio.Event(), []
+
+        async def prepare(program: ProgramId) -> None:
+            await compiled.wait()
+            if fails:
+                raise MachineFailure("no memory")
+
+        runner.prepare = prepare
+        checker = CertificateChecker(
+            runner, NothingKnown(), parameters=DEVNET, on_checked=lambda _, state: found.append(state)
+        )
+        running = asyncio.create_task(checker.run())
+        batch, roots = unit_batch(address(0), [FUEL] * 3), [Hash32(bytes([n]) * 32) for n in range(3)]
+        for index, root in enumerate(roots):
+            checker.submit(root, index, certificate_at(batch, index * FUEL), input_of(address(0), index))
+        await asyncio.sleep(300)
+        assert runner.begun == [0, 1, 1]
+        assert checker.counts() == {CheckState.SUSPECT: 3}
+        compiled.set()
+        await asyncio.sleep(60 * 60)
+        running.cancel()
+        assert found == [CheckState.UNDECIDED if fails else CheckState.REFUTED] * 3
 
     run_virtually(story())

@@ -25,11 +25,20 @@ from noria.chain import (
 from noria.consensus import alarms
 from noria.execution import call_cache, transaction_admission
 from noria.market.messages import MODELS_MAX
-from noria.market.miner import assignment, assignment_table, interval_set, journal, settlement, upload_store
+from noria.market.miner import (
+    assignment,
+    assignment_table,
+    interval_set,
+    journal,
+    self_check,
+    settlement,
+    upload_store,
+)
 from noria.market.miner import service as miner_service
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
 from noria.node import block_lookup, gossip, input_transfer, peer_heads, range_sync, sync
+from noria.node.jury import duty
 from noria.node.market_access import LOGS_MAX
 from noria.oracle.hub.views import REQUESTS_SEARCHED
 from noria.oracle.panel import inbox, links, posting, rounds, witness
@@ -104,6 +113,9 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "CertificateChecker._states": of(certificate_checker, "STATES_MAX"),
     "CertificateChecker._skipped": of(certificate_checker, "WAITING_MAX"),
     "CertificateChecker._heap": of(certificate_checker, "WAITING_MAX"),
+    "CertificateChecker._parked": of(certificate_checker, "PARKED_MAX"),
+    "CertificateChecker._compilations": at_most(1),  # One for each pinned program.
+    "CertificateChecker._tasks": at_most(1),
     "CertificateChecker._budgets": at_most(2),
     # Caches of contract reads.
     "ConsensusState._closed": of(recovery, "CLOSED_MAX", more=PARAMETERS.leak_epochs),
@@ -216,6 +228,11 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UploadStore._refused": of(upload_store, "REFUSED_MAX"),
     "ProgramFiles._programs": at_most(2),
     "WorkArchive._held": of(work_archive, "_BATCHES_HELD"),
+    "SelfCheck._tasks": of(self_check, "CHECKS_MAX"),
+    # The juror, which `tests.node.jury.test_duty` checks.
+    "JuryDuty._cases": of(duty, "CASES_MAX"),
+    "JuryDuty._runs": of(duty, "CASES_MAX"),
+    "JuryDuty._sends": of(duty, "SENDS_MAX"),
     # The reporter, which `tests.oracle.panel.network` checks.
     "HubState.panels": at_most(VALID_PANELS),
     "HubState.signers": at_most(VALID_PANELS * SIGNERS_MAX),

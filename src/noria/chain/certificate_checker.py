@@ -20,8 +20,9 @@ from noria.chain.verify_budget import VerifyBudget
 from noria.consensus.certificate import Certificate
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.validity import CertificateRefuted, InputMissing, check_result
+from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, blob_id
+from noria.work.ids import BlobId, ProgramId, blob_id
 from noria.work.workers import InvalidProgram, Outcome, PoolClosed, ProgramMissing, QueueFull
 
 WAITING_MAX: Final = 1024
@@ -33,7 +34,11 @@ INPUT_BYTES_MAX: Final = 64 << 20
 """Maximum total input size of the queued checks, and separately of the skipped checks."""
 STATES_MAX: Final = 65_536
 LOAD_SECONDS_MAX: Final = 5.0
-"""Most that the second engine's start costs. Its one compilation of a runtime must not pause later checks."""
+"""Most that the second engine's start costs."""
+COMPILE_WAIT_SECONDS: Final = 1.0
+"""After this time, other checks continue while the second engine compiles."""
+PARKED_MAX: Final = 256
+"""Maximum number of suspect checks that wait for the compiler. A further one holds up the queue."""
 PAUSE_SECONDS_MIN: Final = 0.001
 _BLOCK, _ALARM = 0, 1
 _POOL_PRIORITY: Final = {_BLOCK: 0, _ALARM: 10}
@@ -127,6 +132,10 @@ class CertificateChecker:
         self._skipped: OrderedDict[Hash32, _Check] = OrderedDict()
         self._skipped_bytes = 0
         self._heap: list[_Check] = []
+        self._parked: list[_Check] = []
+        self._compilations: dict[ProgramId, asyncio.Task[None]] = {}
+        # If a compilation fails, the second run tries again and reports the error.
+        self._tasks = BackgroundTasks("second engine", expected=(Exception,))
         self._count = itertools.count()
         self._wake = asyncio.Event()
         self._budgets: dict[int, VerifyBudget] = {}
@@ -186,11 +195,21 @@ class CertificateChecker:
 
     async def run(self) -> None:
         """Run queued checks until cancelled."""
+        try:
+            await self._run()
+        finally:
+            await self._tasks.stop()
+
+    def _next(self) -> _Check | None:
+        compiled = (check for check in self._parked if self._compilations[check.certificate.program].done())
+        return min([*compiled, *self._heap[:1]], default=None)
+
+    async def _run(self) -> None:
         while True:
-            while not self._heap:
+            while (check := self._next()) is None:
                 self._wake.clear()
                 await self._wake.wait()
-            budget = self._budget(self._heap[0].urgency)
+            budget = self._budget(check.urgency)
             pause = budget.seconds_until_free(self._now())
             if pause > 0:
                 # Wake up early for an alarm, which has its own budget.
@@ -202,14 +221,20 @@ class CertificateChecker:
                 except TimeoutError:
                     pass
                 continue
-            check = heapq.heappop(self._heap)
-            self._set(check.root, CheckState.CHECKING)
+            if check in self._parked:
+                self._parked.remove(check)
+            else:
+                self._set(heapq.heappop(self._heap).root, CheckState.CHECKING)
             try:
                 state = await self._check(check)
             except Exception as error:
                 # A failure such as a full disk must not stop the other checks.
                 _log.exception("certificate_not_checked", block=check.root.hex(), error=repr(error))
                 state = CheckState.UNDECIDED
+            if state is CheckState.SUSPECT:
+                # Outputs can be large, so the check will repeat its first run.
+                self._parked.append(check)
+                continue
             if state is CheckState.UNDECIDED:
                 self._skip(check, state)
             self._finish(check.root, state)
@@ -235,6 +260,8 @@ class CertificateChecker:
             _log.warning("certificate_differs", block=check.root.hex(), reason=str(found))
             self._set(check.root, CheckState.SUSPECT)
             self._on_suspect(check.root)
+            if not await self._is_compiled(certificate.program) and len(self._parked) < PARKED_MAX:
+                return CheckState.SUSPECT
             begun, again = self._now(), None
             try:
                 again = await self._runner.confirm(certificate.program, data, certificate.fuel_limit)
@@ -259,6 +286,14 @@ class CertificateChecker:
             return CheckState.UNDECIDED
         self._verdicts.put_verdict(receipt_id(certificate), False, check.slot)
         return CheckState.REFUTED
+
+    async def _is_compiled(self, program: ProgramId) -> bool:
+        """Return whether the second engine has finished compiling a program. The first call starts it."""
+        if program not in self._compilations:
+            task = self._compilations[program] = self._tasks.spawn(self._runner.prepare(program))
+            task.add_done_callback(lambda _: self._wake.set())
+            await asyncio.wait([task], timeout=COMPILE_WAIT_SECONDS)
+        return self._compilations[program].done()
 
     def _enqueue(self, check: _Check) -> None:
         self._set(check.root, CheckState.WAITING)

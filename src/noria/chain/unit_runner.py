@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
+from noria.work.fresh_worker import compile_program, fresh_worker
 from noria.work.ids import ProgramId
 from noria.work.workers import Outcome, ProgramMissing, ProgramSource, WorkerPool
 
@@ -17,12 +18,16 @@ CONFIRM_SECONDS: Final = 3600.0
 class UnitRunner(Protocol):
     """The interface through which the certificate checker runs units.
 
-    Both methods raise `MachineFailure`, `ProgramMissing` or `CacheFailure` if this machine cannot produce a
+    All methods raise `MachineFailure`, `ProgramMissing` or `CacheFailure` if this machine cannot produce a
     result.
     """
 
     async def run(self, program: ProgramId, input: bytes, fuel_limit: int, *, priority: int = 0) -> Outcome:
         """Run a unit."""
+        ...
+
+    async def prepare(self, program: ProgramId) -> None:
+        """Compile a program for the second engine, which can take minutes."""
         ...
 
     async def confirm(self, program: ProgramId, input: bytes, fuel_limit: int) -> Outcome:
@@ -66,12 +71,13 @@ class PoolRunner:
 
     async def confirm(self, program: ProgramId, input: bytes, fuel_limit: int) -> Outcome:
         """Run a unit in a fresh process on the second engine."""
-        return await asyncio.to_thread(self._confirm, self._source(program), input, fuel_limit)
+        source = self._source(program)
+        async with fresh_worker(source, self._cache, self._second_engine, CONFIRM_SECONDS) as pool:
+            return await asyncio.wrap_future(pool.submit(source, input, fuel_limit))
 
-    def _confirm(self, source: ProgramSource, input: bytes, fuel_limit: int) -> Outcome:
-        engine = self._second_engine
-        with WorkerPool(1, cache=self._cache, engine=engine, wall_seconds=CONFIRM_SECONDS) as pool:
-            return pool.submit(source, input, fuel_limit).result()
+    async def prepare(self, program: ProgramId) -> None:
+        """Compile a program for the second engine."""
+        await compile_program(self._source(program), self._cache, self._second_engine)
 
     def _source(self, program: ProgramId) -> ProgramSource:
         path = self._programs.get(program)

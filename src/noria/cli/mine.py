@@ -19,6 +19,7 @@ from noria.cli.mine_enclave import (
     notify_if_simulated,
 )
 from noria.cli.mine_folder import DEFAULT_FOLDER, GROUP_SETTINGS
+from noria.cli.mine_jury import JuryOption
 from noria.cli.mine_oracle import (
     OracleDenyOption,
     OracleHostOption,
@@ -74,9 +75,10 @@ def mine(
     bond: Annotated[
         str | None,
         typer.Option(
-            help="Bond to deposit at registration.", metavar="AMOUNT", show_default="the chain's minimum"
+            help="Bond to deposit at registration.", metavar="AMOUNT", show_default="the minimum plus 2 %"
         ),
     ] = None,
+    jury: JuryOption = None,
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,
@@ -183,7 +185,7 @@ def mine(
             _check_machine(options.cores, is_local=target.local is not None)
         identity = home.identity()
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
-        config = replace(config, checkpoint=checkpoint, full=bool(full))
+        config = replace(config, checkpoint=checkpoint, full=bool(full), jury=jury is not False)
         config = replace(config, rpc_host=rpc_host, mdns=mdns, **relays)
         _print_banner(home, target, identity, reporter)
 

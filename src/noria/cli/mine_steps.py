@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.formatting import count_of, per_core_hour, short_amount
+from noria.cli.mine_jury import CourtEvents, report_shares
 from noria.cli.mine_network import host_and_port
 from noria.cli.mine_report import MinerSnapshot, OracleEvents, changes, enclave_line, report_reachability
+from noria.cli.registration import default_capacity, register_call, registry_call, update_call, with_reserve
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR, Wei
@@ -36,8 +38,6 @@ ENCLAVE_SECONDS: Final = 3_600.0
 ASSIGNMENTS_WATCHED: Final = 64
 ONCE_AN_EPOCH: Final = "one change per epoch"
 """The registry's revert reason for a second update in one epoch."""
-CAPACITY_DIVISOR: Final = 2
-"""Divides the cores' throughput to give the default capacity, allowing for other load and late units."""
 
 
 class MiningRun:
@@ -145,6 +145,7 @@ class MiningRun:
         self._first = before.totals
         last_summary = loop.time()
         problem = route = ""
+        court, jury, pause = CourtEvents(self._reporter), self._full.jury, self._market.pause
         while True:
             await asyncio.sleep(POLL_SECONDS)
             if self._full.market is None:
@@ -156,6 +157,7 @@ class MiningRun:
             await self._change_terms()
             route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._report_enclave()
+            court.report(jury and jury.status(), pause and pause.notice)
             await self._oracle.report(self._full.oracle)
             status = self._market.status()
             if status.problem != problem:
@@ -184,7 +186,6 @@ class MiningRun:
 
     async def _wake(self) -> None:
         """Restart the inactivity window. A failure must not stop the node: the chain needs its blocks."""
-        from noria.cli.registration import registry_call
         from noria.market.access import ChainAccessError
 
         try:
@@ -275,6 +276,8 @@ class MiningRun:
             capacity=terms.capacity,
         )
         await self._compare_price(terms.ask_price)
+        if self._full.jury is not None:
+            await report_shares(self._reporter, self._access, terms)
         return terms
 
     async def _register_unbonded(self) -> None:
@@ -330,12 +333,12 @@ class MiningRun:
             )
 
     async def _register_new(self) -> None:
-        from noria.cli.registration import register_call
         from noria.market.contracts import read_floor_price
 
         parameters, options = self._parameters, self._options
         minimum = parameters.bond_min_wei
-        bond = minimum if options.bond is None else options.bond
+        default = minimum if self._full.jury is None else with_reserve(minimum)
+        bond = default if options.bond is None else options.bond
         if bond < minimum:
             raise BadArgument(
                 f"--bond {format_amount(bond)} is below the chain's minimum of {format_amount(minimum)}"
@@ -357,13 +360,11 @@ class MiningRun:
 
     async def _resume(self, terms: MinerTerms) -> None:
         """Resume a registered miner, updating its terms and reactivating it if necessary."""
-        from noria.cli.registration import update_call
-
         if terms.bond < self._parameters.bond_min_wei:
             self._reporter.warn(
                 f"the bond of {format_amount(terms.bond)} is below the minimum of "
                 f"{format_amount(self._parameters.bond_min_wei)}: this miner gets no work and produces no "
-                "blocks"
+                "blocks" + ("; `noria miner resume` refills it" if terms.bond else "")
             )
         options, peer = self._options, self._full.transport.peer_id
         capacity = terms.capacity if options.capacity is None else self._capacity(terms.bond)
@@ -413,14 +414,11 @@ class MiningRun:
 
     def _capacity(self, bond: int) -> int:
         """Return the capacity to register, in fuel per epoch."""
-        from noria.cli.formatting import FUEL_PER_CORE_SECOND
-
         parameters = self._parameters
         covered = bond // parameters.bond_per_capacity_wei
         if self._options.capacity is None:
             seconds = parameters.slot_seconds * parameters.epoch_slots
-            throughput = self._options.cores * seconds * FUEL_PER_CORE_SECOND // CAPACITY_DIVISOR
-            return max(1, min(covered, throughput))
+            return default_capacity(self._options.cores, seconds, covered)
         if self._options.capacity > covered:
             needed = format_amount(self._options.capacity * parameters.bond_per_capacity_wei)
             raise BadArgument(

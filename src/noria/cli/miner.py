@@ -17,6 +17,7 @@ from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
 from noria.cli.mine_enclave import notify_if_simulated
 from noria.cli.mine_folder import DEFAULT_FOLDER
+from noria.cli.miner_resume import resume
 from noria.cli.node_access import (
     RPC_DEFAULT,
     JsonOption,
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(miner_oracle.app, name="oracle")
+app.command(epilog=examples("noria miner resume", "noria miner resume --config node.toml"))(resume)
 WAIT_SECONDS: Final = 60.0
 
 RpcOption = Annotated[
@@ -227,7 +229,7 @@ def status(
     if found is None:
         raise CommandError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
     if own is not None and bytes.fromhex(own["address"][2:]) == account:
-        found["node"] = own | ({"enclave": at["enclave"]} if at.get("enclave") else {})
+        found["node"] = own | {name: at[name] for name in ("enclave", "jury", "paused") if at.get(name)}
     print(json.dumps(found, indent=2))
     asyncio.run(_compare_price(rpc, account))
 

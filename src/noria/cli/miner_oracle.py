@@ -119,7 +119,7 @@ def _run(
     config: Path | None,
     node: str | None,
 ) -> None:
-    account = _account(folder, config)
+    account = miner_account(folder, config)
 
     async def run() -> str | None:
         async with connected(node) as access:
@@ -128,7 +128,8 @@ def _run(
     print(asyncio.run(run()) or "this miner has no bond in the oracle")
 
 
-def _account(folder: Path | None, config: Path | None) -> PrivateKey:
+def miner_account(folder: Path | None, config: Path | None) -> PrivateKey:
+    """Decrypt the account of the miner that `--dir` or `--config` names."""
     if config is None:
         return read_account(chosen_folder(folder))
     if folder is not None:

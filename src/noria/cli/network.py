@@ -18,6 +18,7 @@ from noria.cli.group import commands as group
 from noria.cli.help import examples
 from noria.cli.mine_enclave import notify_if_simulated
 from noria.cli.mine_folder import LOG
+from noria.cli.mine_jury import court_lines
 from noria.cli.mine_log import last_lines
 from noria.cli.mine_oracle import (
     OracleDenyOption,
@@ -214,6 +215,8 @@ def status(
     for row in rows:
         if enclave := row["enclave"]:
             print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
+        for line in court_lines(row["jury"], row["paused"]):
+            print(f"{row['name']:<9} {line}")
         if oracle := row["oracle"]:
             print(f"{row['name']:<9} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")
 
@@ -351,6 +354,8 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "blocks_made": None,
         "enclave": None,
         "oracle": None,
+        "jury": None,
+        "paused": None,
         "problem": None,
     }
     if pid is None:
@@ -371,6 +376,8 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "blocks_made": (found["miner"] or {}).get("blocks"),
         "enclave": found.get("enclave"),
         "oracle": found.get("oracle"),
+        "jury": found.get("jury"),
+        "paused": found.get("paused"),
     }
 
 

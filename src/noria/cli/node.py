@@ -12,6 +12,7 @@ import typer
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
 from noria.cli.mine_enclave import EnclaveOption, PccsOption, RegisterOption, notify_if_simulated
+from noria.cli.mine_jury import JuryOption
 from noria.cli.mine_oracle import (
     OracleDenyOption,
     OracleHostOption,
@@ -113,6 +114,7 @@ def node(
             show_default="no",
         ),
     ] = None,
+    jury: JuryOption = None,
     enclave: EnclaveOption = None,
     pccs: PccsOption = None,
     register_enclave: RegisterOption = None,

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from noria.cli.formatting import FUEL_PER_CORE_SECOND
+
 if TYPE_CHECKING:
     from noria.market.access import ChainAccess
     from noria.primitives.keys import BlsSecretKey
@@ -12,6 +14,9 @@ if TYPE_CHECKING:
 
 CAPACITY_MAX: Final = 2**96 - 1
 """Highest capacity, in fuel per epoch. The registry stores the sum of all capacities in 96 bits."""
+CAPACITY_DIVISOR: Final = 2
+"""Divides the cores' throughput to give the default capacity, allowing for other load and late units."""
+BOND_RESERVE_PERCENT: Final = 2
 _MINER: Final = "(uint256,bytes32,bytes16," + "uint256," * 10 + "bytes)"
 
 
@@ -32,6 +37,16 @@ class Bond:
     wei: int
     unbonding: int
     free_epoch: int
+
+
+def with_reserve(minimum: int) -> int:
+    """Return a bond that stays above the chain's minimum after one small penalty, in wei."""
+    return minimum + minimum * BOND_RESERVE_PERCENT // 100
+
+
+def default_capacity(cores: int, epoch_seconds: int, covered: int) -> int:
+    """Return the fuel per epoch that a machine offers if its bond covers `covered`."""
+    return max(1, min(covered, cores * epoch_seconds * FUEL_PER_CORE_SECOND // CAPACITY_DIVISOR))
 
 
 async def read_bond(access: ChainAccess, miner: Address) -> Bond | None:

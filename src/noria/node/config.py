@@ -89,6 +89,8 @@ class NodeConfig:
         The account that receives tips and rewards. Defaults to the miner.
     mine_jobs
         Whether the miner accepts jobs. Requires ``miner_account_keystore`` to take effect.
+    jury
+        Whether a miner that accepts jobs also serves on the court's juries.
     job_workers
         Number of processes that run the units of jobs, at most 1,024. 0 means one per core.
     job_storage_mb
@@ -149,6 +151,7 @@ class NodeConfig:
     miner_account_keystore: Path | None = None
     fee_recipient: str | None = None
     mine_jobs: bool = True
+    jury: bool = True
     job_workers: int = 0
     job_storage_mb: int = 4_096
     enclave: bool = False

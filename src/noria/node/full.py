@@ -45,6 +45,7 @@ from noria.node.discovery.key_guard import MinerKey
 from noria.node.discovery.service import Discovery
 from noria.node.errors import InvalidConfiguration, NodeError
 from noria.node.gossip import Gossip
+from noria.node.jury.service import JuryService, start_jury
 from noria.node.light_server import LightServer
 from noria.node.market import account_key, start_market
 from noria.node.market_access import NodeAccess
@@ -120,6 +121,7 @@ class FullNode:
     access: NodeAccess
     miner: ValidatorDuties | None
     market: MinerService | None
+    jury: JuryService | None
     enclave: NodeEnclave | None
     oracle: Reporter | None
 
@@ -128,10 +130,7 @@ class FullNode:
     ) -> None:
         self.config, self.version, self._progress = config, version, progress
         self.folder = NodeFolder(config.data_dir)
-        self.miner = None
-        self.market = None
-        self.enclave = None
-        self.oracle = None
+        self.miner = self.market = self.jury = self.enclave = self.oracle = None
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()
@@ -280,6 +279,7 @@ class FullNode:
                 sender,
                 None if self.enclave is None else self.enclave.supervisor,
             )
+            self.jury = start_jury(self._signers, self, account, sender, programs)
             if config.oracle:
                 from noria.node.oracle.service import start_reporter
 
@@ -455,7 +455,7 @@ class FullNode:
         """Stop signing if an earlier node with this key appears, as it can when a partition ends."""
         self._problem = await self.discovery.guard.watch(self.discovery.nodes)
         _log.error("key_in_use", reason=str(self._problem))
-        self.operations.alarm_signer = self.market = self.enclave = self.oracle = None
+        self.operations.alarm_signer = self.market = self.jury = self.enclave = self.oracle = None
         try:
             await self._signers.aclose()
             await self.discovery.stop()

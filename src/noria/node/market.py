@@ -26,6 +26,7 @@ from noria.market.miner.confidential import Enclave
 from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.journal import open_journal
 from noria.market.miner.models import OfferedModels
+from noria.market.miner.pause import Pause
 from noria.market.miner.service import MinerService
 from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
@@ -159,6 +160,7 @@ async def start_market(
         roots_in_window=lambda: batches_in_window(chain, key.address),
         enclave=enclave,
         models=models,
+        pause=Pause(folder.path),
     )
     await service.start()
     stack.push_async_callback(service.stop)

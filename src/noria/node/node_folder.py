@@ -2,8 +2,8 @@
 
 It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
 ``identity`` (the seed of the peer id), ``known-peers``, ``blocked-peers`` and ``address.json`` (the listening
-addresses). A miner adds ``journal`` (slashing protection), ``work/`` and ``jobs/``, and a reporter
-``oracle/``.
+addresses). A miner adds ``journal`` (slashing protection), ``work/``, ``jobs/`` and the files of
+`noria.market.miner.pause`, and a reporter ``oracle/``.
 """
 
 from __future__ import annotations

@@ -10,16 +10,10 @@ from typing import Final
 import structlog
 
 from noria.node.errors import NodeError
+from noria.work.fresh_worker import CANNOT_RUN, compile_program
 from noria.work.ids import ProgramId
 from noria.work.runtimes.catalogue import pinned
-from noria.work.workers import (
-    CacheFailure,
-    InvalidProgram,
-    MachineFailure,
-    ProgramMissing,
-    ProgramSource,
-    WorkerPool,
-)
+from noria.work.workers import ProgramSource
 
 PROGRESS_SECONDS: Final = 20.0
 
@@ -48,17 +42,15 @@ async def compile_runtime(
     A separate process compiles, so no unit waits for a worker, and cancellation ends the work at once. The
     cache's lock makes other nodes on this machine wait for the same compilation.
     """
-    pool, seconds = WorkerPool(1, cache=cache), 0.0
-    # A unit without fuel loads the program and ends. The pool limits the time.
-    loaded = asyncio.wrap_future(pool.submit(source, b"", 0))
+    loaded, seconds = asyncio.create_task(compile_program(source, cache, "wasmtime")), 0.0
     try:
         while (await asyncio.wait([loaded], timeout=PROGRESS_SECONDS))[1]:
             seconds += PROGRESS_SECONDS
             progress(f"compiling {name}: {seconds:g} s of a few minutes (first use only)")
         loaded.result()
         _log.info("runtime_ready", runtime=name)
-    except (CacheFailure, InvalidProgram, MachineFailure, ProgramMissing) as error:
+    except CANNOT_RUN as error:
         raise RuntimeNotCompiled(f"the chain pins {name}, which cannot be compiled here: {error}") from error
     finally:
         loaded.cancel()
-        await asyncio.to_thread(pool.close, cancel_queued=True, stop_running=True)
+        await asyncio.wait([loaded])

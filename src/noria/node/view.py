@@ -50,6 +50,8 @@ class NodeView:
         problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
         if node.enclave is not None and node.enclave.problem:
             problems.append(f"enclave: {node.enclave.problem}")
+        paused = node.market and node.market.pause and node.market.pause.notice
+        problems.append(paused)
         if oracle := self.oracle():
             problems += [f"oracle: {problem}" for problem in oracle["problems"]]
         return {
@@ -81,6 +83,8 @@ class NodeView:
             "miner": self.own_miner(),
             "enclave": None if node.enclave is None else node.enclave.status(),
             "oracle": oracle,
+            "jury": None if node.jury is None else node.jury.status(),
+            "paused": paused,
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
             "reachability": node.discovery.status(),

@@ -37,6 +37,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.batch_archive import BatchArchive
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.journal import MinerJournal, open_journal
+from noria.market.miner.pause import Pause
 from noria.market.miner.service import MinerService
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
@@ -81,6 +82,7 @@ class Miner:
     workers: int = 1
     roots_in_window: Callable[[], Set[Hash32] | None] | None = None
     enclave: Enclave | None = None
+    can_pause: bool = False
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
@@ -117,6 +119,7 @@ class Miner:
             roots_in_window=self.roots_in_window,
             clock=lambda: self.chain.times[-1],
             enclave=self.enclave,
+            pause=Pause(self.folder) if self.can_pause else None,
         )
         await self.service.start()
 

@@ -22,6 +22,8 @@ from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.models import OfferedModels
+from noria.market.miner.pause import Pause
+from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.settlement import Settler
 from noria.market.miner.terms import MarketChain, agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
@@ -74,6 +76,8 @@ class AssignmentTable:
         Runs the units of confidential jobs, if the miner has one. The caller closes it.
     models
         The installed models, if the miner offers any.
+    pause
+        Stops new work after a conviction or a failed self-check.
 
     Attributes
     ----------
@@ -100,12 +104,16 @@ class AssignmentTable:
         clock: Callable[[], float],
         enclave: Enclave | None = None,
         models: OfferedModels | None = None,
+        pause: Pause | None = None,
     ) -> None:
         self._access, self._chain = access, chain
         self._journal, self._uploads, self._archive = journal, uploads, archive
         self._signer, self._domain, self._rules, self._pinned = signer, domain, rules, pinned
         self._clock = clock
-        self.scheduler = UnitScheduler(pool, workers, uploads, self.release, enclave, models)
+        self._pause, self_check = pause, None
+        if pause is not None:
+            pause.on_begin, self_check = self._on_pause, SelfCheck(pool, pause)
+        self.scheduler = UnitScheduler(pool, workers, uploads, self.release, enclave, models, self_check)
         self.problem = ""
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
@@ -119,6 +127,10 @@ class AssignmentTable:
     def at(self, job: int, k: int) -> ActiveAssignment | None:
         """Return the active assignment with this job number and index, if any."""
         return self._by_job.get((job, k))
+
+    def refusal(self, job: int, k: int) -> str | None:
+        """Return why a pause or a conviction denies an assignment new units, or None."""
+        return None if self._pause is None else self._pause.refusal(job, k)
 
     def programs(self) -> frozenset[bytes]:
         """Return the program ids of all active assignments."""
@@ -390,6 +402,14 @@ class AssignmentTable:
             self._end_streams(assignment, "the requester stopped polling")
         self.release(assignment)
         self.scheduler.fill()
+
+    def _on_pause(self) -> None:
+        """Discard all unsigned results. Signed ones are still delivered and settled."""
+        for active in self:
+            assignment = active.assignment
+            for unit in assignment.cancel(list(assignment.units), "closing", "this miner has paused"):
+                self.scheduler.stop(unit)
+            self.release(assignment)
 
     def _end_streams(self, assignment: Assignment, message: str) -> None:
         streamed = [unit.number for unit in assignment.units.values() if unit.stream is not None]

@@ -217,6 +217,8 @@ class WorkRequestHandler:
             active = self._assignments.at(hello.job, hello.k)
             if active is None or active.assignment.record.agreement_hash != agreement_hash(job, on_chain):
                 admission.check_running(job, int(self._clock()))
+                if refusal := self._assignments.refusal(hello.job, hello.k):
+                    raise Declined("not-mining", refusal)
                 active = await self._assignments.admit(Hash32(hello.program), job, on_chain)
             elif job.state is JobState.ENDED or active.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
@@ -250,10 +252,11 @@ class WorkRequestHandler:
         refused = await self._check_program(assignment, order)
         if not refused:
             sizes = await self._sizes(assignment.record.id, order.units)
+            refusal = self._assignments.refusal(order.job, order.k)
             for unit in order.units:
                 found = (
                     admission.check_blobs(unit, sizes)
-                    or self._check_key(assignment, unit)
+                    or self._check_new(assignment, unit, refusal)
                     or assignment.order(unit, streamed=streamed)
                 )
                 if found is not None:
@@ -262,13 +265,15 @@ class WorkRequestHandler:
         self._assignments.scheduler.fill()
         return Ordered(refused)
 
-    def _check_key(self, assignment: Assignment, unit: Unit) -> Refused | None:
+    def _check_new(self, assignment: Assignment, unit: Unit, refusal: str | None) -> Refused | None:
         number = unit.number
-        if assignment.closing or not self._assignments.scheduler.lacks_key(assignment):
+        if assignment.closing or not (refusal or self._assignments.scheduler.lacks_key(assignment)):
             return None
-        # A repeated order must not be refused: the enclave may have run the unit before it restarted.
+        # A repeated order must not be refused: the unit may have run before a pause or an enclave's restart.
         if number in assignment.units or number in assignment.failures or number in assignment.record.spent:
             return None
+        if refusal:
+            return Refused(number, "closing", refusal)
         return Refused(number, KEY_MISSING, "the enclave has no key for this job: send it first")
 
     async def _check_program(self, assignment: Assignment, order: Order) -> list[Refused]:

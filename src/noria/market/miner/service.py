@@ -30,6 +30,7 @@ from noria.market.miner.days import DaySums
 from noria.market.miner.earnings import Earnings, MarketStatus, report
 from noria.market.miner.journal import MinerJournal
 from noria.market.miner.models import OfferedModels
+from noria.market.miner.pause import Pause
 from noria.market.miner.request_handler import WorkRequestHandler
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
@@ -76,6 +77,8 @@ class MinerService:
         Runs the units of confidential jobs, if the miner has one. The caller closes it.
     models
         The installed models, if the miner offers any.
+    pause
+        Stops new work after a conviction or a failed self-check.
     """
 
     def __init__(
@@ -98,6 +101,7 @@ class MinerService:
         clock: Callable[[], float] = time.time,
         enclave: Enclave | None = None,
         models: OfferedModels | None = None,
+        pause: Pause | None = None,
     ) -> None:
         self._access, self._chain, self._transport, self._protocol = access, chain, transport, protocol
         self._journal, self._archive, self._signer, self._roots_in_window = (
@@ -121,7 +125,9 @@ class MinerService:
             clock=clock,
             enclave=enclave,
             models=models,
+            pause=pause,
         )
+        self.pause = pause
         self._handler = WorkRequestHandler(
             chain,
             transport,

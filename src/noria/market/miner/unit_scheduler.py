@@ -20,6 +20,7 @@ from noria.market.messages import INLINE_BYTES_MAX, KEY_MISSING, LOG_BYTES_MAX, 
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.models import OfferedModel, OfferedModels
+from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.market.miner.upload_store import UploadStore
 from noria.primitives.background import BackgroundTasks
@@ -76,6 +77,8 @@ class UnitScheduler:
         Runs the units of confidential assignments.
     models
         The installed models, whose memory limits how many of their units run at once.
+    self_check
+        Repeats some units, except those of models and enclaves.
     """
 
     def __init__(
@@ -86,8 +89,9 @@ class UnitScheduler:
         on_unit_done: Callable[[Assignment], None],
         enclave: Enclave | None = None,
         models: OfferedModels | None = None,
+        self_check: SelfCheck | None = None,
     ) -> None:
-        self._uploads, self._on_unit_done = uploads, on_unit_done
+        self._uploads, self._on_unit_done, self._self_check = uploads, on_unit_done, self_check
         self.workers, self.enclave, self.models = workers, enclave, models
         self._model_units: dict[OrderedUnit, OfferedModel] = {}
         self._ordinary = _Lane(pool, workers)
@@ -122,6 +126,8 @@ class UnitScheduler:
         self._closed = True
         self._assignments.clear()
         await self._tasks.stop()
+        if self._self_check is not None:
+            await self._self_check.close()
 
     def lacks_key(self, assignment: Assignment) -> bool:
         """Return whether an assignment is confidential and has given the running enclave no key."""
@@ -261,6 +267,8 @@ class UnitScheduler:
             source, data, unit.fuel_limit, to_finished, job=job, on_output=on_output
         )
         unit.future = future
+        if self._self_check and job is None and unit not in self._model_units and self._self_check.draw():
+            unit.repeat = partial(self._self_check.repeat, source, data, unit.fuel_limit)
         future.add_done_callback(lambda done: self._on_future_done(unit, done))
         try:
             self._lane(unit.assignment).pool.put(future, is_bounded=True)
@@ -290,6 +298,7 @@ class UnitScheduler:
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
         self._leave_pool(unit)
+        repeat, unit.repeat = unit.repeat, None
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
@@ -306,6 +315,8 @@ class UnitScheduler:
         else:
             assignment.spent_seconds += finished.milliseconds / 1000 + 0.001
             assignment.finish(unit, finished)
+            if repeat is not None and not self._closed:
+                repeat(finished)
         self._reschedule(assignment)
 
     def _fail(self, unit: OrderedUnit, reason: str, message: str) -> None:

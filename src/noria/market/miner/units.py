@@ -78,6 +78,8 @@ class OrderedUnit:
     nonce: Hash32 = NO_NONCE
     commitment: Hash32 | None = None
     stream: OutputStream | None = None
+    repeat: Callable[[FinishedUnit], None] | None = None
+    """Starts the self-check, if that has drawn the unit."""
 
     @property
     def spent_seconds(self) -> float:

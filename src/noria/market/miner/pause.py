@@ -1,0 +1,100 @@
+"""Keeps a miner that may be faulty from signing further results, until its operator confirms.
+
+The pause is a file in the node's folder. It survives a restart, and no RPC caller can end it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria.market.court.values import Answer
+
+PAUSE_FILE: Final = "paused"
+CONVICTIONS_FOLDER: Final = "convictions"
+"""Holds the report of each conviction, named after its job and assignment."""
+REASON_BYTES_MAX: Final = 1_000
+ADVICE: Final = (
+    "It takes no work now. Test this machine's memory, for example with memtest86+, and then run"
+    " `noria miner resume`"
+)
+
+_log = structlog.get_logger(__name__)
+
+
+def describe_result(answer: Answer) -> str:
+    """Describe the result of a unit for the operator."""
+    return f"output 0x{answer.output_id.hex()[:16]}… ({answer.status.name.lower()}, {answer.fuel:,} fuel)"
+
+
+class Pause:
+    """The pause and the convictions of the miner whose node uses `folder`.
+
+    Attributes
+    ----------
+    on_begin
+        Called whenever a cause for the pause arises.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._file, self._reports = folder / PAUSE_FILE, folder / CONVICTIONS_FOLDER
+        self._reason, self._is_stored = "", True
+        self.on_begin: Callable[[], None] = lambda: None
+        try:
+            with self._file.open("rb") as file:
+                text = file.read(REASON_BYTES_MAX).decode(errors="replace").strip()
+            self._reason = text or f"{self._file} pauses this miner"
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            self._reason = f"{self._file} pauses this miner, and cannot be read: {error.strerror}"
+
+    @property
+    def notice(self) -> str | None:
+        """The cause of the pause with its remedy, or None if the miner may work."""
+        if self._reason and self._is_stored and not os.path.lexists(self._file):
+            self._reason = ""
+            _log.info("miner_resumed")
+        if not self._reason:
+            return None
+        return f"{self._reason}. {ADVICE}{'' if self._is_stored else ' and restart the node'}"
+
+    def is_convicted(self, job: int, k: int) -> bool:
+        """Return whether the court has convicted an assignment."""
+        return os.path.lexists(self._reports / f"{job}-{k}")
+
+    def refusal(self, job: int, k: int) -> str | None:
+        """Return why an assignment gets no work, in words for its requester; None if it gets work."""
+        if self.notice:
+            return "this miner is paused until its operator has checked the machine"
+        # All further earnings of the assignment would cost twice as much bond.
+        return "the court has convicted this assignment" if self.is_convicted(job, k) else None
+
+    def begin(self, reason: str) -> None:
+        """Pause the miner, even if the disk is full."""
+        _log.error("miner_paused", reason=reason, advice=ADVICE)
+        self._reason, self._is_stored = reason, _store(self._file, reason)
+        self.on_begin()
+
+    def convict(self, job: int, k: int, reason: str) -> None:
+        """Pause the miner and end an assignment for good."""
+        self.begin(reason)
+        # Without the report, the next start finds the conviction again.
+        if self._is_stored:
+            _store(self._reports / f"{job}-{k}", reason)
+
+
+def _store(path: Path, text: str) -> bool:
+    try:
+        path.parent.mkdir(exist_ok=True)
+        with path.open("wb", buffering=0) as file:
+            file.write(f"{text}\n".encode())
+            os.fsync(file.fileno())
+    except OSError as error:
+        _log.error("pause_not_stored", file=str(path), reason=error.strerror)
+        return False
+    return True

@@ -1,0 +1,76 @@
+"""A miner stops signing after a conviction or a failed self-check, until its operator confirms."""
+
+import itertools
+from dataclasses import replace
+
+import pytest
+
+from noria.market.miner import self_check
+from noria.market.miner.pause import PAUSE_FILE, Pause
+from noria.work.unit_future import UnitFuture
+from tests.market.miner.test_units import ENOUGH, working
+from tests.market.miner.world import Requester, a_miner, declined
+
+
+@pytest.fixture
+async def miner(tmp_path, pool, pinned):
+    async with a_miner(tmp_path, pool, pinned, can_pause=True) as made:
+        yield made
+
+
+async def test_a_conviction_ends_its_assignment_and_pauses_all_others(miner, echo):
+    first = await working(miner, echo)
+    await first.order(first.unit(1, b"signed"), voucher=ENOUGH)
+    await first.collect_all(1)
+    await first.order(first.unit(2, b"not yet signed", sealed=True))
+    miner.service.pause.convict(1, 0, "convicted")
+    assert await first.order(first.units[1], first.unit(3, b"new")) == [(3, "closing")]
+    await first.collect()
+    assert first.failures == {2: "closing"}
+
+    await miner.restart()
+    miner.chain.open(program=echo)
+    second = Requester(miner, echo, job=2)
+    assert await declined(second.hello()) == "not-mining"
+    assert miner.service.pause.notice.startswith("convicted. It takes no work now")
+
+    (miner.folder / PAUSE_FILE).unlink()
+    await second.hello()
+    assert await second.order(second.unit(1, b"again"), voucher=ENOUGH) == []
+    await second.collect_all(1)
+    await first.hello()
+    assert await first.order(first.unit(4, b"never")) == [(4, "closing")]
+
+
+@pytest.mark.parametrize("is_faulty", [False, True])
+async def test_the_self_check_pauses_only_a_faulty_machine(miner, echo, monkeypatch, is_faulty):
+    settle, runs, inputs = UnitFuture.settle, itertools.count(), []
+
+    def flaky(unit, outcome):
+        if unit.input == b"checked":
+            inputs.append(unit.input)
+            outcome = replace(outcome, fuel=outcome.fuel + is_faulty * next(runs))
+        settle(unit, outcome)
+
+    monkeypatch.setattr(self_check, "SHARE", 1)
+    monkeypatch.setattr(UnitFuture, "settle", flaky)
+    requester = await working(miner, echo)
+    await requester.order(requester.unit(1, b"checked"), voucher=ENOUGH)
+    await requester.collect_all(1)
+    await miner.service._assignments.scheduler._self_check._tasks.wait()
+    assert len(inputs) == 2
+    assert ("twice, and got output" in (miner.service.pause.notice or "")) == is_faulty
+    assert await requester.order(requester.unit(2, b"next")) == [(2, "closing")] * is_faulty
+
+
+def test_one_unit_in_a_hundred_is_drawn(pool, tmp_path):
+    check = self_check.SelfCheck(pool, Pause(tmp_path))
+    assert 700 < sum(check.draw() for _ in range(100_000)) < 1_300
+
+
+def test_a_pause_holds_although_its_file_is_unwritable_or_empty(tmp_path):
+    pause = Pause(tmp_path / "no" / "folder")
+    pause.begin("faulty")
+    assert pause.notice.endswith("restart the node")
+    (tmp_path / PAUSE_FILE).touch()
+    assert "paused" in Pause(tmp_path).refusal(1, 0)
