@@ -313,6 +313,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
     assert json.loads(rest.splitlines()[-1])["event"] == "ended"
     assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner is running in")
 
+    (folder / "node" / "paused").write_text("two runs differ")
     # Without --network or a discoverable local network, the miner uses its saved settings.
     with command(user, "mine", "--dir", folder, "--ask", "2 gwei", "--json") as process:
         # Terms change once per epoch, and the miner may have registered in this one.
@@ -327,9 +328,12 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         names = [event["event"] for event in events]
         assert "registered" in names or events_until(process, "registered")
         assert "faucet" not in names
+        assert "paused" in names or events_until(process, "paused")
+        assert run("miner", "resume", "--dir", folder).stdout == "this miner is no longer paused\n"
+        events_until(process, "resumed")
         left = json_of(run("miner", "exit", "--dir", folder, "--json"))
         assert (left["address"], left["paid_out"]) == (address, False)
-        assert left["unbonding_wei"] == str(DEVNET.bond_min_wei)
+        assert left["unbonding_wei"] == str(DEVNET.bond_min_wei * 102 // 100)
         assert "can be withdrawn from epoch" in left["text"]
         process.send_signal(signal.SIGTERM)
         process.communicate(timeout=LIMIT_SECONDS)

@@ -154,10 +154,10 @@ class MiningRun:
             for event, text, values in changes(before, after):
                 self._reporter.report(event, text, **values)
             before = after
+            court.report(jury.status() if jury else None, pause.notice if pause else None)
             await self._change_terms()
             route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._report_enclave()
-            court.report(jury and jury.status(), pause and pause.notice)
             await self._oracle.report(self._full.oracle)
             status = self._market.status()
             if status.problem != problem:

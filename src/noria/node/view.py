@@ -50,7 +50,7 @@ class NodeView:
         problems = [node.sync.missing_history, stalled if self._is_stalled() else None]
         if node.enclave is not None and node.enclave.problem:
             problems.append(f"enclave: {node.enclave.problem}")
-        paused = node.market and node.market.pause and node.market.pause.notice
+        paused = node.market.pause.notice if node.market and node.market.pause else None
         problems.append(paused)
         if oracle := self.oracle():
             problems += [f"oracle: {problem}" for problem in oracle["problems"]]

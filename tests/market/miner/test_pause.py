@@ -29,7 +29,7 @@ async def test_a_conviction_ends_its_assignment_and_pauses_all_others(miner, ech
     assert first.failures == {2: "closing"}
 
     await miner.restart()
-    miner.chain.open(program=echo)
+    miner.chain.open(2, program=echo)
     second = Requester(miner, echo, job=2)
     assert await declined(second.hello()) == "not-mining"
     assert miner.service.pause.notice.startswith("convicted. It takes no work now")

@@ -101,6 +101,19 @@ async def test_a_juror_continues_after_a_restart_at_every_stage(bench):
     assert await bench.court.access.nonce(address(0)) == 4
 
 
+@pytest.mark.parametrize("counts", [(1,), (2,), (2, 1)], ids=["redrawn", "replaced", "renumbered"])
+async def test_a_juror_follows_a_reorganisation_that_undoes_its_seal(bench, counts):
+    old = bench.court
+    old.grow_to(40)
+    bench.ask(1)
+    await bench.until(lambda: bench.part().commitment)
+    bench.court = Court.start(bench.folder / "branch", old.network.spec)
+    old.access.market = bench.court.market
+    old.close()
+    for unit in [bench.ask(count) for count in counts]:
+        assert await bench.until_over(unit) is not None
+
+
 async def test_a_result_that_changes_after_its_seal_is_not_revealed(bench):
     unit = bench.ask()
     await bench.until(lambda: bench.part().commitment)

@@ -39,7 +39,7 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class _Followed:
-    """This node's progress in one case."""
+    """A juror's progress in one case."""
 
     unit: UnitId | None = None
     due_block: int = 0

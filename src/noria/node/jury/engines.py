@@ -26,7 +26,7 @@ LOCAL_WAIT_SECONDS: Final = 10.0
 
 
 class NoAnswer(Exception):
-    """This machine cannot vouch for any result of a unit. The message gives the reason."""
+    """The juror cannot vouch for any result of a unit. The message gives the reason."""
 
 
 class Engines(Protocol):
