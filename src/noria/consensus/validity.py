@@ -118,10 +118,6 @@ class InputMissing(NotYet):
     """The block arrived without the input of its certificate's unit."""
 
 
-class VerdictPending(NotYet):
-    """The block contains a court verdict that the node has not computed yet (protocol 6)."""
-
-
 class CertificateRefuted(Exception):
     """Re-execution contradicts the receipt. The block is unviable, but not invalid (protocol 4.5)."""
 
