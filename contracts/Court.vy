@@ -430,7 +430,8 @@ def convict(receipt: Bytes[192], signature: Bytes[65]):
         miner=miner, job=job, unit_id=unit_id, k=k, case=case, refund=refund, reward=FIXED // 2 + costs,
         penalty=penalty, status=status, output_id=output_id, fuel=fuel,
     )
-    self._take(miner, penalty, job, refund, self._cases[case].asker)
+    # The asker only recovers its costs, because a liar can convict itself with any old case of an accomplice.
+    self._take(miner, penalty, job, refund + FIXED // 2, self._cases[case].asker)
 
 @external
 def collect(job: uint256, k: uint256):
@@ -746,11 +747,11 @@ def _due(job: uint256, k: uint256) -> uint256:
     return min(place.committed, COVER) - self._convictions[job][k].refunded
 
 @internal
-def _take(miner: address, penalty: uint256, job: uint256, refund: uint256, asker: address):
+def _take(miner: address, penalty: uint256, job: uint256, compensation: uint256, asker: address):
     period: uint256 = self._period()
     self._taken[miner][period] += penalty
     requester: address = (staticcall JobMarket(JOB_MARKET).job(job))[1]
-    extcall MinerRegistry(MINER_REGISTRY).penalise(miner, penalty, requester, refund, asker)
+    extcall MinerRegistry(MINER_REGISTRY).penalise(miner, penalty, requester, compensation, asker)
 
 @internal
 @view

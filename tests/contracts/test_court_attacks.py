@@ -52,7 +52,7 @@ def test_an_asker_that_refuses_money_blocks_nothing_and_cannot_claim_twice(court
     court.vote(case.unit_id, dict.fromkeys(court.draw(case.unit_id), TRUE))
     assert court.convict(job, 0, case.unit_id).refund == NOR
     owed = court.read(read_owed, COURT, HOSTILE)
-    assert owed + court.read(read_owed, MINER_REGISTRY, HOSTILE) == 25 * NOR
+    assert owed + court.read(read_owed, MINER_REGISTRY, HOSTILE) == 5 * NOR
     for other in b"a", b"b", b"c":
         court.ask(other)
     reply(court.market, to=COURT, data=calls.claim_call([]))

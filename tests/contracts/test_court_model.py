@@ -165,8 +165,8 @@ class Model:
             self.end(case)
             refund = self.state.refunded[job] = min(self.state.committed[job], COVER, room)
             costs = case.fees(case.votes[case.leader], case.leader) + 10**7 * case.gas_price
-            self.take(job, REQUESTER, refund)
-            self.take(job, case.asker, FIXED // 2 + (0 if case.convictions else min(costs, room - refund)))
+            self.take(job, REQUESTER, refund + FIXED // 2)
+            self.take(job, case.asker, 0 if case.convictions else min(costs, room - refund))
             case.convictions += 1
 
     def collect(self, unit, case, sender):

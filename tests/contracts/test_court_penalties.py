@@ -42,11 +42,23 @@ def test_a_conviction_refunds_the_requester_and_repays_the_asker(court, claimed)
     convicted = court.convict(job, 0, unit, claimed)
     costs = 127 * case.seat_fee(TRUE.fuel) + 10**7 * case.gas_price
     penalty = FIXED + 2 * (12 * NOR + costs)
-    assert changes(court, before) == [12 * NOR, case.deposit + FIXED // 2, penalty // 2, -penalty]
+    assert changes(court, before) == [12 * NOR + FIXED // 2, case.deposit, penalty // 2, -penalty]
     assert (convicted.refund, convicted.reward, convicted.penalty) == (12 * NOR, FIXED // 2 + costs, penalty)
     with refused("convicted already"):
         court.convict(job, 0, unit, index=1)
     assert court.convict(second, 0, unit).penalty == FIXED
+
+
+def test_a_liar_that_convicts_itself_first_still_rewards_its_victim(court):
+    job = court.hire(0)
+    before = money(court)
+    old, unit = court.decide(input=b"old", sender=ASKER), court.decide()
+    court.convict(job, 0, old)
+    with refused("convicted already"):
+        court.convict(job, 0, unit)
+    court.send(REQUESTER, calls.settle_call(unit))
+    victim, accomplice, *_ = changes(court, before)
+    assert accomplice < 0 < 19 * NOR < victim
 
 
 def test_only_a_contradicting_receipt_of_the_assigned_miner_convicts(court):

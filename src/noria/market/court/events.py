@@ -62,8 +62,9 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Convicted:
-    """A miner lost `penalty`. The requester got `refund`, and the asker `reward`. Topics: miner, job, unit.
+    """A miner lost `penalty`, of which `refund` and `reward` were paid out. Topics: miner, job, unit.
 
+    `reward` is the requester's half of the fixed penalty plus the asker's costs.
     The last three fields are the result that the miner signed.
     """
 

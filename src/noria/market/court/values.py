@@ -57,7 +57,7 @@ class CourtRules:
     phase_blocks: int
     fuel_limit_max: int
     fixed: Wei
-    """The part of a penalty that does not depend on the job. The asker gets half."""
+    """The part of a penalty that does not depend on the job. The requester gets half."""
     cover: Wei
     """Highest refund for one assignment."""
     limit: Wei
