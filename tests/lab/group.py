@@ -30,8 +30,11 @@ def invitation_of(command: Command) -> str:
     return command.line_with("noria network join").split()[-1]
 
 
-def start_job(machine: Machine, options: str = "") -> Command:
-    (machine.home / "script.py").write_text("def main(number):\n    return number * number\n")
+def start_job(machine: Machine, options: str = "", *, turns: int = 0) -> Command:
+    """Start a job in which each call counts to `turns`."""
+    (machine.home / "script.py").write_text(
+        f"def main(number):\n    sum(range({turns}))\n    return number * number\n"
+    )
     (machine.home / "inputs.jsonl").write_text("".join(f"{number}\n" for number in INPUTS))
     return machine.noria(f"job run script.py --map inputs.jsonl {options}")
 

@@ -1,5 +1,6 @@
 """A group on four workstations, with a laptop and a machine at home, as in docs/several-machines.md."""
 
+import itertools
 import re
 import shutil
 from collections.abc import Iterator
@@ -73,11 +74,13 @@ def run_jobs_until_used(laptop: Machine, *machines: Machine) -> None:
     """Run jobs until two miners have agreed on a result, and each of `machines` has worked.
 
     One job usually suffices. But the draw can miss a miner, and fast miners can leave no call for a slow one.
+    A relayed miner always connects last, so each job is longer than the one before.
     """
     missing = {miner_of(machine) for machine in machines}
+    turns = itertools.count(2_000_000 if machines else 0, 2_000_000)
 
     def run() -> bool:
-        worked = finish_job(start_job(laptop, "--miners 5" if machines else ""))
+        worked = finish_job(start_job(laptop, "--miners 5" if machines else "", turns=next(turns)))
         missing.difference_update(worked)
         return len(worked) >= 2 and not missing
 
