@@ -111,6 +111,7 @@ def serve(folder: Path, epoch_slots: int) -> None:
             transport.serve(protocols[1].name, steps.answer)
             LightServer(chain, NodeAccess(chain, transport)).serve(transport)
         view = NodeView(SimpleNamespace(spec=network.spec, chain=chain, execution=node.execution))
+        view.explorer = None  # The web pages need a full node.
         async with RpcServer(
             Backend(node.execution, "benchmark", consensus=view), RpcConfig(port=0)
         ) as server:
