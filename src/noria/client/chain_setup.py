@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from noria.client.light.access import LightAccess
+from noria.client.light.sender import LightSender, require_timely_draw
 from noria.client.network_access import RequesterAccess, open_requester_access
 from noria.client.programs import GivenProgram, ProgramTooLarge
 from noria.client.rpc_access import ChainFacts
@@ -94,6 +95,8 @@ class Connected:
 
     def job_contract(self, wallet: Wallet) -> JobContract:
         """Return the job contract, bound to the wallet's account."""
+        if isinstance(self.access, LightAccess):
+            return JobContract(self.access, LightSender(self.access, wallet.key), self._until_draw_is_safe)
         return JobContract(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
 
     async def _until_draw_is_safe(self) -> None:
@@ -101,7 +104,8 @@ class Connected:
         facts = self.access.facts
         if isinstance(self.access, LightAccess):
             # A light client asks for the draw only when the opening is confirmed.
-            slot, lag = self.access.slot, self.access.confirmation_slots
+            require_timely_draw(self.access)
+            slot, lag = self.access.slot, self.access.confirmation_seconds // facts.number("slot_seconds")
         else:
             try:
                 slot, lag = await self.access.ask("noria_slot", kind=int), 0

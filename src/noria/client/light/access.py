@@ -135,9 +135,16 @@ class LightAccess:
         return max(0, int(self._wall()) - self._rules.genesis_seconds) // self._rules.parameters.slot_seconds
 
     @property
-    def confirmation_slots(self) -> int:
+    def confirmation_blocks(self) -> int:
         """How far the confirmed block trails the newest one."""
-        return self._tracker.chain.head.slot - self._tracker.chain.confirmed.slot
+        return self._tracker.chain.head.height - self._tracker.chain.confirmed.height
+
+    @property
+    def confirmation_seconds(self) -> int:
+        """The usual time for that many blocks. Their real age may include a pause of the whole network."""
+        parameters = self._rules.parameters
+        slots = self.confirmation_blocks * parameters.win_denominator // parameters.win_numerator
+        return slots * parameters.slot_seconds
 
     @property
     def finality_lag_epochs(self) -> int:
