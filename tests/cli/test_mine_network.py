@@ -1,4 +1,4 @@
-"""`noria mine` listens only on loopback unless it joins a remote network."""
+"""`noria mine` finds its network, and listens only on loopback unless that is remote."""
 
 from pathlib import Path
 
@@ -7,10 +7,14 @@ import pytest
 from noria.cli.mine import LOCAL_LISTEN, node_config
 from noria.cli.mine_folder import MineFolder, SavedNetwork
 from noria.cli.mine_network import SPEC, find_target
+from noria.cli.mine_node import MinerNode
 from noria.cli.mine_options import MiningOptions
+from noria.client.light.folder import write_folder
+from noria.client.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec import dev_spec
 from noria.node.config import NodeConfig
+from tests.cli.command import assert_one_line_error, noria_here
 
 LOOPBACK = "/ip4/127.0.0.1/tcp/30401/p2p/12D3KooWA"
 ELSEWHERE = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooWB"
@@ -43,3 +47,32 @@ def test_a_miner_that_comes_back_listens_where_its_network_is(
         home.remember(SavedNetwork("chain", peers))
         assert listens(home) == expected
         assert listens(home, [ELSEWHERE]) == (ELSEWHERE,)
+
+
+@pytest.fixture
+def published(tmp_path, monkeypatch):
+    """A network's folder, saved under the name `lab`."""
+    for name in ("HOME", "XDG_STATE_HOME"):
+        monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    folder = tmp_path / "published"
+    write_folder(folder, dev_spec([dev_accounts()[0].address], 1), [LOOPBACK])
+    save_network(GroupNetwork("lab", bytes(32), ("http://127.0.0.1:1",), "", bytes(32), str(folder)))
+    return folder
+
+
+@pytest.mark.parametrize("chain", ["lab", "~/published"])
+def test_chain_takes_a_folder_or_the_saved_name(chain, published, capsys, monkeypatch):
+    started = []
+    monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config))
+    assert noria_here(capsys, "mine", "--chain", chain).returncode == 0
+    assert [(config.spec, config.bootstrap) for config in started] == [(published / SPEC, (LOOPBACK,))]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [(["other"], "the saved name 'lab'"), (["lab", "--spec", SPEC], "remove --network and --spec")],
+)
+def test_a_wrong_chain_creates_nothing(arguments, words, published, capsys):
+    assert_one_line_error(noria_here(capsys, "mine", "--dir", "new", "--chain", *arguments), 2, words)
+    assert not Path("new").exists()

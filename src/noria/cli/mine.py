@@ -45,6 +45,7 @@ EXAMPLES: Final = examples(
     "noria mine --ask '0.002 gwei' --cores 4 --dir ./my-miner",
     "noria mine --enclave --no-bond",
     "noria mine --oracle",
+    "noria mine --chain ./network-folder",
     "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
 )
 LOCAL_LISTEN: Final = "/ip4/127.0.0.1/tcp/0"
@@ -100,6 +101,13 @@ def mine(
         Path | None,
         typer.Option(help="Folder of the local network to join.", show_default="the running network"),
     ] = None,
+    chain: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NETWORK",
+            help="A remote network's folder, or the name that `noria network use` has saved.",
+        ),
+    ] = None,
     spec: Annotated[
         Path | None,
         typer.Option(
@@ -150,7 +158,7 @@ def mine(
     **Keep the folder private.** It contains the keys and their password, which together control your funds.
     """
     from noria.cli.mine_folder import MineFolder
-    from noria.cli.mine_network import find_target
+    from noria.cli.mine_network import chain_files, find_target
     from noria.cli.mine_options import MiningOptions
     from noria.cli.mine_report import EventReporter
     from noria.cli.run import parse_fuel
@@ -176,6 +184,11 @@ def mine(
         raise BadArgument("--oracle needs a bonded miner: remove it or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
+    if chain is not None:
+        if network is not None or spec is not None:
+            raise BadArgument("--chain selects the network: remove --network and --spec")
+        spec, peers = chain_files(chain)
+        bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
     relays = relay_settings(relay)
     reporter = EventReporter(as_json=json_output)
     with MineFolder(folder) as home:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -45,6 +46,32 @@ def host_and_port(multiaddress: str) -> str:
     """Describe a peer's address for users, such as ``192.0.2.1 port 30400``."""
     parts = multiaddress.split("/")
     return f"{parts[2]} port {parts[4]}" if len(parts) > 4 else multiaddress
+
+
+def chain_files(chain: str) -> tuple[Path, tuple[str, ...]]:
+    """Return the specification and the peers of the saved network with this name, or else of this folder.
+
+    Raises
+    ------
+    BadArgument, NoNode, SavedNetworkError
+        If there is no such network, or its files are unusable.
+    """
+    from noria.client.light.folder import read_peers
+    from noria.client.local_network import PEERS_FILE
+    from noria.client.saved_network import load_network
+
+    folder, saved = Path(os.path.expanduser(chain)), load_network()  # noqa: PTH111 - it never raises
+    if saved is not None and saved.name == chain:
+        if not saved.folder:
+            raise BadArgument(f"--chain: {chain} was saved without its peers: use `noria network join`")
+        folder = Path(saved.folder)
+    if not all((folder / name).is_file() for name in (SPEC, PEERS_FILE)):
+        other = "" if saved is None else f" or the saved name {saved.name!r}"
+        raise BadArgument(
+            f"--chain: {folder} is no network: pass a folder with `{SPEC}` and `{PEERS_FILE}`{other}, or use "
+            "--network for a local one"
+        )
+    return folder / SPEC, read_peers(folder / PEERS_FILE)
 
 
 def find_target(

@@ -43,7 +43,7 @@ class NetworkFolder:
 
 def read_folder(path: Path) -> NetworkFolder:
     """Read a network's folder, or raise `NoNode`, `SpecError` or `InvalidCheckpoint`."""
-    peers, spec = _read_peers(path / PEERS_FILE), ChainSpec.load(path / SPEC_FILE)
+    peers, spec = read_peers(path / PEERS_FILE), ChainSpec.load(path / SPEC_FILE)
     checkpoint, genesis = read_checkpoint(path / "checkpoint"), spec.engine_json()
     header = _genesis_header(genesis)
     rules = chain_rules(spec, header)
@@ -89,7 +89,7 @@ class Memory:
     def peers(self) -> tuple[str, ...]:
         """Return the saved addresses."""
         with suppress(NoNode):
-            return _read_peers(self.path / "known-peers")
+            return read_peers(self.path / "known-peers")
         return ()
 
     def save(self, rules: ChainRules, anchor: Anchor, peers: Sequence[str]) -> None:
@@ -113,7 +113,8 @@ def _is_address(text: str) -> bool:
     return socket_of(text) is not None and text.isascii() and peer_of(text).isalnum()
 
 
-def _read_peers(path: Path) -> tuple[str, ...]:
+def read_peers(path: Path) -> tuple[str, ...]:
+    """Return the addresses in a file of peers, or raise `NoNode`."""
     try:
         lines = [line.partition("#")[0].strip() for line in _read(path).decode("utf-8-sig").splitlines()]
     except (OSError, UnicodeDecodeError) as error:
