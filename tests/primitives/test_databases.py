@@ -1,6 +1,8 @@
 """SQLite files that several processes open and write at once."""
 
 import sqlite3
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -8,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.primitives.databases import open_database, run_script, transaction
+from noria.primitives.databases import create_private, open_database, run_script, transaction
 
 SCHEMA = "CREATE TABLE IF NOT EXISTS entry (\n    value INTEGER UNIQUE\n);\nINSERT INTO entry VALUES (0);\n"
 
@@ -76,3 +78,18 @@ def test_a_commit_that_fails_is_undone(tmp_path: Path) -> None:
             change(connection, "INSERT INTO entry VALUES (5);")
         change(connection, "INSERT INTO entry VALUES (NULL);")
         assert values(connection) == [None]
+
+
+def test_creating_an_open_file_again_keeps_its_log_safe_from_other_processes(tmp_path: Path) -> None:
+    path, link = tmp_path / "file", tmp_path / "link"
+    reader = "import sqlite3, sys; d = sqlite3.connect(sys.argv[1]); d.execute('ANALYZE'); d.close()"
+    create_private(path)
+    assert path.stat().st_mode & 0o777 == 0o600
+    with closing(open_database(path, synchronous="OFF")) as connection:
+        run_script(connection, SCHEMA)
+        create_private(path)
+        subprocess.run([sys.executable, "-c", reader, path], check=True)
+        assert (tmp_path / "file-wal").exists()
+    link.symlink_to(path)
+    with pytest.raises(OSError, match="symbolic link"):
+        create_private(link, follow_symlinks=False)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -12,6 +14,19 @@ from typing import Final, Literal
 BUSY_SECONDS: Final = 10.0
 """How long a process waits for another one's write."""
 _RETRY_SECONDS: Final = 0.005
+_CREATING: Final = threading.Lock()
+
+
+def create_private(path: Path, *, follow_symlinks: bool = True) -> None:
+    """Create a missing database file that only its owner can read. Raise `OSError` if the path is unusable.
+
+    A usable file is not opened. Closing any descriptor of it would release the locks of all connections in
+    this process, and another process could then delete their write-ahead log.
+    """
+    with _CREATING:
+        is_file = path.is_file() and (follow_symlinks or not path.is_symlink())
+        if not (is_file and os.access(path, os.R_OK | os.W_OK)):
+            os.close(os.open(path, os.O_RDWR | os.O_CREAT | (0 if follow_symlinks else os.O_NOFOLLOW), 0o600))
 
 
 def open_database(

@@ -16,7 +16,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from noria.primitives.databases import is_busy, open_database, run_script, transaction
+from noria.primitives.databases import create_private, is_busy, open_database, run_script, transaction
 from noria.primitives.types import Hash32
 from noria.work.blob_errors import DiskFull, IndexDamaged, StoreBusy, StoreForked, StoreUnavailable
 from noria.work.ids import BlobId
@@ -161,7 +161,7 @@ class BlobIndex:
         self._lock = threading.RLock()
         self._process = os.getpid()
         # Create the file first, because SQLite would derive its permissions from the umask.
-        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600))
+        create_private(path, follow_symlinks=False)
         with self._named_errors():
             self._connection = open_database(
                 path, synchronous="FULL" if durable else "OFF", busy_seconds=lock_seconds
