@@ -6,7 +6,6 @@ export const NO_METHOD = -32601;
 export const PRUNED = 4444;
 /** An answer lasts for one tick of the page's clock, except for these costly or slowly changing ones. */
 const TICKS = {
-  noria_server: Infinity,
   noria_parameters: Infinity,
   noria_account: 5,
   noria_enclaves: 5,

@@ -1,6 +1,8 @@
 // Views describe elements, and `patch` changes only what differs, so focus, selection and scroll position stay.
 // Anything that `element` did not create becomes a text node: data can never turn into markup.
 
+import { printable } from "./format.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const drawn = new WeakMap();
 
@@ -47,7 +49,8 @@ function create(parent, child) {
 
 function update(node, child) {
   if (node instanceof Text) {
-    if (node.data !== String(child)) node.data = child;
+    const text = printable(child);
+    if (node.data !== text) node.data = text;
     return node;
   }
   const before = drawn.get(node)?.attributes ?? {};

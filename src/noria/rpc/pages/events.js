@@ -19,7 +19,7 @@ const SENTENCES = {
   "JobMarket.Closing": (e) => say`Miners can commit results of ${job(e.job)} until block ${count(e.last_block)}`,
   "JobMarket.Ended": (e) => say`The end of ${job(e.job)} refunded ${amount(e.refund)}`,
   "Settlement.Committed": (e) => say`${who(e.miner)} committed ${countOf(e.count, "result")} of ${job(e.job)}`,
-  "Settlement.Paid": (e) => say`Assignment ${e.k} of ${job(e.job)} was paid ${amount(e.amount)}`,
+  "Settlement.Paid": (e) => say`Assignment ${e.k} of ${job(e.job)} was paid ${amount(e.amount)} before fees`,
   "Settlement.Settled": (e) =>
     say`The miner received ${amount(e.miner_wei)}, the developer ${amount(e.developer_wei)}, and the fee was ${amount(e.fee)}`,
   "RewardPool.Fed": (e) => say`Of a fee of ${amount(e.fee)}, ${amount(e.burned)} was burned`,

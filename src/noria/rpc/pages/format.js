@@ -60,3 +60,8 @@ export function bytes(size) {
   const found = units.find(([each]) => size >= each);
   return found ? `${(size / found[0]).toFixed(1)} ${found[1]}` : countOf(Math.round(size), "byte");
 }
+
+/** Control characters, and characters that hide or reorder text. Tabs and line feeds are harmless. */
+const DECEPTIVE = /(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\u115f\u1160\u3164\uffa0]/gu;
+
+export const printable = (text) => String(text).replaceAll("\r\n", "\n").replace(DECEPTIVE, "\ufffd");

@@ -3,13 +3,13 @@
 import { announce } from "./announce.js";
 import { ageAnswers, forget } from "./data.js";
 import { patch } from "./dom.js";
-import { countOf, duration } from "./format.js";
+import { countOf, duration, printable } from "./format.js";
 import { drawMenu, loadMenu } from "./menu.js";
 import { explain, redraw, show } from "./page.js";
 import { currentPath, viewOf } from "./routes.js";
 import { call, connect, dropIfSilent, isConnected, silenceMs } from "./rpc.js";
 import { search } from "./search.js";
-import { printable, untrusted } from "./text.js";
+import { untrusted } from "./text.js";
 
 const TICK_MS = 2_000;
 const PATIENCE_MS = 5_000;

@@ -65,6 +65,8 @@ export function call(method, ...params) {
 }
 
 function send() {
+  // The server runs consecutive calls of one method together.
+  batch.sort((a, b) => (a.method > b.method) - (a.method < b.method));
   if (isConnected()) socket.send(JSON.stringify(batch));
   batch = [];
 }

@@ -1,13 +1,9 @@
 // Text that other people wrote: titles, logs, metadata, reasons and names.
 
 import { element } from "./dom.js";
-import { countOf } from "./format.js";
+import { countOf, printable } from "./format.js";
 
 const SHOWN_CHARACTERS = 300;
-/** Control characters, and characters that hide or reorder text. Tabs and line feeds are harmless. */
-const DECEPTIVE = /(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
-
-export const printable = (text) => String(text).replaceAll("\r\n", "\n").replace(DECEPTIVE, "\ufffd");
 
 /** Show the start of a text, isolated from its surroundings, and the rest on demand. */
 export function untrusted(text) {

@@ -2,15 +2,14 @@
 
 import { announce } from "./announce.js";
 import { element } from "./dom.js";
-import { count, duration, localTime, magnitude, nor, short } from "./format.js";
-import { printable } from "./text.js";
+import { count, duration, localTime, magnitude, nor, printable, short } from "./format.js";
 
 /** The same assumption as in `noria price`: a core burns 10¹⁰ fuel per second. */
 const FUEL_PER_CORE_HOUR = 3_600n * 10n ** 10n;
 
-export const code = (text) => element("code", {}, printable(text));
+export const code = (text) => element("code", {}, text);
 export const note = (...content) => element("p", { class: "quiet" }, content);
-export const badge = (text, tone = "") => element("span", { class: `badge ${tone}` }, printable(text));
+export const badge = (text, tone = "") => element("span", { class: `badge ${tone}` }, text);
 export const button = (text, action) => element("button", { type: "button", action }, text);
 export const actions = (...content) => element("div", { class: "actions" }, content);
 export const section = (title, ...content) => element("section", { key: title }, element("h2", {}, title), content);

@@ -16,6 +16,7 @@ import {
   jobLink,
   link,
   listing,
+  note,
   notice,
   section,
   time,
@@ -64,7 +65,7 @@ async function work(payload) {
     section(
       "Work certificate",
       facts(
-        ["Receipt", [`number ${count(receipt.index)} of assignment ${receipt.k} `, badge(receipt.status)]],
+        ["Receipt", `number ${count(receipt.index)} of assignment ${receipt.k}, with the status “${receipt.status}”`],
         ["Fuel", `${count(receipt.fuel)} of at most ${count(unit.fuelLimit)}`],
         ["Unit", copyable(receipt.unit)],
         ["Program", code(unit.program)],
@@ -72,7 +73,10 @@ async function work(payload) {
         ["Output", code(receipt.output)],
         (await isCanonical(payload)) && [
           "Run it again",
-          copyable(`noria chain verify --block ${Number(payload.number)}`),
+          [
+            copyable(`noria chain verify --block ${Number(payload.number)}`),
+            note("On the node's machine. --data-dir selects its folder."),
+          ],
         ],
       ),
     ),

@@ -56,21 +56,25 @@ const list = (pager) => async () => {
   );
 };
 
-function headline(found) {
+/** Name the displayed chain's node, or the command would act on the user's default network. */
+async function command(verb, found) {
+  const { kind, node } = await read("noria_server");
+  const url = new URL(kind === "web" ? node : location.origin + location.pathname);
+  return copyable(`noria child ${verb} ${Number(found.child)} --parent '${url.href.replaceAll("'", "%27")}'`);
+}
+
+async function headline(found) {
   if (!found.operator)
-    return notice("bad", [
-      "This child has no operator. Take your money out: ",
-      copyable(`noria child leave ${found.child}`),
-    ]);
+    return notice("bad", ["This child has no operator. Take your money out: ", await command("leave", found)]);
   if (found.openChallenges === null) return notice("warn", "This node lacks the history to list open challenges.");
   if (found.openChallenges)
     return notice("warn", `The operator must answer ${countOf(found.openChallenges, "challenge")}, or lose its bond.`);
   return notice("", "This child has an operator and no open challenge.");
 }
 
-function state(found) {
+async function state(found) {
   return [
-    headline(found),
+    await headline(found),
     figures(
       ["Users' money", amount(found.lockedWei), "held on the main chain"],
       ["Bond", amount(found.bondWei)],
@@ -96,7 +100,7 @@ function challenges(found) {
   );
 }
 
-function details(found) {
+async function details(found) {
   return section(
     "Details",
     facts(
@@ -104,7 +108,7 @@ function details(found) {
       ["Chain id", found.chainId],
       ["Created in block", blockLink(found.createdBlock)],
       ["Last committed block", count(found.lastBlock)],
-      ["Check its blocks", copyable(`noria child status ${found.child}`)],
+      ["Check its blocks", await command("status", found)],
     ),
     note("This page does not execute the child's blocks, so it cannot tell whether they are true."),
   );

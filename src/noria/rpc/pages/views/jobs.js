@@ -57,9 +57,11 @@ export async function refund(found) {
   if (found.refund_block === null) return "refundable after the job closes";
   const blocks = found.refund_block - found.head_block;
   if (blocks <= 0) return "refundable now";
-  const { parameters } = await read("noria_parameters");
+  const when = `at block ${count(found.refund_block)}${found.state === "open" ? ", unless miners are drawn" : ""}`;
+  const { parameters } = await read("noria_parameters").catch(() => ({}));
+  if (!parameters) return `refundable ${when}`;
   const seconds = (blocks * parameters.slot_seconds * parameters.win_denominator) / parameters.win_numerator;
-  return `refundable in about ${duration(seconds)}, at block ${count(found.refund_block)}`;
+  return `refundable in about ${duration(seconds)}, ${when}`;
 }
 
 const STATES = {
@@ -105,6 +107,7 @@ async function terms(found) {
       ["Opened in block", blockLink(found.opened_block)],
       ["Highest price", [hourlyPrice(found.max_price_wei), " per core-hour"]],
       ["Miners", `${count(found.miners)}, ${found.directed ? "named by the requester" : "drawn by the chain"}`],
+      ["Royalty", [hourlyPrice(found.royalty_wei), " per core-hour, on top of the miners' prices"]],
       ["Replicas", count(found.replicas)],
       ["Public", found.public ? "yes" : "no"],
     ),

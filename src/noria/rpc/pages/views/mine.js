@@ -2,7 +2,7 @@
 
 import { NotFound, read, required } from "../data.js";
 import { element } from "../dom.js";
-import { count, duration } from "../format.js";
+import { count, countOf, duration } from "../format.js";
 import { steadyJobs } from "../paging.js";
 import { untrusted } from "../text.js";
 import {
@@ -34,6 +34,7 @@ const TONES = {
   failed: "bad",
   banned: "bad",
 };
+const PROTECTION = { attested: badge("confidential"), simulated: badge("simulated: nothing is secret here", "warn") };
 const state = (found) => badge(found.state, TONES[found.state]);
 const created = (job) => Date.parse(job.created) / 1000;
 const isOver = (job) => ["closed", "failed"].includes(job.state);
@@ -63,7 +64,7 @@ function list(page) {
       columns: [
         ["Job", (job) => link(`mine/${job.id}`, job.job === null ? "not opened" : `job ${job.job}`)],
         ["Title", (job) => untrusted(job.title), "prose"],
-        ["State", state],
+        ["State", (job) => [state(job), " ", PROTECTION[job.confidential]]],
         ["Units done", (job) => `${count(job.done)} of ${count(job.units)}`, "number"],
         ["Spent", (job) => amount(job.spent_wei), "number"],
         ["Budget", (job) => amount(job.budget_wei), "number"],
@@ -78,6 +79,10 @@ async function reasons(job) {
   const [found, failed] = await Promise.all([read("jobs_explain", job.id), read("jobs_units", job.id, true, null, 1)]);
   const messages = found.reasons.map((reason) => untrusted(reason.message));
   if (failed.units.length) messages.push("Some units ended with an error. They come first in the list below.");
+  if (job.failed) messages.push(`${countOf(job.failed, "unit")} got no result.`);
+  if (job.state === "running" && BigInt(job.expected_wei ?? 0) > BigInt(job.budget_wei)) {
+    messages.push("The expected cost exceeds the budget, so the job may stop early.");
+  }
   return notice(job.state === "failed" ? "bad" : messages.length ? "warn" : "good", untrusted(found.summary), messages);
 }
 
@@ -91,11 +96,12 @@ async function progress(job) {
   return figures(
     ["Units done", `${count(job.done)} of ${count(job.units)}`, [bar, remarks.join(", ")]],
     ["Spent", amount(job.spent_wei), ["of a budget of ", amount(job.budget_wei)]],
-    !isOver(job) && [
-      "Expected cost",
-      job.expected_wei === null ? "unknown" : amount(job.expected_wei),
-      "of all submitted units",
-    ],
+    !isOver(job) &&
+      job.state !== "closing" && [
+        "Expected cost",
+        job.expected_wei === null ? "unknown" : amount(job.expected_wei),
+        "of all submitted units",
+      ],
     job.chain
       ? ["Locked", amount(job.chain.locked_wei), await refund(job.chain)]
       : ["Locked", "unknown", untrusted(job.chain_problem)],
@@ -110,8 +116,8 @@ function miners(job) {
       ["State", (place) => [state(place), " ", untrusted(place.reason || place.note)], "prose"],
       ["Price per core-hour", (place) => hourlyPrice(place.price_wei), "number"],
       ["Units", (place) => count(place.units), "number"],
-      ["Earned", (place) => amount(place.earned_wei), "number"],
-      ["Paid", (place) => amount(place.paid_wei), "number"],
+      ["Charged", (place) => amount(place.earned_wei), "number"],
+      job.chain && ["Committed", (place) => amount(job.chain.places[place.k]?.committed_wei ?? 0), "number"],
     ],
   });
 }
@@ -125,7 +131,7 @@ function details(job) {
       ["Title", untrusted(job.title)],
       ["Started", time(created(job))],
       job.chain && ["On the chain", jobLink(job.job)],
-      ["Results", job.results ? untrusted(job.results) : "returned to the program that started the job"],
+      ["Results", job.results ? untrusted(job.results) : "no file recorded"],
       hasCommands && ["Check the receipts", copyable(`noria job receipts ${job.job}`)],
       hasCommands && !isOver(job) && ["Cancel and refund", copyable(`noria job cancel ${job.job}`)],
     ),

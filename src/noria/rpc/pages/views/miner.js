@@ -31,14 +31,11 @@ export function miner() {
 async function ownMiner() {
   const [status, host] = await Promise.all([read("noria_status"), optional("noria_machine")]);
   if (!status.miner) throw new NotFound("This node does not mine. “noria mine” starts a miner.");
-  if (!host)
-    throw new NotFound(
-      "This node listens on a public address, so it hides its owner's data. “rpc_own = true” shows it.",
-    );
+  if (!host) throw new NotFound("The node shows this page only on its own machine, unless “rpc_own = true” is set.");
   return { status, host };
 }
 
-const income = (day) => BigInt(day.earnedWei) + BigInt(day.rewardWei) - BigInt(day.gasWei);
+const income = (day) => BigInt(day.earnedWei) - BigInt(day.lostWei) + BigInt(day.rewardWei) - BigInt(day.gasWei);
 
 function headline() {
   let votes = null; // What there is to say about missed votes: nothing, "missing" or "recovered".
@@ -80,7 +77,7 @@ function headline() {
   };
 }
 
-async function earnings() {
+async function earnings({ status }) {
   const found = await read("noria_earningsByDay");
   if (!found) return null;
   const { days } = found;
@@ -96,6 +93,7 @@ async function earnings() {
       ["Day", (day) => day.day],
       ["Income", (day) => amount(income(day)), "number"],
       money("Jobs", "earnedWei"),
+      money("Never paid", "lostWei"),
       money("Rewards", "rewardWei"),
       money("Gas", "gasWei"),
       money("Paid for jobs", "paidWei"),
@@ -112,7 +110,7 @@ async function earnings() {
   return [
     figures(
       ["Today", amount(income(today)), `${countOf(today.units, "unit")}, ${countOf(today.blocks, "block")}`],
-      ["Still to be paid", amount(found.unpaidWei), "for finished units"],
+      ["Still to be paid", amount(found.unpaidWei), "until payments are final"],
       [`Last ${days.length} days`, amount(sum(days, income))],
       average === null
         ? ["Daily average", "not yet", "needs one whole day"]
@@ -120,7 +118,10 @@ async function earnings() {
     ),
     section(
       "Earnings by day",
-      note("Your share of the jobs' prices, plus the rewards of final blocks, minus gas."),
+      note(
+        "Your share of the jobs' prices, plus the rewards of final blocks, minus gas and work that was never paid.",
+        status.oracle && " The oracle's fees are not included.",
+      ),
       barChart("Earnings by day", points, numbers),
     ),
   ];
@@ -156,7 +157,7 @@ async function duties({ status: { miner: own, enclave } }) {
       minerFacts(
         terms,
         ["Since the node started", `${countOf(own.blocks, "block")}, ${countOf(own.votes, "vote")}`],
-        own.slotsLost > 0 && ["Lost slots", [`${count(own.slotsLost)}: `, untrusted(own.lastReason)]],
+        own.slotsLost > 0 && ["Lost slots", count(own.slotsLost), own.lastReason && untrusted(own.lastReason)],
         enclave && [
           "Enclave",
           `${enclave.ready ? "ready" : "not ready"}${enclave.simulated ? "; simulated: nothing is secret here" : ""}`,
@@ -173,10 +174,10 @@ function machine({ host }) {
     facts(
       ["Cores", count(host.cores)],
       host.load !== null && ["Load", host.load.toFixed(1)],
-      host.memoryBytes && ["Memory", `${bytes(host.memoryFreeBytes)} free of ${bytes(host.memoryBytes)}`],
+      host.memoryFreeBytes !== null && ["Memory", `${bytes(host.memoryFreeBytes)} free of ${bytes(host.memoryBytes)}`],
       ["Disk", `${bytes(host.diskFreeBytes)} free of ${bytes(host.diskBytes)}`],
       [
-        "The node's data",
+        "The chain's data",
         [bytes(host.storeBytes), host.growthBytesPerDay > 0 && `, growing by ${bytes(host.growthBytesPerDay)} a day`],
       ],
       [
@@ -184,7 +185,7 @@ function machine({ host }) {
         host.diskDays === null ? "no growth measured yet" : `about ${countOf(Math.ceil(host.diskDays), "day")}`,
       ],
       host.celsius !== null && ["Temperature", `${Math.round(host.celsius)} °C`],
-      host.battery && ["Battery", `${host.battery.percent}%${host.battery.charging ? ", charging" : ""}`],
+      host.battery && ["Battery", `${host.battery.percent}%${host.battery.charging ? ", on mains power" : ""}`],
     ),
   );
 }

@@ -33,21 +33,28 @@ async function health(head) {
       : [];
     return state(position, problems.filter(Boolean));
   }
+  const isCalm = chain.activeMiners === chain.miners && !chain.refuted.length;
   const total = BigInt(chain.workWeight) + BigInt(chain.grantWeight);
   const jobs =
     chain.jobs > chain.jobsCounted ? `of the latest ${count(chain.jobsCounted)}` : `of ${count(chain.jobs)} so far`;
   return [
-    state(`${position}, ${count(chain.activeMiners)} of ${countOf(chain.miners, "miner")} active`, chain.problems),
+    state(
+      `${position}, ${count(chain.activeMiners)} of ${countOf(chain.miners, "miner")} active`,
+      chain.problems,
+      isCalm,
+    ),
     figures(
       ["Floor price", hourlyPrice(chain.floorPriceWei), "per core-hour, for full weight"],
       ["Open jobs", count(chain.openJobs), jobs],
       ["Weight by work", percent(chain.workWeight, total), [fuel(chain.workWeight), " from computing"]],
       ["Weight by grant", percent(chain.grantWeight, total), [fuel(chain.grantWeight), " from starting grants"]],
+      chain.refuted.length > 0 && ["Recently refuted", countOf(chain.refuted.length, "block"), "listed below"],
     ),
   ];
 }
 
-function state(position, problems) {
+function state(position, problems, isCalm = true) {
+  if (!problems.length && !isCalm) return notice("", `The chain is running: ${position}.`);
   if (!problems.length) return notice("good", `All is well: ${position}.`);
   return notice("warn", `This node needs attention: ${position}.`, problems.map(untrusted));
 }

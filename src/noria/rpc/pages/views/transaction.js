@@ -3,7 +3,7 @@
 import { optional, read, required } from "../data.js";
 import { element } from "../dom.js";
 import { inWords, rawLog } from "../events.js";
-import { count, short } from "../format.js";
+import { count, decimal, short } from "../format.js";
 import { redraw } from "../page.js";
 import { Pager } from "../paging.js";
 import { untrusted } from "../text.js";
@@ -45,7 +45,7 @@ function details([sent, receipt]) {
       ["From", account(sent.from)],
       sent.to && ["To", account(sent.to)],
       receipt?.contractAddress && ["New contract", account(receipt.contractAddress)],
-      ["Value", amount(sent.value)],
+      ["Value", `${decimal(sent.value, 18)} NOR`],
       receipt && ["Fee", feeOf(receipt)],
       receipt && ["Gas", `${count(receipt.gasUsed)} of ${count(sent.gas)}`],
       ["Nonce", count(sent.nonce)],
@@ -64,7 +64,9 @@ function failure() {
   }
   return async ([sent, receipt]) => {
     if (!receipt || Number(receipt.status)) return null;
-    const trace = isWanted && (await read("debug_traceTransaction", sent.hash, { tracer: "callTracer" }));
+    const trace =
+      isWanted &&
+      (await read("debug_traceTransaction", sent.hash, { tracer: "callTracer", tracerConfig: { onlyTopCall: true } }));
     return section(
       "Why it failed",
       actions(button(trace ? "Hide the reason" : "Find the reason", toggle)),

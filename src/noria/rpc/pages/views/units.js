@@ -95,7 +95,9 @@ export function units() {
 
 function imageUrl(output) {
   if (!IMAGE_TYPES.includes(output?.type)) return null;
-  const data = Uint8Array.from(atob(output.base64), (character) => character.charCodeAt(0));
+  const text = atob(output.base64);
+  const data = new Uint8Array(text.length);
+  for (let index = 0; index < text.length; index++) data[index] = text.charCodeAt(index);
   return URL.createObjectURL(new Blob([data], { type: output.type }));
 }
 
