@@ -190,6 +190,8 @@ def _runner(*, local: bool = False, executor: object = None, **settings: Any) ->
         raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {', '.join(sorted(known))}")
     if local:
         return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
+    if settings.get("audit"):
+        raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
     return BatchRunner(Executor(**settings))
 
 

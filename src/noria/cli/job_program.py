@@ -103,7 +103,7 @@ def run_inputs(
     *,
     as_json: bool,
 ) -> None:
-    """Run the program once per input and write the outputs in order as they arrive.
+    """Run the program once per input and write the outputs in order. With audits, it writes them last.
 
     Parameters
     ----------
@@ -127,7 +127,8 @@ def run_inputs(
     """
     failed: list[CommandError] = []
     with ProgressDisplay("units", len(tasks)) as display:
-        for done, (task, future) in enumerate(_futures(executor, tasks)):
+        futures = _audited(executor, tasks, display) if executor.choice.audit else _futures(executor, tasks)
+        for done, (task, future) in enumerate(futures):
             while not wait([future], REFRESH_SECONDS).done:
                 display.update(done, f"{done:,} of {len(tasks):,}", executor.job.state)
             problem = _write_result(task, future, receipts, as_json=as_json)
@@ -154,6 +155,31 @@ def _futures(
             yield ahead.popleft()
     while ahead:
         yield ahead.popleft()
+
+
+def _audited(
+    executor: ProgramExecutor, tasks: Sequence[ProgramTask], display: ProgressDisplay
+) -> Iterator[tuple[ProgramTask, NetworkFuture[bytes]]]:
+    """Run all inputs and their corrections, then yield the final futures. Those without a result are last."""
+    from noria.client.network_futures import NetworkFuture
+    from noria.market.requester.errors import JobError
+
+    reruns: list[NetworkFuture[bytes]] = []
+    executor.job.watch_reruns(reruns.append)
+    futures: list[NetworkFuture[bytes]] = []
+    for _, future in _futures(executor, tasks):
+        while not wait([future], REFRESH_SECONDS).done:
+            display.update(len(futures), f"{len(futures):,} of {len(tasks):,}", executor.job.state)
+        futures.append(future)
+    while not executor.job.wait(REFRESH_SECONDS):
+        display.update(len(tasks), "checking earlier results", executor.job.state)
+    latest = {each.settled.input_id: each for each in reruns if each.settled}
+    futures = [latest.get(each.settled.input_id, each) if each.settled else each for each in futures]
+    for correction in executor.job.corrections:
+        if isinstance(correction.error, JobError):
+            unknown = futures[correction.submission] = NetworkFuture(correction.function, lambda _: b"")
+            unknown.fail(correction.error)
+    yield from sorted(zip(tasks, futures, strict=True), key=lambda pair: pair[1].settled is None)
 
 
 def _write_result(

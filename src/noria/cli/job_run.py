@@ -6,7 +6,6 @@ import json
 import sys
 import warnings
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO, TypeVar
@@ -24,19 +23,14 @@ from noria.cli.inputs.reading import (
     parse_input_format,
 )
 from noria.cli.node_access import NodeOption, amount_option
-from noria.cli.run_script import CallResult
 
 if TYPE_CHECKING:
-    from noria.cli.job_outputs import OutputNotes
     from noria.cli.run_map import MapRunner
-    from noria.cli.units import ProgressDisplay
     from noria.client.executor_settings import JobOptions
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
     from noria.market.enclaves.rule import EnclaveRule
     from noria.market.requester.status import JobView
-    from noria.work.ids import UnitId
-    from noria.work.scripts import ScriptFunction
 
 E = TypeVar("E", "Executor", "ProgramExecutor")
 
@@ -44,11 +38,10 @@ EXAMPLES: Final = examples(
     "noria job run script.py --map inputs.jsonl",
     "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl --budget '5 NOR'",
     "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
+    "noria job run script.py --map inputs.jsonl --output results.jsonl --audit 5%",
     "noria job run script.py --map records.jsonl --confidential rule.toml",
     "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
 )
-IN_FLIGHT_MAX: Final = 512
-"""Most calls queued or running at once."""
 
 
 def run(
@@ -105,7 +98,7 @@ def run(
             min=1,
             max=8,
             help="Number of miners that run each unit and must agree.",
-            show_default="2; 1 with --confidential",
+            show_default="2; 1 with --audit or --confidential",
         ),
     ] = None,
     confidence: Annotated[
@@ -115,6 +108,21 @@ def run(
             max=1,
             help="Minimum probability that a result is correct. Sets the number of replicas and the share "
             "of units re-executed locally.",
+        ),
+    ] = None,
+    audit: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SHARE",
+            help="Run each unit once, and a secret share such as 5% again on a second miner.",
+            show_default=False,
+        ),
+    ] = None,
+    dispute: Annotated[
+        bool | None,
+        typer.Option(
+            help="Take a caught miner to court for a refund. This needs a deposit and publishes one input.",
+            show_default="ask; yes on a local network",
         ),
     ] = None,
     max_price: Annotated[
@@ -183,8 +191,10 @@ def run(
     **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 a program's only unit
     failed (see `noria run --help`); 130 interrupted.
     """
+    from noria.cli.job_audit import parse_audit
     from noria.cli.run import is_program, parse_fuel
     from noria.client.executor_settings import JobOptions
+    from noria.client.job_warnings import ResultsCorrected
     from noria.market.requester.errors import BudgetSpent
     from noria.node.logs import configure_logging
 
@@ -196,6 +206,8 @@ def run(
         node=node,
         replicas=replicas,
         confidence=confidence,
+        audit=None if audit is None else parse_audit(audit),
+        dispute=dispute,
         max_price=None if max_price is None else amount_option(max_price, "--max-price"),
         miners=miners,
         deadline=deadline,
@@ -219,6 +231,8 @@ def run(
     # Standard output is reserved for results, and the final summary replaces informational logs.
     configure_logging("warning")
     warnings.showwarning = _show_warning
+    # This command applies the corrections itself.
+    warnings.simplefilter("ignore", ResultsCorrected)
     views: list[JobView] = []
     try:
         if for_programs:
@@ -267,7 +281,9 @@ def _run_script(
     views: list[JobView],
 ) -> None:
     from noria.cli.inputs.parameters import read_parameters
+    from noria.cli.job_audit import run_audited
     from noria.cli.job_confidential import protected_results
+    from noria.cli.job_map import ExecutorRunner
     from noria.cli.job_outputs import OutputNotes
     from noria.cli.run_map import map_lines
     from noria.cli.run_script import read_function
@@ -289,9 +305,8 @@ def _run_script(
                 yield ExecutorRunner(executor, called, receipts, limit, notes)
 
     with protected_results(output, protection_of(options.get("confidential"))):
-        map_lines(
-            script.name, called, opened(), map_file, output, read_parameters(script, function), input_format
-        )
+        parameters, audited = read_parameters(script, function), run_audited if options.get("audit") else None
+        map_lines(script.name, called, opened(), map_file, output, parameters, input_format, audited)
 
 
 def _run_program(
@@ -353,77 +368,6 @@ def _show_warning(
     print(f"warning: {one_line(str(message))}", file=sys.stderr)
 
 
-class ExecutorRunner:
-    """Runs a map's calls on miners.
-
-    Parameters
-    ----------
-    executor
-        Executor that finds the miners, verifies their results and pays them.
-    called
-        The script function to call.
-    receipts
-        Folder for receipt files, or None to save none.
-    fuel
-        Highest fuel limit of a call.
-    notes
-        Learns of each result.
-    """
-
-    def __init__(
-        self, executor: Executor, called: ScriptFunction, receipts: Path | None, fuel: int, notes: OutputNotes
-    ) -> None:
-        from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
-
-        self._executor, self._called, self._receipts, self._fuel = executor, called, receipts, fuel
-        self._notes = notes
-        self._unit_ids: dict[Future[CallResult], str] = {}
-        self._protection = executor.job.view().confidential
-        self.in_flight_max = IN_FLIGHT_MAX
-        self.failures = (NoAgreement, NoMachine, UnitRefused)
-
-    def unit_id(self, archive: bytes) -> UnitId:
-        """Return the unit's id at the highest fuel limit, which matches its id under `noria run`."""
-        from noria.work.ids import blob_id, unit_id
-
-        return unit_id(self._executor.program, blob_id(archive), self._fuel)
-
-    def start(self, archive: bytes) -> Future[CallResult]:
-        """Queue the unit."""
-        from noria.cli.run_script import decode_outcome
-
-        future = self._executor.submit_archive(self._called.name, archive, decode_outcome, self._called.part)
-        self._unit_ids[future] = self.unit_id(archive).hex()
-        return future
-
-    def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
-        """Return the call's result record, including its cost and miners."""
-        from noria.cli.run_script import result_record
-        from noria.client.network_futures import NetworkFuture
-        from noria.primitives.addresses import checksum_address
-
-        assert isinstance(future, NetworkFuture)
-        receipt = future.receipt
-        self._notes.note(receipt.unit_id)
-        if self._receipts is not None:
-            receipt.save(self._receipts / f"{receipt.unit_id.hex()}.json")
-        record = result_record(answer, future.fuel, self._unit_ids.pop(future)) | {
-            "cost_wei": str(future.cost),
-            "miners": [checksum_address(miner) for miner in receipt.miners],
-        }
-        if self._protection:
-            # `protected_results` expects the protection at the end of the record.
-            record |= {"sealed_unit": receipt.unit_id.hex(), "confidential": self._protection}
-        return record
-
-    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
-        """Show the job's progress."""
-        view = self._executor.job.view()
-        ready = sum(assignment.state == "ready" for assignment in view.places)
-        stage = view.state if view.state != "running" else f"{ready} miners"
-        display.update(done, note, stage)
-
-
 def costs(view: JobView) -> dict[str, Any]:
     """Return a job's costs as JSON values."""
     return {
@@ -435,6 +379,11 @@ def costs(view: JobView) -> dict[str, Any]:
         "failed": view.failed,
         "stopped": view.stopped,
         "substituted": view.substituted,
+        "audited": view.audited,
+        "invalid": view.invalid,
+        "rerun": view.rerun,
+        "corrected": view.corrected,
+        "unchecked": view.unchecked,
         "fuel": view.fuel,
         "spent_wei": view.spent,
         "budget_wei": view.budget,
@@ -454,7 +403,7 @@ def summary(view: JobView) -> str:
     """Return a one-line summary of a job's costs."""
     from noria.cli.formatting import count_of, short_amount
     from noria.market.requester.errors import OPENING_MAY_COME
-    from noria.market.requester.status import confidentiality, shortfalls
+    from noria.market.requester.status import audit_lines, confidentiality, shortfalls
 
     if view.job is None:
         is_opening = view.state == "opening"
@@ -464,4 +413,4 @@ def summary(view: JobView) -> str:
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
         f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )
-    return "; ".join([line, *shortfalls(view), *confidentiality(view.confidential)])
+    return "; ".join([line, *shortfalls(view), *audit_lines(view), *confidentiality(view.confidential)])

@@ -11,8 +11,11 @@ import fcntl
 import json
 import os
 import sys
-from dataclasses import dataclass
+from collections.abc import Iterator, Set
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import TracebackType
 from typing import Any, Final, Protocol, Self
 
@@ -57,11 +60,15 @@ class ResultWriter(Protocol):
 
 
 @dataclass(slots=True)
-class _Entry:
+class Entry:
+    """A record's place in the file. `is_earlier` says whether an earlier run wrote it."""
+
     unit: str
     failed: bool
     start: int
     size: int
+    miners: tuple[str, ...]
+    is_earlier: bool
 
 
 class StreamResults:
@@ -98,7 +105,7 @@ class FileResults:
 
     def __init__(self, path: Path) -> None:
         self.path = path.resolve()
-        self._entries: dict[int, _Entry] = {}
+        self._entries: dict[int, Entry] = {}
         self._end = 0
         self._lines = 0
         try:
@@ -114,7 +121,7 @@ class FileResults:
 
     def lookup(self, line: int, unit: str) -> str | None:
         """Look up a line's earlier result; see `Results.lookup`."""
-        self._lines = line
+        self._lines = max(self._lines, line)
         entry = self._entries.get(line)
         if entry is None:
             return None
@@ -143,17 +150,38 @@ class FileResults:
                 f"{self.path.name} has a result for line {lines[-1]}, which is no longer in the input: "
                 "choose another --output, or delete the file to start again"
             )
-        if lines == list(self._entries):
-            return
+        if lines != list(self._entries):
+            self._rewrite(lines)
+
+    def discard(self, miners: Set[str]) -> dict[int, Entry]:
+        """Remove the records that name one of these miners, and return them by line."""
+        found = {line: each for line, each in self._entries.items() if not miners.isdisjoint(each.miners)}
+        if found:
+            self._rewrite(sorted(self._entries.keys() - found))
+        return found
+
+    def records(self) -> Iterator[dict[str, Any]]:
+        """Yield the records in input order."""
+        for _, entry in sorted(self._entries.items()):
+            yield json.loads(os.pread(self._descriptor, entry.size, entry.start))
+
+    def _rewrite(self, lines: list[int]) -> None:
+        """Replace the file atomically by one with these lines, and keep it locked."""
+        entries = {}
         partial = self.path.with_name(f".{self.path.name}.{os.urandom(4).hex()}.partial")
         try:
-            with partial.open("xb") as stream:
+            with partial.open("x+b") as stream:
                 for line in lines:
                     entry = self._entries[line]
+                    entries[line] = replace(entry, start=stream.tell())
                     stream.write(os.pread(self._descriptor, entry.size, entry.start))
                 stream.flush()
                 os.fsync(stream.fileno())
-            partial.replace(self.path)
+                fcntl.flock(stream, fcntl.LOCK_EX)
+                partial.replace(self.path)
+                former = self._descriptor
+                self._descriptor, self._entries, self._end = os.dup(stream.fileno()), entries, stream.tell()
+                os.close(former)
         finally:
             partial.unlink(missing_ok=True)
 
@@ -187,13 +215,27 @@ class FileResults:
                     raise BadArgument(
                         f"--output {self.path}: line {number} is not a result record: choose another file"
                     )
-                self._index(record, self._end, len(data))
+                self._index(record, self._end, len(data), is_earlier=True)
                 self._end += len(data)
         if os.fstat(self._descriptor).st_size > self._end:
             os.ftruncate(self._descriptor, self._end)
 
-    def _index(self, record: dict[str, Any], start: int, size: int) -> None:
-        self._entries[record["line"]] = _Entry(record.get("unit", ""), "error" in record, start, size)
+    def _index(self, record: dict[str, Any], start: int, size: int, *, is_earlier: bool = False) -> None:
+        named = record.get("miners")
+        miners = tuple(sys.intern(str(each)) for each in named) if isinstance(named, list) else ()
+        unit = record.get("unit", "")
+        self._entries[record["line"]] = Entry(unit, "error" in record, start, size, miners, is_earlier)
+
+
+@contextmanager
+def held_results() -> Iterator[FileResults]:
+    """Collect results in a temporary file, and print them at the end, also after an error."""
+    with TemporaryDirectory() as folder, FileResults(Path(folder, "results")) as results:
+        try:
+            yield results
+        finally:
+            for record in results.records():
+                StreamResults().add(record)
 
 
 def _parse_record(data: bytes) -> dict[str, Any] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -17,7 +17,7 @@ from noria.cli.inputs.errors import InputError, MalformedLine
 from noria.cli.inputs.json_values import Arguments
 from noria.cli.inputs.parameters import FunctionParameters, read_parameters
 from noria.cli.inputs.reading import AUTO_FORMAT, InputFormat, Inputs, open_inputs
-from noria.cli.map_results import FileResults, ResultWriter, StreamResults
+from noria.cli.map_results import FileResults, ResultWriter, StreamResults, held_results
 from noria.cli.run_script import CallResult, python_runtime, read_function, report_of, unit_of
 from noria.cli.units import REFRESH_SECONDS, STDIO, ProgressDisplay, UnitLimits
 
@@ -167,6 +167,7 @@ def map_lines(
     output: Path | None,
     parameters: FunctionParameters | None = None,
     input_format: InputFormat = AUTO_FORMAT,
+    supervise: Callable[[LineMap, Inputs], None] | None = None,
 ) -> MapCounts:
     """Call a function once per input on any runner, and write one line of JSON per call.
 
@@ -186,6 +187,8 @@ def map_lines(
         The function's parameters, if known. A table's columns are matched against them.
     input_format
         The user's format options for the input.
+    supervise
+        Runs the map and may take results back, so standard output gets them only at the end.
 
     Returns
     -------
@@ -200,18 +203,19 @@ def map_lines(
     counts = MapCounts()
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
         raise BadArgument(f"--map and --output are both {output}: choose another file for the results")
-    with open_inputs(lines, parameters, input_format) as inputs, _results(output) as results:
+    is_held = supervise is not None
+    with open_inputs(lines, parameters, input_format) as inputs, _results(output, is_held) as results:
         try:
             with (
                 opened as runner,
                 # Results printed to the terminal already show the progress.
                 ProgressDisplay(
-                    title, inputs.total, is_enabled=output is not None or not sys.stdout.isatty()
+                    title, inputs.total, is_enabled=output is not None or is_held or not sys.stdout.isatty()
                 ) as display,
             ):
-                _Map(called, runner, results, counts, display).run(inputs)
+                (supervise or LineMap.run)(LineMap(called, runner, results, counts, display), inputs)
         except KeyboardInterrupt:
-            again = "; run the same command again to resume" if isinstance(results, FileResults) else ""
+            again = "; run the same command again to resume" if output is not None else ""
             print(f"interrupted: {counts}{again}", file=sys.stderr)
             raise
         results.finish()
@@ -229,7 +233,7 @@ class LinesFailed(CommandError):
     exit_code = EXIT_FAILURE
 
 
-class _Map:
+class LineMap:
     """One run over the lines."""
 
     def __init__(
@@ -326,5 +330,7 @@ class _Map:
             self.counts.fuel += report["fuel"]
 
 
-def _results(output: Path | None) -> AbstractContextManager[FileResults | StreamResults]:
-    return nullcontext(StreamResults()) if output is None else FileResults(output)
+def _results(output: Path | None, is_held: bool) -> AbstractContextManager[FileResults | StreamResults]:
+    if output is not None:
+        return FileResults(output)
+    return held_results() if is_held else nullcontext(StreamResults())

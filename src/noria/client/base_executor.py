@@ -12,17 +12,18 @@ from rich.console import Console
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.client.call_counter import CallCounter, CountOnDone
+from noria.client.corrections import Corrections, Corrector, Origin
 from noria.client.executor_settings import JobThreadSettings
 from noria.client.exit import finish_at_exit
 from noria.client.job_handle import JobHandle
 from noria.client.job_thread import JobThread
-from noria.client.job_warnings import SimulatedEnclaves
+from noria.client.job_warnings import ResultsCorrected, SimulatedEnclaves
 from noria.client.mapping import MapRun
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.market.requester.sealed_units import open_result, seal_input
 from noria.market.requester.units import Part, WorkUnit
-from noria.market.requester.verified_result import VerifiedResult
+from noria.market.requester.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
 
 FUEL_LIMIT_LONG: Final = 10**12
@@ -64,7 +65,9 @@ class BaseExecutor:
         self.counter = CallCounter()
         self.runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self.job_thread = JobThread(settings)
-        self.job = JobHandle(self.job_thread.view)
+        self.corrections = Corrections()
+        self.job = JobHandle(self.job_thread, self.corrections)
+        self._is_concluded = False
         self._weight_limit = self.job_thread.facts.number("unit_fuel_max")
         self._bar: ProgressBar | None = None
         if console is not None:
@@ -96,6 +99,7 @@ class BaseExecutor:
         joins: int = 1,
         is_next: bool = False,
         may_grow: bool = True,
+        origin: Origin | None = None,
     ) -> AnyNetworkFuture:
         """Build and queue one unit. Every unit passes through here, and a confidential one is sealed here.
 
@@ -119,6 +123,8 @@ class BaseExecutor:
             Whether the unit continues started work and so has priority.
         may_grow
             Whether the unit may exceed the fuel limit for weight, if the user set no limit.
+        origin
+            The position of a map's calls; None for a call of its own.
         """
         if not is_expected:
             self.counter.expect(calls)
@@ -157,6 +163,9 @@ class BaseExecutor:
                 is_next=is_next,
                 closing=closing,
             )
+            if self.job_thread.settings.choice.audit:
+                origin = origin or Origin(self.corrections.next_submission())
+                unit.reviser = Reviser(Corrector(self.corrections, origin, future))
             most = self.job_thread.facts.weight_bytes
             if unit.input_bytes > most and self.job_thread.settings.public:
                 self._warn_of_weight(f"a call has {unit.input_bytes:,} bytes of input", f"{most:,} bytes")
@@ -212,6 +221,19 @@ class BaseExecutor:
             for line in self.job_thread.summary():
                 self._console.print(line, highlight=False)
             self._console = None
+        if wait and not self._is_concluded:
+            self._is_concluded = True
+            self._conclude(is_interrupted=stop_running)
+
+    def _conclude(self, *, is_interrupted: bool) -> None:
+        """Deal with the invalid results of a closed job."""
+        if count := len(self.job.corrections):
+            warnings.warn(
+                f"a miner was caught, which voids {count:,} of the returned results: replace them from "
+                "executor.job.corrections",
+                ResultsCorrected,
+                stacklevel=4,
+            )
 
 
 def console_for(progress: bool | None) -> Console | None:

@@ -24,6 +24,7 @@ from noria.market.messages import CONFIDENTIAL_DETAILS
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.requester.budget import first_share
 from noria.market.requester.claim_checks import ClaimRules
+from noria.market.requester.cover import Cover, read_cover
 from noria.market.requester.enclave_search import EnclaveSearch
 from noria.market.requester.errors import JobError
 from noria.market.requester.job_config import JobConfig
@@ -119,6 +120,10 @@ class Connected:
     async def floor_price(self) -> int:
         """Return the floor price in wei per fuel."""
         return await read_floor_price(self.access)
+
+    async def cover(self) -> Cover | None:
+        """Return the court's limits; None if the chain has no court."""
+        return await read_cover(self.access)
 
     async def royalty(self, program: ProgramId) -> int:
         """Return a program's royalty in wei per fuel; 0 if it is not published."""
@@ -252,14 +257,17 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
     if max_price is None:
         max_price = PRICE_FACTOR * usual_price
     deadline = settings.deadline_seconds
+    audit = settings.choice.audit
+    cover = await connected.cover() if audit and program.is_pinned else None
+    share = first_share(settings.budget, settings.miners, unit_price)
     plan = JobPlan(
         program=program.id,
         details=b"",
         budget=settings.budget,
-        share=Wei(first_share(settings.budget, settings.miners, unit_price)),
+        share=Wei(share if cover is None else min(share, cover.rules.cover)),
         max_price=max_price,
         miners=settings.miners,
-        replicas=settings.choice.replicas,
+        replicas=2 if audit else settings.choice.replicas,
         public=settings.public,
         named=settings.named,
         deadline=0 if deadline is None else int(time.time() + deadline) + 1,
@@ -275,6 +283,8 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         node=connected.access.url,
         patience=settings.patience_seconds,
         module=program.module,
+        audit=audit,
+        cover=cover,
     )
 
 

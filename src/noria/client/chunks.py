@@ -145,6 +145,8 @@ class ChunkFuture(Future[Chunk]):
         Queues a subset of the calls as a unit.
     note
         Called when a unit ends, with the number of calls that it ran and its future.
+    on_position
+        Called before each unit starts, with the position of its first call in `calls`.
     """
 
     def __init__(
@@ -152,9 +154,10 @@ class ChunkFuture(Future[Chunk]):
         calls: list[Arguments],
         start: StartUnit,
         note: Callable[[int, AnyNetworkFuture], None] = lambda _calls, _unit: None,
+        on_position: Callable[[int], None] = lambda _: None,
     ) -> None:
         super().__init__()
-        self._start_unit, self._note = start, note
+        self._start_unit, self._note, self._on_position = start, note, on_position
         self._lock = threading.RLock()
         self._results: list[Any] = []
         self._left = [calls]
@@ -190,6 +193,7 @@ class ChunkFuture(Future[Chunk]):
                 self._end(None)
                 return
             calls = self._left.pop(0)
+            self._on_position(len(self._results))
             try:
                 self._inner = self._start_unit(
                     calls, is_next=self._has_begun, may_grow=self._exhausted is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -31,6 +31,8 @@ class JobOptions(TypedDict, total=False):
     confidence: float | None
     liars: float
     sample: float | None
+    audit: float | None
+    dispute: bool | None
     max_price: str | int | None
     miners: int | Sequence[Address] | None
     deadline: float | None
@@ -62,6 +64,7 @@ class JobThreadSettings:
     title: str
     program: GivenProgram | None = None
     rule: EnclaveRule | None = None
+    dispute: bool | None = None
     patience_seconds: float = PATIENCE_SECONDS
     warns_of_waits: bool = True
     """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
@@ -82,7 +85,8 @@ def settings_of(
     if fuel_limit is not None and not 0 < fuel_limit <= FUEL_MAX:
         raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
     rule, replicas = _rule_of(options, program, runtime), options.get("replicas")
-    if rule is not None and replicas is None and options.get("confidence") is None:
+    audit = _audit_of(options)
+    if (rule is not None or audit) and replicas is None and options.get("confidence") is None:
         replicas = 1
     public = options.get("public")
     choice = choose_policy(
@@ -97,6 +101,11 @@ def settings_of(
         raise ValueError(
             f"miners must be {choice.replicas} to {MINERS_MAX} for {choice.replicas} replicas, not {count}"
         )
+    if audit and count < MINERS_MIN:
+        raise ValueError(
+            f"miners must be at least {MINERS_MIN} for audits, not {count}: one accomplice would confirm "
+            "too many lies"
+        )
     if deadline is not None and deadline <= 0:
         raise ValueError(f"deadline must be above 0 seconds from now, not {deadline}")
     if not patience > 0:
@@ -104,7 +113,8 @@ def settings_of(
     return JobThreadSettings(
         budget=amount_of("budget", budget),
         node=options.get("node"),
-        choice=choice,
+        choice=replace(choice, audit=audit),
+        dispute=options.get("dispute"),
         max_price=None if max_price is None else amount_of("max_price", max_price),
         miners=count,
         named=named,
@@ -118,6 +128,19 @@ def settings_of(
         patience_seconds=patience,
         warns_of_waits=warns_of_waits,
     )
+
+
+def _audit_of(options: JobOptions) -> float:
+    audit: object = options.get("audit") or 0.0
+    if isinstance(audit, bool) or not isinstance(audit, int | float) or not 0 <= audit <= 1:
+        raise ValueError(f"audit must be a share from 0 to 1, such as 0.05, not {audit!r:.40}")
+    if audit and (options.get("replicas") not in (None, 1) or options.get("confidence") is not None):
+        raise ValueError("audit is for jobs with one replica: remove it, or remove replicas and confidence")
+    if audit and options.get("confidential") is not None:
+        raise ValueError(
+            "audit does not protect a confidential job, which no jury can read: use two replicas"
+        )
+    return float(audit)
 
 
 def _rule_of(

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 
+from noria.client.corrections import Correction, Corrections
+from noria.client.job_thread import JobThread
+from noria.client.network_futures import AnyNetworkFuture
+from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import Explanation, JobView, explain
+from noria.primitives.addresses import checksum_address
 
 
 class JobHandle:
-    """The job behind an `Executor`. Thread-safe. `snapshot` returns the job's current view."""
+    """The job behind an `Executor`. Thread-safe."""
 
-    def __init__(self, snapshot: Callable[[], JobView]) -> None:
-        self._snapshot = snapshot
+    def __init__(self, job_thread: JobThread, corrections: Corrections) -> None:
+        self._job_thread, self._corrections = job_thread, corrections
+        self._snapshot = job_thread.view
 
     @property
     def id(self) -> int | None:
@@ -22,6 +29,24 @@ class JobHandle:
     def state(self) -> str:
         """``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``."""
         return self._snapshot().state
+
+    @property
+    def corrections(self) -> list[Correction]:
+        """The calls whose returned results are void. The list is complete once the executor has shut down."""
+        return self._corrections.in_order()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Wait for all submitted calls and pending corrections; return False after `timeout` seconds."""
+        return self._job_thread.wait(timeout)
+
+    def watch_reruns(self, watcher: Callable[[AnyNetworkFuture], None]) -> None:
+        """Pass a finished future to `watcher` whenever a caught miner's unit has run again."""
+        self._corrections.watchers.append(watcher)
+
+    def earlier_bans(self) -> set[str]:
+        """Return the addresses of the miners that this user has banned on the job's chain."""
+        with closing(JobJournal()) as journal:
+            return set(map(checksum_address, journal.bans(self._job_thread.facts.genesis_root)))
 
     def view(self) -> JobView:
         """Return a snapshot of the job's money, assignments and units."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import threading
 import weakref
+from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final
 
-from noria.client.calls import PreparedFunction
+from noria.client.calls import PreparedFunction, conclusion
 from noria.client.chunks import Arguments
 from noria.client.job_thread import JobThread
+from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.shared_parts import BUFFERS_MAX, SharedParts
 from noria.market.requester.sealed_units import seal_prefix
@@ -54,6 +56,14 @@ class JobInputs:
                 if name == SCIENCE:
                     self._job_thread.use_runtime(name)
                 self._choice.fix(name)
+
+    def unit(
+        self, function: PreparedFunction, encode: Callable[[], Call], *, is_single: bool = False
+    ) -> tuple[AnyNetworkFuture, tuple[Part, ...]]:
+        """Encode a call, and return its future and its parts."""
+        call = encode()
+        parts = self.of_call(function, call, is_single=is_single)
+        return NetworkFuture(function.name, conclusion(function.name, call)), parts
 
     def of_call(self, function: PreparedFunction, call: Call, *, is_single: bool) -> tuple[Part, ...]:
         """Return the parts of a call, or raise like `require`."""

@@ -9,13 +9,13 @@ import asyncio
 import logging
 import os
 import threading
-import time
 import warnings
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from noria.client.chain_setup import (
@@ -30,7 +30,7 @@ from noria.client.chain_setup import (
 from noria.client.executor_settings import JobThreadSettings
 from noria.client.job_loop import JobLoop
 from noria.client.job_recovery import close_orphaned_jobs
-from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble
+from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble, NotCovered
 from noria.client.network_access import watch_finality
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.runtime_download import download_program, obtain_runtime
@@ -44,9 +44,9 @@ from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.local_execution import PoolExecution
-from noria.market.requester.status import JobView, confidentiality, shortfalls
+from noria.market.requester.status import JobView, audit_lines, confidentiality, shortfalls
 from noria.market.requester.units import WorkUnit
-from noria.market.requester.verified_result import VerifiedResult
+from noria.market.requester.verified_result import Rerun, Reviser, VerifiedResult
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.background import BackgroundTasks
@@ -95,6 +95,7 @@ class JobThread:
         self._waiting_bytes = 0
         self._waiting_parts: Counter[int] = Counter()
         self._live: dict[WorkUnit, _Submission] = {}
+        self._doubts = 0
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
         self._none_left = threading.Condition(self._lock)
@@ -180,6 +181,7 @@ class JobThread:
         queued = unit.with_callbacks(
             on_result=on_result, on_error=on_error, on_start=on_start, on_retry=on_retry
         )
+        queued.reviser = Reviser(partial(self._on_rerun, unit.reviser), self._on_doubt)
         is_internal = self._threads.is_current
         with self._room:
             while not (self._is_closed or is_internal or is_bounded or self._has_room(sizes)):
@@ -213,6 +215,20 @@ class JobThread:
             with self._none_left:
                 self._live.pop(unit, None)
                 self._none_left.notify_all()
+
+    def _on_doubt(self, change: int = 1) -> None:
+        with self._none_left:
+            self._doubts += change
+            self._none_left.notify_all()
+
+    def _on_rerun(self, reviser: Reviser, rerun: Rerun) -> None:
+        self._threads.deliver(lambda: reviser.on_rerun(rerun))
+        self._threads.deliver(lambda: self._on_doubt(-1))
+
+    def wait(self, timeout_seconds: float | None) -> bool:
+        """Wait until all units and reruns have ended; return False after the timeout."""
+        with self._none_left:
+            return self._none_left.wait_for(lambda: not self._live and not self._doubts, timeout_seconds)
 
     def stop_unit(self, unit: WorkUnit) -> None:
         """Cancel a unit, even if it is running."""
@@ -255,6 +271,9 @@ class JobThread:
             self._transport = self._transport or await connected.transport()
             self._local_runs = local_execution_for(self.program.source, self.job_key)
             config = await job_config(connected, self.program, settings)
+            if config.audit and config.cover is None:
+                cause = "has no court" if self.program.is_pinned else "does not pin the program"
+                self._warn(f"this chain {cause}, so a liar loses no bond: two replicas are safer", NotCovered)
             if settings.rule is not None and self.job_key is not None:
                 search = EnclaveSearch(EnclaveVerifier(connected.access), self._transport, self._warn_network)
                 banned = self._journal.bans(connected.access.genesis_root)
@@ -309,6 +328,11 @@ class JobThread:
         except (JournalError, ChainAccessError) as error:
             LOGGER.info("could not close orphaned jobs: %s", error)
 
+    @property
+    def row(self) -> int | None:
+        """The job's row in the journal."""
+        return None if self._runner is None else self._runner.row
+
     def view(self) -> JobView:
         """Return the job's snapshot."""
         runner = self._runner
@@ -325,6 +349,7 @@ class JobThread:
             miners=settings.miners,
             replicas=settings.choice.replicas,
             sample=settings.choice.sample,
+            audit=settings.choice.audit,
             is_directed=bool(settings.named),
             confidential=protection_of(settings.rule),
             problem="" if self._error is None else str(self._error),
@@ -404,13 +429,11 @@ class JobThread:
         self._end(stop_running)
 
     def _end(self, hurry: bool) -> None:
-        with self._none_left:
-            deadline = time.monotonic() + HURRY_SECONDS if hurry else None
-            while self._live:
-                left = None if deadline is None else deadline - time.monotonic()
-                if left is not None and left <= 0:
-                    break
-                self._none_left.wait(left)
+        if hurry:
+            with self._none_left:
+                self._none_left.wait_for(lambda: not self._live, HURRY_SECONDS)
+        else:
+            self.wait(None)
         with self._ending:
             if not self._threads.is_running:
                 return
@@ -463,6 +486,7 @@ class JobThread:
             line,
             *confidentiality(view.confidential),
             *shortfalls(view),
+            *audit_lines(view),
             *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
         ]
 

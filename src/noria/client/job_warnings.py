@@ -19,3 +19,11 @@ class NetworkTrouble(UserWarning):
 
 class SimulatedEnclaves(UserWarning):
     """The job's rule accepts simulated enclaves, so its miners can read everything."""
+
+
+class ResultsCorrected(UserWarning):
+    """Results that the executor has returned are void; ``executor.job.corrections`` replaces them."""
+
+
+class NotCovered(UserWarning):
+    """The court cannot punish a lie in this job, so audits find liars but do not deter them."""

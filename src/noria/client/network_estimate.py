@@ -26,12 +26,15 @@ class NetworkEstimate:
         Number of miners that run each call.
     workers
         Number of units that the job's miners run at once; 0 while no miner is known.
+    audit
+        Share of the calls that a second miner checks in a large job.
     """
 
     local: Estimate
     price: int
     replicas: int
     workers: int
+    audit: float = 0.0
 
     @property
     def fuel(self) -> Spread:
@@ -59,11 +62,11 @@ class NetworkEstimate:
         if not self.seconds.mean:
             return Wei(0)
         fuel_per_hour = self.fuel.mean / self.seconds.mean * SECONDS_PER_HOUR
-        return Wei(round(fuel_per_hour * self.price * self.replicas))
+        return Wei(round(fuel_per_hour * self.price * (self.replicas + self.audit)))
 
     def total_cost(self, calls: int) -> Wei:
         """Return the expected price of `calls` calls like the sample."""
-        return Wei(round(calls * self.fuel.mean * self.price * self.replicas))
+        return Wei(round(calls * self.fuel.mean * self.price * (self.replicas + self.audit)))
 
     def total_seconds(self, calls: int) -> float:
         """Return the expected time of `calls` calls, assuming cores as fast as this machine's."""

@@ -14,20 +14,21 @@ It runs ordinary functions. `docs/executor.md` lists the differences from the st
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent import futures
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, Literal, ParamSpec, TypeVar
 
 from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight, console_for
-from noria.client.call_counter import CountOnDone
 from noria.client.call_kinds import kind_of
-from noria.client.calls import CALL_EACH, PreparedFunction, conclusion
-from noria.client.chunks import CALL_SOME, Arguments, Chunk, ChunkFuture, ChunkSizer, each_result
+from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.chunks import CALL_SOME, Arguments, each_result
+from noria.client.corrections import Origin
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
 from noria.client.job_inputs import JobInputs
 from noria.client.local_executor import LocalExecutor
+from noria.client.map_chunks import Group, MapChunks, numbered
 from noria.client.mapping import MapRun, check_arguments, chunked, each_of
 from noria.client.network_estimate import NetworkEstimate
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
@@ -40,7 +41,7 @@ from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part
 from noria.primitives.types import Address
-from noria.work.functions import STANDARD, Call
+from noria.work.functions import STANDARD
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
 from noria.work.sealing import rounded_fuel
@@ -69,14 +70,20 @@ class Executor(futures.Executor):
         URL of a node or folder of a local network. See `noria.client.local_network.find_networks` for the
         default.
     replicas
-        Number of miners that run each call; 2 by default, and 1 in a confidential job. They commit to their
-        results before any is revealed.
+        Number of miners that run each call; 2 by default, and 1 with `audit` or `confidential`. They commit
+        to their results before any is revealed.
     confidence
         Minimum probability that a result is correct. Selects the cheapest `replicas` and `sample`.
     liars
         Share of dishonest miners that `confidence` assumes, 0 to 1.
     sample
         Share of the calls to re-execute locally, chosen at random, 0 to 1.
+    audit
+        Share of the calls that a second miner checks, such as 0.05. A miner may be caught after some of its
+        results were returned, so read ``job.corrections`` after the ``with`` block.
+    dispute
+        Whether to take a caught miner to court after the job. This needs a deposit and publishes one input.
+        By default it happens unasked only on a local network.
     max_price
         Highest price per fuel: ``"0.01 gwei"``, or wei as an integer. Defaults to 8 times the floor price.
     miners
@@ -126,6 +133,8 @@ class Executor(futures.Executor):
         confidence: float | None = None,
         liars: float = verification_policy.LIARS,
         sample: float | None = None,
+        audit: float | None = None,
+        dispute: bool | None = None,
         max_price: str | int | None = None,
         miners: int | Sequence[Address] | None = None,
         deadline: float | None = None,
@@ -146,6 +155,8 @@ class Executor(futures.Executor):
             confidence=confidence,
             liars=liars,
             sample=sample,
+            audit=audit,
+            dispute=dispute,
             max_price=max_price,
             miners=miners,
             deadline=deadline,
@@ -190,7 +201,8 @@ class Executor(futures.Executor):
         """
         self._base.check_open()
         function = PreparedFunction(fn, self._runtimes)
-        return self._start(function, partial(function.call, args, kwargs), kind=kind_of(fn), is_single=True)
+        make = partial(self._inputs.unit, function, partial(function.call, args, kwargs), is_single=True)
+        return self._base.start(make, kind=kind_of(fn))
 
     def map(
         self,
@@ -243,27 +255,33 @@ class Executor(futures.Executor):
         if not is_lazy:
             self._base.counter.expect(len(everything))
 
-        def drop(chunks: list[list[Arguments]]) -> None:
-            self._base.counter.expect(-sum(len(calls) for calls in chunks))
+        def drop(groups: list[Group]) -> None:
+            self._base.counter.expect(-sum(len(calls) for _, calls in groups))
 
-        run: MapRun[list[Arguments], Any]
+        run: MapRun[Group, Any]
         if chunksize is None:
-            start, sizer = self._chunk_starter(function, kind_of(fn), is_expected=not is_lazy)
-            run = MapRun(start, chunked(items, sizer.size), buffersize or sizer.window, drop, is_lazy=is_lazy)
+            chunks = MapChunks(self._base, self._inputs, function, kind_of(fn), is_expected=not is_lazy)
+            groups = numbered(chunked(items, chunks.sizer.size))
+            run = MapRun(chunks.start, groups, buffersize or chunks.sizer.window, drop, is_lazy=is_lazy)
             self._base.runs.add(run)
-            chunks: Iterator[Chunk] = run.results(timeout)
-            return iter(each_result(chunks))
+            return iter(each_result(run.results(timeout)))
         kind = kind_of(fn) if chunksize == 1 else (kind_of(fn), chunksize)
+        submission = self._base.corrections.next_submission()
 
-        def start_unit(calls: list[Arguments]) -> AnyNetworkFuture:
+        def start_unit(group: Group) -> AnyNetworkFuture:
+            first, calls = group
             encode = partial(function.call, calls[0]) if chunksize == 1 else partial(function.group, calls)
-            return self._start(
-                function, encode, len(calls), kind=kind, is_expected=not is_lazy, is_bounded=True
+            return self._base.start(
+                partial(self._inputs.unit, function, encode),
+                len(calls),
+                kind=kind,
+                is_expected=not is_lazy,
+                is_bounded=True,
+                origin=Origin(submission, first, None if chunksize == 1 else len(calls)),
             )
 
-        run = MapRun(
-            start_unit, chunked(items, lambda: chunksize), buffersize or WINDOW, drop, is_lazy=is_lazy
-        )
+        groups = numbered(chunked(items, lambda: chunksize))
+        run = MapRun(start_unit, groups, buffersize or WINDOW, drop, is_lazy=is_lazy)
         self._base.runs.add(run)
         results = run.results(timeout)
         return results if chunksize == 1 else each_of(results)
@@ -370,6 +388,7 @@ class Executor(futures.Executor):
             local=measured,
             price=self._job_thread.usual_price(),
             replicas=self.choice.replicas,
+            audit=self.choice.audit,
             workers=sum(assignment.workers for assignment in self._job_thread.view().places),
         )
 
@@ -388,72 +407,3 @@ class Executor(futures.Executor):
             If the balance is too low or the job is not open.
         """
         self._job_thread.top_up(amount_of("amount", amount))
-
-    # ------------------------------------------------------------ internals
-
-    def _chunk_starter(
-        self, function: PreparedFunction, kind: Hashable, *, is_expected: bool
-    ) -> tuple[Callable[[list[Arguments]], ChunkFuture], ChunkSizer]:
-        sizer = ChunkSizer(self._job_thread.facts.number("unit_fuel_max"))
-
-        def start_unit(calls: list[Arguments], /, *, is_next: bool, may_grow: bool) -> AnyNetworkFuture:
-            return self._start(
-                function,
-                partial(self._inputs.chunk, function, calls, sizer.unit_fuel),
-                len(calls),
-                kind=kind,
-                joins=len(calls),
-                is_expected=True,
-                is_bounded=True,
-                counts=False,
-                is_next=is_next,
-                may_grow=may_grow,
-            )
-
-        def note(calls: int, unit: AnyNetworkFuture) -> None:
-            if (settled := unit.settled) is not None:
-                slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
-                sizer.note(calls, settled.fuel, slowest)
-
-        def start(calls: list[Arguments]) -> ChunkFuture:
-            if not is_expected:
-                self._base.counter.expect(len(calls))
-            future = ChunkFuture(calls, start_unit, note)
-            future.add_done_callback(CountOnDone(self._base.counter, len(calls)))
-            return future
-
-        return start, sizer
-
-    def _start(
-        self,
-        function: PreparedFunction,
-        encode: Callable[[], Call],
-        calls: int = 1,
-        *,
-        kind: Hashable,
-        joins: int = 1,
-        is_expected: bool = False,
-        is_bounded: bool = False,
-        counts: bool = True,
-        is_next: bool = False,
-        may_grow: bool = True,
-        is_single: bool = False,
-    ) -> AnyNetworkFuture:
-        """Queue one unit of `calls` calls; see `BaseExecutor.start`."""
-
-        def make() -> tuple[AnyNetworkFuture, tuple[Part, ...]]:
-            call = encode()
-            parts = self._inputs.of_call(function, call, is_single=is_single)
-            return NetworkFuture(function.name, conclusion(function.name, call)), parts
-
-        return self._base.start(
-            make,
-            calls,
-            is_expected=is_expected,
-            is_bounded=is_bounded,
-            counts=counts,
-            kind=kind,
-            joins=joins,
-            is_next=is_next,
-            may_grow=may_grow,
-        )

@@ -122,6 +122,11 @@ class NetworkFuture(Future[T]):
         """Whether `stop` was called before the call had ended."""
         return self._is_stopping
 
+    def decoder(self) -> tuple[str, Callable[[Outcome], T]]:
+        """Return the arguments for another future of this unfinished call."""
+        assert self._conclude is not None
+        return self._name, self._conclude
+
     def begin(self) -> bool:
         """Mark the call as running; return False if it was cancelled."""
         if self._is_announced:

@@ -20,6 +20,7 @@ from types import TracebackType
 from typing import Literal, Self, Unpack
 
 from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight, console_for
+from noria.client.corrections import Origin
 from noria.client.errors import program_failure
 from noria.client.estimate import Estimate, Spread
 from noria.client.executor_settings import JobOptions, amount_of, settings_of
@@ -157,9 +158,10 @@ class ProgramExecutor:
         """
         self._base.check_open()
         check_arguments(timeout=timeout, buffersize=buffersize)
-        run: MapRun[bytes, bytes] = MapRun(
-            lambda data: self._start(data, is_bounded=True),
-            iter(inputs),
+        submission = self._base.corrections.next_submission()
+        run: MapRun[tuple[int, bytes], bytes] = MapRun(
+            lambda item: self._start(item[1], Origin(submission, item[0])),
+            enumerate(inputs),
             buffersize or WINDOW,
             lambda _: None,
             is_lazy=True,
@@ -199,6 +201,7 @@ class ProgramExecutor:
             local=local,
             price=self._job_thread.usual_price(),
             replicas=self.choice.replicas,
+            audit=self.choice.audit,
             workers=sum(assignment.workers for assignment in self.stats().places),
         )
 
@@ -242,7 +245,7 @@ class ProgramExecutor:
 
     # ------------------------------------------------------------ internals
 
-    def _start(self, data: bytes, *, is_bounded: bool = False) -> NetworkFuture[bytes]:
+    def _start(self, data: bytes, origin: Origin | None = None) -> NetworkFuture[bytes]:
         def make() -> tuple[NetworkFuture[bytes], tuple[Part, ...]]:
             given = memoryview(data)
             size = given.nbytes
@@ -253,7 +256,7 @@ class ProgramExecutor:
                 )
             return NetworkFuture(self._name, self._conclude), (make_part(given.tobytes()),)
 
-        return self._base.start(make, is_bounded=is_bounded, kind=self._name)
+        return self._base.start(make, is_bounded=origin is not None, kind=self._name, origin=origin)
 
     def _conclude(self, outcome: Outcome) -> bytes:
         if outcome.status != Status.OK:

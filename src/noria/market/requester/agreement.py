@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.market.requester.units import Claim, Replica, ResultKey, UnitState, WorkUnit
+from noria.market.requester.units import Claim, Replica, ResultKey, UnitState, WorkUnit, receipt_key
 from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.workers import Outcome
@@ -125,12 +125,12 @@ def build_result(
     )
 
 
-def describe_difference(replica: Replica, key: ResultKey, accepted: ResultKey) -> str:
+def describe_difference(signed: SignedReceipt, accepted: ResultKey) -> str:
     """Describe how a claim differs from the accepted result."""
     words = []
-    for name, mine, right in zip(("status", "output", "fuel"), key, accepted, strict=True):
+    for name, mine, right in zip(("status", "output", "fuel"), receipt_key(signed), accepted, strict=True):
         if mine != right:
             words.append(name)
     return (
-        f"its result for unit 0x{replica.state.unit_id.hex()[:16]} is wrong: different {' and '.join(words)}"
+        f"its result for unit 0x{signed.receipt.unit_id.hex()[:16]} is wrong: different {' and '.join(words)}"
     )

@@ -90,6 +90,8 @@ class AssignmentState:
         See `AssignmentView`.
     down_since
         Time since which the assignment has been unusable; None while it is ready.
+    retirement
+        Why the miner gets no further units; empty if it may. The assignment ends once its work is paid.
     """
 
     def __init__(
@@ -105,7 +107,7 @@ class AssignmentState:
     ) -> None:
         self.claimant, self.terms, self.budget = claimant, terms, budget
         self.k, self.price = key, budget.price
-        self.state, self.reason = "finding", ""
+        self.state, self.reason, self.retirement = "finding", "", ""
         self.down_since: float | None = clock()
         self._events, self._on_ban, self._clock = events, on_ban, clock
         self.attach(wake_sender=lambda: None, wake_poller=lambda: None, on_end=lambda: None)
@@ -194,7 +196,7 @@ class AssignmentState:
 
     def room(self) -> int:
         """Return how many more units the assignment can accept now."""
-        if self.budget.allowed >= self.budget.cap > 0 and self._held:
+        if self.retirement or (self.budget.allowed >= self.budget.cap > 0 and self._held):
             return 0
         room = self._limit() - len(self._replicas)
         if self.is_relayed:
@@ -244,6 +246,8 @@ class AssignmentState:
         """Queue a replica for the miner."""
         self._replicas[replica.number] = self._to_order[replica.number] = replica
         self._highest_number = max(self._highest_number, replica.number)
+        if self.budget.cover is not None and self.due() + replica.state.need * self.price > self.budget.cover:
+            self.retirement = "it has earned as much as the court can refund"
         self._wake_sender()
 
     def reveal(self, replica: Replica) -> None:

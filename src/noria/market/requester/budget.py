@@ -58,6 +58,8 @@ class AssignmentBudget:
         If true, the voucher total never rises again.
     raising
         Amount of a pending raise of the cap.
+    cover
+        Most that the court refunds; None if the job does not rely on it.
     """
 
     price: int
@@ -69,6 +71,7 @@ class AssignmentBudget:
     fuel: int = 0
     is_banned: bool = False
     raising: int = 0
+    cover: int | None = None
 
     def receive(self, fuel: int) -> Wei:
         """Count a received receipt and return its price."""
@@ -216,6 +219,9 @@ class JobBudget:
         ahead = max(0, self.available - missing) // (AHEAD_PART * (others + 1))
         if ahead < AHEAD_UNITS * in_flight:
             ahead = 0
+        if budget.cover is not None:
+            # Ordered work is always paid, even if it burns more than was expected.
+            ahead = max(0, min(ahead, budget.cover - budget.cap - missing))
         return min(missing + ahead, self.available)
 
     def begin_raise(self, k: int, amount: int) -> None:

@@ -87,7 +87,8 @@ class FuelEstimates:
 
     def limit(self, unit: WorkUnit) -> int:
         """Return the fuel limit with which a unit should run now."""
-        if unit.long_limit is None:
+        # A rerun must have the id that the earlier receipts name.
+        if unit.long_limit is None or unit.former:
             return unit.base_limit
         with self._lock:
             known = self._kinds.get(unit.kind)

@@ -12,6 +12,7 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import asdict
 from typing import Final
 
 from noria.market.access import ChainAccessError, Head, InsufficientFunds
@@ -119,13 +120,15 @@ class JobRunner:
         self._tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
         self.budget = JobBudget(total=plan.budget, free=plan.budget)
         self.scheduler = Scheduler(
-            plan.replicas,
+            config.replicas,
             config.sample,
             local_runs=local_runs,
             spawn=self._tasks.spawn,
             budget=self.budget,
             estimates=estimates,
             keep=self._writer.keep,
+            audit=config.audit,
+            accuse=self._writer.accuse,
             warn=warn_machine,
             clock=clock,
         )
@@ -225,6 +228,11 @@ class JobRunner:
     def number(self) -> int | None:
         """The job's number, once it is open."""
         return None if self.opened is None else self.opened.number
+
+    @property
+    def row(self) -> int | None:
+        """The job's row in the journal."""
+        return self._writer.row
 
     async def _open(self) -> None:
         self.state = "opening"
@@ -408,7 +416,11 @@ class JobRunner:
         connection = Connection(self._transport, config.protocol, self._clock)
         self._connections.append(connection)
         session = AssignmentSession(assignment, connection, lambda: self._chain.contact(row.miner))
-        self._tasks.spawn(session.run())
+        if config.cover is None:
+            self._tasks.spawn(session.run())
+        else:
+            budget.cover = config.cover.rules.cover
+            self._tasks.spawn(config.cover.guard(assignment, lambda: self._tasks.spawn(session.run())))
 
     # ------------------------------------------------------------ stall detection
 
@@ -442,6 +454,9 @@ class JobRunner:
         with suppress(TimeoutError):
             async with asyncio.timeout(2.0):
                 await self._tasks.stop()
+        if self.scheduler.reruns is not None:
+            self.scheduler.fail_all(JobClosed("the job was closed"))
+            self.scheduler.reruns.close()
         self._writer.release(self.view)
 
     async def _flush(self) -> None:
@@ -483,7 +498,7 @@ class JobRunner:
             budget=str(self.budget.total),
             max_price=str(plan.max_price),
             miners=plan.miners,
-            replicas=plan.replicas,
+            replicas=config.replicas,
             job=self.number,
             balance=None if self._balance is None else str(self._balance),
             free=str(max(0, self.budget.free)),
@@ -492,15 +507,11 @@ class JobRunner:
             is_directed=bool(plan.named),
             opened_block=0 if self.opened is None else self.opened.block,
             head_block=self._head,
-            units=counts.units,
-            done=counts.done,
-            failed=counts.failed,
-            stopped=counts.stopped,
-            substituted=counts.substituted,
             waiting=self.scheduler.waiting,
-            fuel=counts.fuel,
+            audit=config.audit,
             places=assignments,
             problem=self.problem,
             confidential=config.protection,
             seconds=round(self._clock() - self._began_at, 1),
+            **{name: value for name, value in asdict(counts).items() if name in JobView.__struct_fields__},
         )

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from noria.market.enclaves.rule import protection_of
 from noria.market.requester.claim_checks import ClaimRules
+from noria.market.requester.cover import Cover
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.key_custody import KeyCustody
 from noria.market.requester.timeouts import PATIENCE_SECONDS
@@ -38,6 +39,10 @@ class JobConfig:
         The program to upload; None if the miners already have it.
     custody
         Holds the key of a confidential job; None for an ordinary job.
+    audit
+        Lowest share of the units that a second miner checks; 0 for a job without audits.
+    cover
+        The court's limits, if the job has audits and the court can refund it.
     """
 
     plan: JobPlan
@@ -51,6 +56,13 @@ class JobConfig:
     patience: float = PATIENCE_SECONDS
     module: bytes | None = None
     custody: KeyCustody | None = None
+    audit: float = 0.0
+    cover: Cover | None = None
+
+    @property
+    def replicas(self) -> int:
+        """Number of miners that run every unit. On chain, a job with audits has two, and so earns weight."""
+        return 1 if self.audit else self.plan.replicas
 
     @property
     def protection(self) -> str:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
+from dataclasses import replace
 from typing import Final
 
 import msgspec
 
+from noria.market.requester.evidence import Evidence
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
 from noria.market.requester.status import JobView
@@ -24,6 +26,7 @@ RETRY_SECONDS: Final = 30.0
 """Delay after a failed write. It is long because each attempt may block on another process's lock."""
 RECEIPTS_WAITING_MAX: Final = 10_000
 """Maximum number of unwritten receipts in memory; beyond it, the oldest are lost."""
+EVIDENCE_WAITING_MAX: Final = 64
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -59,16 +62,17 @@ class JournalWriter:
         self._journal, self._config, self._requester = journal, config, requester
         self._clock, self._warn = clock, warn
         self._has_warned = False
-        self._row: int | None = None
+        self.row: int | None = None
         self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._exceptions: deque[tuple[Receipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
+        self._evidence: list[Evidence] = []
         self._next_write = 0.0
 
     def begin(self) -> None:
         """Store the job and its session key before the job is opened."""
         config = self._config
         if self._journal is not None:
-            self._row = self._journal.create(
+            self.row = self._journal.create(
                 config.domain.genesis_root,
                 self._requester,
                 config.session_key.secret,
@@ -79,8 +83,8 @@ class JournalWriter:
 
     def opening(self, *, nonce: int, block: int) -> None:
         """Record that the opening transaction will follow `block`, with `nonce` or a later one."""
-        if self._journal is not None and self._row is not None:
-            self._journal.note_opening(self._row, nonce=nonce, block=block)
+        if self._journal is not None and self.row is not None:
+            self._journal.note_opening(self.row, nonce=nonce, block=block)
 
     def keep(self, result: VerifiedResult) -> None:
         """Buffer a unit's receipts until the next write."""
@@ -91,21 +95,35 @@ class JournalWriter:
             if (traceback := traceback_of(result.output)) is not None:
                 self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)
 
+    def accuse(self, evidence: Evidence) -> None:
+        """Store evidence at once, or with the next write that succeeds."""
+        if len(self._evidence) < EVIDENCE_WAITING_MAX:
+            self._evidence.append(replace(evidence, is_public=self._config.plan.public))
+        if len(self._evidence) == 1:
+            with suppress(JournalError):
+                self._write_evidence()
+
+    def _write_evidence(self) -> None:
+        while self._evidence and self._journal is not None and self.row is not None:
+            self._journal.add_evidence(self.row, self._evidence[0])
+            del self._evidence[0]
+
     def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> None:
         """Write the buffered receipts and the job's status, if a write is due or forced."""
-        if self._journal is None or self._row is None or (not force and self._clock() < self._next_write):
+        if self._journal is None or self.row is None or (not force and self._clock() < self._next_write):
             return
         view = get_view()
         try:
             if self._exceptions:
-                with closing(UnitListing(self._journal, self._row)) as listing:
+                with closing(UnitListing(self._journal, self.row)) as listing:
                     listing.note_exceptions(self._exceptions)
                 self._exceptions.clear()
+            self._write_evidence()
             if self._receipts:
-                self._journal.add_receipts(self._row, self._receipts)
+                self._journal.add_receipts(self.row, self._receipts)
                 self._receipts.clear()
             wants_close = self._journal.update(
-                self._row, number=view.job, state=view.state, view=msgspec.json.encode(view)
+                self.row, number=view.job, state=view.state, view=msgspec.json.encode(view)
             )
         except JournalError as error:
             LOGGER.warning("job %s continues, but its receipts are not written yet: %s", view.job, error)
@@ -120,10 +138,10 @@ class JournalWriter:
     def release(self, get_view: Callable[[], JobView]) -> None:
         """Write the final status and leave any remaining steps to job recovery."""
         self.write(get_view, force=True)
-        if self._journal is None or self._row is None:
+        if self._journal is None or self.row is None:
             return
         try:
-            self._journal.release(self._row)
+            self._journal.release(self.row)
         except JournalError as error:
             LOGGER.warning("job %s cannot be recovered until this process ends: %s", get_view().job, error)
 

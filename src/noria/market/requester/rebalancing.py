@@ -6,11 +6,11 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from noria.market.access import ChainAccessError, InsufficientFunds
+from noria.market.access import CallReverted, ChainAccessError, InsufficientFunds
 from noria.market.contracts import ASSIGNMENTS_MAX
 from noria.market.requester.assignment import AssignmentState
 from noria.market.requester.budget import JobBudget
-from noria.market.requester.errors import NotFunded
+from noria.market.requester.errors import NoMiners, NotFunded, first_of
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.scheduler import Scheduler
 from noria.primitives.amounts import format_amount
@@ -66,6 +66,7 @@ class Rebalancer:
     def tick(self, job: int) -> None:
         """Raise caps and replace miners as needed. Call this periodically with the current job number."""
         self._raise_caps(job)
+        self._retire_miners()
         self._replace_miners(job)
 
     def funded(self, job: int) -> None:
@@ -110,6 +111,28 @@ class Rebalancer:
                 self._budget.end_raise(assignment.claimant.k, ok=ok)
                 assignment.wake()
 
+    def _retire_miners(self) -> None:
+        """End retired assignments once they have no units and their last batch is approved."""
+        for assignment in self._assignments:
+            if assignment.retirement and not assignment.is_over and not assignment.view().ordered:
+                if assignment.is_settled:
+                    assignment.close(assignment.retirement)
+                else:
+                    assignment.flush()
+        if self._plan.named or len(self._assignments) >= ASSIGNMENTS_MAX:
+            self._fail_if_uncovered()
+
+    def _fail_if_uncovered(self) -> None:
+        reasons = {each.retirement for each in self._assignments if each.retirement}
+        is_over = all(each.is_over for each in self._assignments)
+        if reasons and is_over and not self._scheduler.is_running_locally:
+            self._scheduler.fail_all(
+                NoMiners(
+                    f"no miner is left whose work the court covers ({first_of(reasons)}): run the remaining "
+                    "calls in a new job, or use two replicas"
+                )
+            )
+
     def _replace_miners(self, job: int) -> None:
         """Draw another miner if too many have ended or stayed unreachable."""
         plan, now = self._plan, self._clock()
@@ -136,5 +159,7 @@ class Rebalancer:
         except ChainAccessError as error:
             LOGGER.info("could not draw another miner for job %s: %s", job, error)
             self._extend_at = self._clock() + EXTEND_PAUSE_SECONDS
+            if isinstance(error, CallReverted):
+                self._fail_if_uncovered()
         finally:
             self._is_extending = False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final, Protocol
 
 from noria.market.requester.agreement import (
@@ -13,11 +14,15 @@ from noria.market.requester.agreement import (
     find_agreement,
     outcome_of,
 )
+from noria.market.requester.audits import Audits
 from noria.market.requester.errors import NoAgreement
+from noria.market.requester.evidence import Evidence
+from noria.market.requester.findings import Finding, finding_of, receipts_of
 from noria.market.requester.local_execution import LocalExecution
+from noria.market.requester.reruns import Reruns, ReturnedUnit
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import Replica, ResultKey, UnitState, WorkUnit, outcome_key
-from noria.market.requester.verified_result import VerifiedResult
+from noria.market.requester.units import Replica, ResultKey, UnitState, WorkUnit, outcome_key, receipt_key
+from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 
@@ -59,6 +64,8 @@ class ResultVerifier:
         Starts a background task.
     keep
         Called with each verified result, before the unit's own callback.
+    audit, accuse
+        Lowest share of the units that a second miner checks, and a callback for evidence.
     warn
         Called once if a local run fails.
     clock
@@ -73,12 +80,17 @@ class ResultVerifier:
         *,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         keep: Callable[[VerifiedResult], None],
+        audit: float,
+        accuse: Callable[[Evidence], None],
         warn: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
         self._table, self._scheduler, self._local_runs = table, scheduler, local_runs
         self._spawn, self._keep, self._warn, self._clock = spawn, keep, warn, clock
         self._has_warned = False
+        self._accuse = accuse
+        self.audits = Audits(audit, table.counts) if audit else None
+        self.reruns = Reruns(table.counts) if audit else None
 
     def verify(self, state: UnitState) -> None:
         """Accept a unit's result if the claims suffice, or start the check that is still needed."""
@@ -95,14 +107,59 @@ class ResultVerifier:
         if truth is None and state.wants_local_run and can_run:
             self._start_local_run(state)
             return
-        self._accept(state, agreement)
+        if truth is not None or not self._start_audit(state, agreement, can_run=can_run):
+            self._accept(state, agreement)
+
+    def _start_audit(self, state: UnitState, agreement: Agreement, *, can_run: bool) -> bool:
+        """Return whether a result needs another check, and start it."""
+        if self.audits is None or state.unit is None:
+            return False
+        receipts = receipts_of(state, state.unit)
+        is_contradicted = any(receipt_key(signed) != agreement.key for _, signed in receipts)
+        if is_contradicted and can_run:
+            self._dispute(state)
+            return True
+        replica, *others = agreement.right
+        if others or not self.audits.wants(replica, is_contradicted=is_contradicted):
+            return False
+        # A held payment would betray the audit, and miners that audit each other could deadlock.
+        self._table.pay(replica)
+        state.required = 2
+        self._table.request_replica(state)
+        return True
 
     def compare_late(self, replica: Replica, key: ResultKey, accepted: ResultKey) -> None:
         """Compare a claim with the result that was accepted without it."""
         if key == accepted:
             self._table.accept_replica(replica)
-        else:
-            self._scheduler.ban(replica.k, describe_difference(replica, key, accepted))
+        elif replica.state.on_late is not None:
+            replica.state.on_late(replica)
+
+    def _on_late(self, finding: Finding, returned: ReturnedUnit | None, replica: Replica) -> None:
+        signed = replica.signed
+        assert signed is not None
+        if self.reruns is None or returned is None:
+            self._report(finding, signed)
+            self._scheduler.ban(replica.k, describe_difference(signed, finding.key))
+            return
+        # The faster miner may be the liar.
+        self._table.accept_replica(replica)
+        returned.receipts.setdefault(replica.k, signed)
+        self.reruns.doubt(returned)
+
+    def ended(self, state: UnitState, unit: WorkUnit) -> None:
+        """Record the evidence of a unit that ends, with or without a result."""
+        if self.audits is not None:
+            self.audits.ended(state)
+        if (finding := finding_of(state, unit)) is not None:
+            for _, signed in receipts_of(state, unit):
+                self._report(finding, signed)
+
+    def _report(self, finding: Finding, signed: SignedReceipt) -> None:
+        found = finding.against(signed)
+        self._table.counts.invalid += bool(found)
+        for evidence in found:
+            self._accuse(evidence)
 
     def _dispute(self, state: UnitState) -> None:
         counts = self._table.counts
@@ -187,19 +244,31 @@ class ResultVerifier:
         for replica in agreement.right:
             self._table.accept_replica(replica)
         is_short = outcome.status is Status.OUT_OF_FUEL and state.fuel_limit < (unit.long_limit or 0)
-        if not is_short:
+        if not is_short and not unit.is_rerun:
             self._table.counts.done += 1
             self._table.counts.fuel += outcome.fuel
             answers = len(agreement.right) + len(agreement.wrong)
             self._table.counts.substituted += result.own_run and answers < self._table.replicas
+        # Only a unit with an outstanding claim keeps its input for evidence.
+        is_outstanding = any(replica.signed is None for replica in state.replicas)
+        finding = finding_of(state, unit) if is_outstanding else None
         self._table.end(state)
         for replica in state.replicas:
-            claim = replica.claim
-            if claim is not None:
-                # The remaining claims are wrong or belong to dropped replicas.
-                self.compare_late(replica, claim.key, agreement.key)
+            # The remaining claims are wrong or belong to dropped replicas.
+            if replica.claim is not None and replica.claim.key == agreement.key:
+                self._table.accept_replica(replica)
+        for k, other in receipts_of(state, unit):
+            if receipt_key(other) != agreement.key:
+                self._scheduler.ban(k, describe_difference(other, agreement.key))
         self._keep(result)
+        returned = None
+        if self.reruns is not None and not is_short and not result.own_run:
+            support = {replica.k: replica.signed for replica in agreement.right if replica.signed is not None}
+            returned = self.reruns.remember(unit, outcome.output, support)
+        if finding is not None:
+            state.on_late = partial(self._on_late, finding, returned)
         if is_short:
+            unit.former = {}
             unit.on_retry(result)
             self._table.requeue(unit, state)
         else:

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
+from noria.market.requester.evidence import Evidence
 from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
 from noria.market.requester.local_execution import LocalExecution, random_sampler
 from noria.market.requester.relay_limits import RELAYED_BLOB_BYTES_MAX
@@ -54,6 +55,8 @@ class Scheduler:
         Known fuel use by kind of call.
     keep
         Called with each verified result, before the unit's own callback.
+    audit, accuse
+        Lowest share of the units that a second miner checks, and a callback for evidence.
     warn
         Called once if a local run fails.
     clock, source
@@ -77,23 +80,34 @@ class Scheduler:
         budget: JobBudget | None = None,
         estimates: FuelEstimates | None = None,
         keep: Callable[[VerifiedResult], None] = lambda _: None,
+        audit: float = 0.0,
+        accuse: Callable[[Evidence], None] = lambda _: None,
         warn: Callable[[str], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
         source: random.Random | None = None,
     ) -> None:
-        self.replicas = replicas
+        self.replicas, self.miners_min = replicas, 2 if audit else replicas
         self._local_runs, self._clock = local_runs, clock
         self._is_sampled = random_sampler(sample, source)
         self._estimates = estimates or FuelEstimates()
         self._probes = FuelProbes(
             self._estimates, local_runs, spawn=spawn, found=self._on_estimate, clock=clock
         )
-        self._table = UnitTable(replicas, self._probes.ended)
+        self._table = UnitTable(replicas, self._ended)
         self.assignments, self.counts = self._table.assignments, self._table.counts
         self._reservations = Reservations(self._table, budget, self._estimates, self._probes, clock)
         self._verifier = ResultVerifier(
-            self._table, self, local_runs, spawn=spawn, keep=keep, warn=warn, clock=clock
+            self._table,
+            self,
+            local_runs,
+            spawn=spawn,
+            keep=keep,
+            audit=audit,
+            accuse=accuse,
+            warn=warn,
+            clock=clock,
         )
+        self._audits, self.reruns = self._verifier.audits, self._verifier.reruns
         self._stragglers = StragglerDetector()
         self._numbers = 0
         self.is_substituting = False
@@ -113,7 +127,7 @@ class Scheduler:
     @property
     def live(self) -> int:
         """Number of unfinished units."""
-        return len(self._table)
+        return len(self._table) + len(self.reruns or ())
 
     @property
     def is_saturated(self) -> bool:
@@ -145,6 +159,12 @@ class Scheduler:
     def fail_all(self, error: Exception) -> None:
         """Fail all unfinished units."""
         self._table.fail_all(error)
+        if self.reruns:
+            self.reruns.fail_all(error)
+
+    def _ended(self, state: UnitState, unit: WorkUnit) -> None:
+        self._probes.ended(unit)
+        self._verifier.ended(state, unit)
 
     def funded(self) -> None:
         """Resume ordering after a top-up."""
@@ -182,16 +202,19 @@ class Scheduler:
             self._is_filling = False
 
     def _fill(self) -> None:
+        if self.reruns:
+            self.reruns.start(self.add)
         usable = self._table.usable()
         now = self._clock()
         # The wait starts with the first ready miner, so that a slow draw does not count as a shortage.
-        if not usable or len(usable) >= self.replicas or not self.live:
+        if not usable or len(usable) >= self.miners_min or not self.live:
             self._short_since = None
         elif self._short_since is None:
             self._short_since = now
-        self._table.wants_assignment = bool(self.live) and len(usable) < self.replicas
+        self._table.wants_assignment = bool(self.live) and len(usable) < self.miners_min
         free, funds = self._undisputed(usable), self._reservations.funds()
         self._replace_missing(usable, free, funds)
+        free = free if self._audits is None else self._audits.admitted(free)
         backlog = self._table.backlog
         while (state := backlog.pop()) is not None:
             unit = state.unit
@@ -247,6 +270,11 @@ class Scheduler:
     ) -> bool:
         """Order a unit's missing replicas; return whether `at_least` were ordered or the unit has ended."""
         missing = state.required - len(state.live())
+        if self._audits is not None:
+            everybody = self._candidates(state, self._table.usable(), 0)
+            patience = self._stragglers.timeout(others_wait=False)
+            allowed = self._audits.narrow(state, everybody, self._clock(), patience)
+            usable = [assignment for assignment in allowed if assignment in usable]
         assignments = self._candidates(state, usable)
         if len(assignments) < min(at_least, missing):
             return False
@@ -278,9 +306,9 @@ class Scheduler:
     def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
         self._numbers += 1
         now = self._clock()
-        replica = Replica(
-            state, assignment.k, self._numbers, now, needs_commitment=state.required > 1, waits_since=now
-        )
+        # An audit must look like any other order.
+        commits = state.required > 1 and self._audits is None
+        replica = Replica(state, assignment.k, self._numbers, now, needs_commitment=commits, waits_since=now)
         state.replicas.append(replica)
         state.tried.add(assignment.k)
         assignment.order(replica)
@@ -313,6 +341,7 @@ class Scheduler:
             is_late = any(now - each > limit for each in since)
             if is_late and (chosen := self._candidates(state, free)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
+                assignment = assignment if self._audits is None else self._audits.draw(chosen)
                 if funds.can_pay([assignment], state.need):
                     self.counts.replaced += 1
                     funds.reserve([assignment], state.need)
@@ -350,7 +379,7 @@ class Scheduler:
         """Record a result that has a valid receipt."""
         state = replica.state
         self.counts.messages += 1
-        replica.claim, replica.waits_since = claim, None
+        replica.claim, replica.signed, replica.waits_since = claim, claim.signed, None
         if replica.commitment is None and not replica.is_dropped:
             self._stragglers.record(self._clock() - replica.ordered_at)
         if not state.ended:
@@ -414,7 +443,9 @@ class Scheduler:
                 state.tried.add(replica.k)
 
     def assignment_banned(self, k: int) -> None:
-        """Discard a banned assignment's unverified claims."""
+        """Discard a banned assignment's unverified claims, and doubt its returned results."""
+        if self.reruns is not None:
+            self.reruns.caught(k)
         concerned = [
             state for state in self._table.active if any(replica.k == k for replica in state.replicas)
         ]

@@ -40,7 +40,7 @@ class UnitTable:
         Whether units are waiting for another miner.
     """
 
-    def __init__(self, replicas: int, ended: Callable[[WorkUnit], None]) -> None:
+    def __init__(self, replicas: int, ended: Callable[[UnitState, WorkUnit], None]) -> None:
         self.replicas, self._ended = replicas, ended
         self.wants_assignment = False
         self.assignments: dict[int, AssignmentLink] = {}
@@ -70,7 +70,7 @@ class UnitTable:
 
     def queue(self, unit: WorkUnit, *, wants_local_run: bool) -> None:
         """Add a unit to the backlog."""
-        self.counts.units += 1
+        self.counts.units += not unit.is_rerun
         self._add(unit, wants_local_run, age=self.counts.units, is_next=unit.is_next)
 
     def _add(self, unit: WorkUnit, wants_local_run: bool, *, age: int, is_next: bool) -> UnitState:
@@ -119,9 +119,9 @@ class UnitTable:
         if unit is None or state.ended:
             return
         if isinstance(error, JobClosed):
-            self.counts.stopped += 1
+            self.counts.stopped += not unit.is_rerun
         else:
-            self.counts.failed += 1
+            self.counts.failed += not unit.is_rerun
         if not state.is_started:
             # A unit's owner must see it start before it fails.
             unit.on_start()
@@ -134,7 +134,7 @@ class UnitTable:
         state.ended = True
         if unit is not None:
             self._states.pop(unit, None)
-            self._ended(unit)
+            self._ended(state, unit)
             # If this unit was the probe of its kind, a deferred unit takes over.
             self.backlog.resume(unit.kind)
         self.active.pop(state, None)
@@ -148,9 +148,14 @@ class UnitTable:
                 replica.is_dropped = True
                 self.assignments[replica.k].cancel(replica)
 
+    def pay(self, replica: Replica) -> None:
+        """Let a replica's claim count towards vouchers and approvals, once."""
+        if not replica.is_verified:
+            replica.is_verified = True
+            self.assignments[replica.k].verified(replica)
+
     def accept_replica(self, replica: Replica) -> None:
         """Mark a replica's claim as verified."""
-        replica.is_verified = True
-        self.assignments[replica.k].verified(replica)
+        self.pay(replica)
         # Free the output. The assignment keeps the receipt.
         replica.claim = None

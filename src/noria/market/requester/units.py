@@ -9,7 +9,7 @@ from typing import Final, Protocol, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
 from noria.market.requester.input_hash import input_id
-from noria.market.requester.verified_result import SignedReceipt, VerifiedResult
+from noria.market.requester.verified_result import Reviser, SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.workers import Outcome
@@ -76,6 +76,13 @@ class WorkUnit:
     closing
         Returns the last part of a sealed input, which depends on the fuel limit; None for an ordinary unit.
 
+    Attributes
+    ----------
+    reviser
+        Learns of a rerun, in a job with audits.
+    is_rerun, former
+        Whether the unit repeats a returned result, and that result's receipts by assignment key.
+
     Raises
     ------
     ValueError
@@ -87,10 +94,12 @@ class WorkUnit:
         "base_limit",
         "calls",
         "closing",
+        "former",
         "fuel_limit",
         "input_bytes",
         "input_id",
         "is_next",
+        "is_rerun",
         "kind",
         "long_limit",
         "on_error",
@@ -99,6 +108,7 @@ class WorkUnit:
         "on_start",
         "parts",
         "program",
+        "reviser",
         "unit_id",
     )
 
@@ -131,6 +141,8 @@ class WorkUnit:
         self.on_error = on_error
         self.on_start = on_start
         self.on_retry = on_retry
+        self.reviser, self.is_rerun = Reviser(), False
+        self.former: dict[int, SignedReceipt] = {}
 
     def with_callbacks(
         self,
@@ -187,8 +199,13 @@ class Claim:
     @property
     def key(self) -> ResultKey:
         """The values on which all replicas must agree."""
-        receipt = self.signed.receipt
-        return (int(receipt.status), bytes(receipt.output_id), receipt.fuel)
+        return receipt_key(self.signed)
+
+
+def receipt_key(signed: SignedReceipt) -> ResultKey:
+    """Return a receipt's result in the form in which claims are compared."""
+    receipt = signed.receipt
+    return (int(receipt.status), bytes(receipt.output_id), receipt.fuel)
 
 
 def outcome_key(outcome: Outcome) -> ResultKey:
@@ -224,6 +241,8 @@ class Replica:
         Whether its claim was accepted.
     asked
         Fuel that the miner demands payment for; 0 until it reports that.
+    signed
+        The claim's receipt. It outlasts a ban, so that a miner cannot destroy evidence by provoking one.
     """
 
     state: UnitState
@@ -238,6 +257,7 @@ class Replica:
     is_dropped: bool = False
     is_verified: bool = False
     asked: int = 0
+    signed: SignedReceipt | None = None
 
 
 @dataclass(slots=True)
@@ -297,6 +317,8 @@ class UnitState:
         Fuel for which money is reserved.
     trial
         The local measurement of the unit's fuel, if any.
+    on_late
+        Handles a claim that differs from the accepted result; None if no claim is outstanding.
     """
 
     unit: WorkUnit | None
@@ -318,6 +340,7 @@ class UnitState:
     age: int = 0
     need: int = 0
     trial: Trial | None = None
+    on_late: Callable[[Replica], None] | None = None
 
     def live(self) -> list[Replica]:
         """Return the replicas that have not been dropped."""
@@ -396,6 +419,11 @@ class UnitCounts:
     """Number of results for which a local run replaced missing miners."""
     messages: int = 0
     """Number of result commitments and results received."""
+    audited: int = 0
+    invalid: int = 0
+    rerun: int = 0
+    corrected: int = 0
+    unchecked: int = 0
 
 
 class AssignmentEvents(Protocol):

@@ -38,17 +38,20 @@ class VerificationPolicy:
         Assumed share of dishonest miners.
     confidence
         Lower bound on the probability that a returned result is correct.
+    audit
+        Lowest share of the units that a second miner checks. `confidence` does not count it.
     """
 
     replicas: int
     sample: float
     liars: float
     confidence: float
+    audit: float = 0.0
 
     @property
     def cost(self) -> float:
         """Expected price of a unit, in runs by one miner. Local runs are free."""
-        return float(self.replicas)
+        return self.replicas + self.audit
 
 
 def _share(name: str, value: float) -> float:

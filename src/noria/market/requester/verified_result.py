@@ -10,6 +10,7 @@ from noria.primitives.types import Hash32, Signature, Wei
 from noria.work.batches import BatchCommitment, ReceiptProof
 from noria.work.ids import BlobId, ProgramId, UnitId
 from noria.work.receipts import Receipt, Status
+from noria.work.workers import Outcome
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,3 +87,30 @@ class VerifiedResult:
     own_run: bool
     cost: Wei
     seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class Rerun:
+    """The second run of a unit whose result came under suspicion after it was returned.
+
+    Attributes
+    ----------
+    result
+        The new result, or the reason why there is none.
+    is_confirmed
+        Whether the new result equals the returned one.
+    former
+        The returned result; None if it is confirmed or could not be kept.
+    """
+
+    result: VerifiedResult | Exception
+    is_confirmed: bool
+    former: Outcome | None
+
+
+@dataclass(frozen=True, slots=True)
+class Reviser:
+    """A unit's callbacks for the time after its result. Each `on_doubt` is followed by one `on_rerun`."""
+
+    on_rerun: Callable[[Rerun], None] = lambda _: None
+    on_doubt: Callable[[], None] = lambda: None

@@ -1,0 +1,58 @@
+"""Keep a job with audits within what the court can refund (protocol 6)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from noria.market.access import ChainAccess, ChainAccessError
+from noria.market.contracts import read_miner_terms
+from noria.market.court.values import CourtRules
+from noria.market.court.views import read_available, read_court_rules
+from noria.primitives.amounts import format_amount
+from noria.primitives.types import Address
+
+if TYPE_CHECKING:
+    from noria.market.requester.assignment import AssignmentState
+
+CHECK_SECONDS: Final = 30.0
+RETRY_SECONDS: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Cover:
+    """The limits of a chain's court."""
+
+    access: ChainAccess
+    rules: CourtRules
+
+    async def objection(self, miner: Address) -> str:
+        """Return why a miner has too little to lose; empty if it may get units."""
+        terms = await read_miner_terms(self.access, miner)
+        if terms is None or terms.bond < self.rules.bond_min:
+            return f"its bond is below {format_amount(self.rules.bond_min)}"
+        if await read_available(self.access, miner) < self.rules.fixed:
+            return "it has reached the court's limit for penalties"
+        return ""
+
+    async def guard(self, assignment: AssignmentState, start: Callable[[], object]) -> None:
+        """Call `start` if there is no objection to the miner, and retire it when one arises."""
+        is_started = False
+        while not assignment.is_over:
+            with suppress(ChainAccessError):
+                if objection := await self.objection(assignment.claimant.miner):
+                    assignment.retirement = objection
+                    return
+                if not is_started:
+                    is_started = True
+                    start()
+            await asyncio.sleep(CHECK_SECONDS if is_started else RETRY_SECONDS)
+
+
+async def read_cover(access: ChainAccess) -> Cover | None:
+    """Return the court's limits; None if the chain has no court."""
+    rules = await read_court_rules(access)
+    return None if rules is None else Cover(access, rules)
