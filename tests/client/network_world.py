@@ -101,6 +101,9 @@ class World:
     async def floor_price(self) -> int:
         return PRICE
 
+    async def cover(self) -> None:
+        return None
+
     async def royalty(self, program: ProgramId) -> int:
         return self.royalty_wei
 

@@ -18,11 +18,17 @@ class Spool:
     def __init__(self) -> None:
         self._file = SpooledTemporaryFile(MEMORY_BYTES_MAX)  # noqa: SIM115
         self._end = 0
+        self._is_full = False
 
     def add(self, data: bytes) -> Extent:
         """Store data and return its place."""
+        # After a failed write, another one could leave a hole that reads as zeros.
+        if self._is_full:
+            raise OSError("the temporary folder is full: free some disk space")
+        self._is_full = True
         self._file.seek(self._end)
         self._file.write(data)
+        self._is_full = False
         self._end += len(data)
         return self._end - len(data), len(data)
 

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from typing import cast
 
 from noria.market.requester.budget import first_share
+from noria.market.requester.cover import Cover
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
@@ -86,6 +87,8 @@ async def running_job(
     estimates: FuelEstimates | None = None,
     missing: list[str] | None = None,
     warned: list[str] | None = None,
+    audit: float = 0.0,
+    cover: Cover | None = None,
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
     count = drawn or len(miners)
@@ -109,6 +112,8 @@ async def running_job(
         protocol=PROTOCOL,
         title="a test",
         patience=patience,
+        audit=audit,
+        cover=cover,
     )
     network = FakeNetwork([*miners, *(spare or [])], session_key.address)
     runner = JobRunner(

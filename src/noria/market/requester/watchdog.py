@@ -61,8 +61,9 @@ class Watchdog:
         if self._scheduler.is_substituting:
             self._report(
                 "substitution",
-                f"fewer than {self._scheduler.miners_min} miners are available, so this machine also runs the "
-                "calls to check them, which can be slow: `noria job explain` shows why miners are missing",
+                f"fewer than {self._scheduler.miners_min} miners are available, so this machine also runs "
+                "the calls to check them, which can be slow: `noria job explain` shows why miners are "
+                "missing",
             )
 
     def _report(self, topic: Hashable, message: str) -> None:
