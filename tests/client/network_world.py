@@ -11,6 +11,7 @@ import pytest
 from noria import Executor
 from noria.client import job_thread
 from noria.client.chain_setup import Connected
+from noria.client.job_handle import JobHandle
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
 from noria.market.requester.local_execution import PoolExecution
@@ -143,6 +144,7 @@ def world(
     monkeypatch.setattr(job_thread, "watch_finality", nothing)
     monkeypatch.setattr(job_thread, "fund", nothing)
     monkeypatch.setattr(job_thread, "close_orphaned_jobs", nothing)
+    monkeypatch.setattr(JobHandle, "dispute", lambda *_, **__: None)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     try:
         yield made

@@ -53,7 +53,7 @@ def main(task: dict[str, Any]) -> None:
     warnings.simplefilter("ignore")
     units, rounds = task["units"], task["rounds"]
     wanted = {number: spin(number, rounds) for number in range(units)} if task.get("checks", True) else {}
-    with Executor(progress=False, **task.get("settings", {})) as executor:
+    with Executor(progress=False, dispute=False, **task.get("settings", {})) as executor:
         futures: dict[Future[int], int] = {}
         for number in range(units):
             futures[executor.submit(spin, number, rounds)] = number
@@ -81,7 +81,7 @@ def many(task: dict[str, Any]) -> None:
     def numbers() -> Iterator[int]:
         yield from range(task["units"])
 
-    with Executor(progress=False, **task.get("settings", {})) as executor:
+    with Executor(progress=False, dispute=False, **task.get("settings", {})) as executor:
         marks = [time.monotonic()]
         step = task["units"] // 10
         for number, result in enumerate(executor.map(trivial, numbers(), chunksize=1, buffersize=512)):

@@ -27,6 +27,7 @@ from noria.cli.node_access import NodeOption, amount_option
 if TYPE_CHECKING:
     from noria.cli.run_map import MapRunner
     from noria.client.executor_settings import JobOptions
+    from noria.client.job_handle import JobHandle
     from noria.client.network_executor import Executor
     from noria.client.program_executor import ProgramExecutor
     from noria.market.enclaves.rule import EnclaveRule
@@ -233,19 +234,21 @@ def run(
     warnings.showwarning = _show_warning
     # This command applies the corrections itself.
     warnings.simplefilter("ignore", ResultsCorrected)
-    views: list[JobView] = []
+    jobs: list[JobHandle] = []
     try:
         if for_programs:
-            _run_program(script, wei, options, inputs or [], output, output_dir, receipts, json_output, views)
+            _run_program(script, wei, options, inputs or [], output, output_dir, receipts, json_output, jobs)
         else:
-            _run_script(script, wei, options, function, map_file, input_format, output, receipts, views)
+            _run_script(script, wei, options, function, map_file, input_format, output, receipts, jobs)
     except BudgetSpent:
         again = " to resume" if output is not None and not for_programs else ""
         raise CommandError(
             f"the budget of {budget} is used up: run the same command with a larger --budget{again}"
         ) from None
     finally:
-        for view in views:
+        for job in jobs:
+            view = job.view()
+            job.dispute(is_interrupted=isinstance(sys.exception(), KeyboardInterrupt))
             print(json.dumps(costs(view)) if json_output else summary(view), file=sys.stderr)
 
 
@@ -278,7 +281,7 @@ def _run_script(
     input_format: InputFormat,
     output: Path | None,
     receipts: Path | None,
-    views: list[JobView],
+    jobs: list[JobHandle],
 ) -> None:
     from noria.cli.inputs.parameters import read_parameters
     from noria.cli.job_audit import run_audited
@@ -298,7 +301,7 @@ def _run_script(
 
         options["title"] = f"{script.name} {function}"[:100]
         with _managed_executor(
-            lambda: Executor(budget, runtime=called.runtime, progress=False, **options), views
+            lambda: Executor(budget, runtime=called.runtime, progress=False, **options), jobs
         ) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             with closing(OutputNotes(executor.job, output)) as notes:
@@ -318,7 +321,7 @@ def _run_program(
     output_dir: Path | None,
     receipts: Path | None,
     as_json: bool,
-    views: list[JobView],
+    jobs: list[JobHandle],
 ) -> None:
     from noria.cli.job_outputs import OutputNotes
     from noria.cli.job_program import plan_tasks, run_inputs
@@ -327,7 +330,7 @@ def _run_program(
     tasks = plan_tasks(inputs, output, output_dir)
     with (
         _managed_executor(
-            lambda: ProgramExecutor(program, budget, progress=False, **options), views
+            lambda: ProgramExecutor(program, budget, progress=False, **options), jobs
         ) as executor,
         closing(OutputNotes(executor.job, output_dir or output)) as notes,
     ):
@@ -335,8 +338,8 @@ def _run_program(
 
 
 @contextmanager
-def _managed_executor(make: Callable[[], E], views: list[JobView]) -> Iterator[E]:
-    """Create an executor, shut it down on exit, and append the job's final view to `views`."""
+def _managed_executor(make: Callable[[], E], jobs: list[JobHandle]) -> Iterator[E]:
+    """Create an executor, shut it down on exit, and append its job to `jobs`."""
     from noria.client.local_network import NoNode
 
     try:
@@ -345,6 +348,9 @@ def _managed_executor(make: Callable[[], E], views: list[JobView]) -> Iterator[E
         if isinstance(error, NoNode):
             raise
         raise BadArgument(f"--{str(error).replace('_', '-', 1)}") from None
+    # A dispute takes minutes or hours, so it follows the output.
+    executor.job.disputes_at_shutdown = False
+    jobs.append(executor.job)
     try:
         yield executor
     except BaseException:
@@ -352,8 +358,6 @@ def _managed_executor(make: Callable[[], E], views: list[JobView]) -> Iterator[E
         raise
     else:
         executor.shutdown()
-    finally:
-        views.append(executor.job.view())
 
 
 def _show_warning(

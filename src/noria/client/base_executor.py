@@ -227,6 +227,8 @@ class BaseExecutor:
 
     def _conclude(self, *, is_interrupted: bool) -> None:
         """Deal with the invalid results of a closed job."""
+        if self.job.disputes_at_shutdown:
+            self.job.dispute(is_interrupted=is_interrupted)
         if count := len(self.job.corrections):
             warnings.warn(
                 f"a miner was caught, which voids {count:,} of the returned results: replace them from "

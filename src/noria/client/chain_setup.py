@@ -210,7 +210,7 @@ def job_program(
             runtime = installed(SCIENCE) if runtime == SCIENCE else obtain(program)
         return JobProgram(program, True, None if runtime is None else ProgramSource(program, runtime.path))
     if given.id in facts.programs.values():
-        return JobProgram(given.id, True, given.source or _installed_source(given.id))
+        return JobProgram(given.id, True, given.source or installed_source(given.id))
     if given.module is None:
         names = ", ".join(sorted(facts.programs)) or "nothing"
         raise ProgramUnknown(
@@ -225,7 +225,8 @@ def job_program(
     return JobProgram(given.id, False, given.source, given.module)
 
 
-def _installed_source(program: ProgramId) -> ProgramSource | None:
+def installed_source(program: ProgramId) -> ProgramSource | None:
+    """Return the runtime with this id, if this machine has it."""
     for name in NAMES:
         if pinned(name).program_id == program:
             with suppress(RuntimeMissing):

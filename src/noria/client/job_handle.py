@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from contextlib import closing
 
@@ -19,6 +20,8 @@ class JobHandle:
     def __init__(self, job_thread: JobThread, corrections: Corrections) -> None:
         self._job_thread, self._corrections = job_thread, corrections
         self._snapshot = job_thread.view
+        self.disputes_at_shutdown = True
+        """If false, the owner calls `dispute` later, for example after saving the results."""
 
     @property
     def id(self) -> int | None:
@@ -48,6 +51,19 @@ class JobHandle:
         with closing(JobJournal()) as journal:
             return set(map(checksum_address, journal.bans(self._job_thread.facts.genesis_root)))
 
+    def dispute(self, *, is_interrupted: bool = False) -> None:
+        """Take the closed job's liars to court, if the settings allow it, and print the outcome."""
+        thread, view = self._job_thread, self._snapshot()
+        if not view.invalid or view.confidential or thread.row is None:
+            return
+        if is_interrupted:
+            _say(f"a miner signed an invalid result: `noria job dispute {view.job}` asks for a refund")
+            return
+        from noria.client.disputes.after_job import dispute_after_job
+
+        settings = thread.settings
+        dispute_after_job(settings.node, thread.wallet, thread.row, consent=settings.dispute, say=_say)
+
     def view(self) -> JobView:
         """Return a snapshot of the job's money, assignments and units."""
         return self._snapshot()
@@ -59,3 +75,7 @@ class JobHandle:
     def __repr__(self) -> str:
         view = self._snapshot()
         return f"<job {'not open' if view.job is None else view.job}, {view.state}>"
+
+
+def _say(line: str) -> None:
+    print(line, file=sys.stderr, flush=True)

@@ -15,15 +15,18 @@ import pytest
 
 from noria.market.requester import audits
 from noria.market.requester.audits import PENDING_MAX, PROBATION_UNITS, audit_probability
-from noria.market.requester.cover import CHECK_SECONDS, Cover
+from noria.market.requester.cover import CHECK_SECONDS, Cover, read_cover
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoAgreement, NoMiners
 from noria.market.requester.evidence import INPUT_BYTES_MAX, PER_ASSIGNMENT_MAX
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.verified_result import Reviser
 from noria.market.typed_data import signer_of
 from noria.primitives import spool
+from noria.primitives.types import NOR
 from noria.work.ids import blob_id, unit_id
 from noria.work.receipts import Status
+from tests.contracts.court import COVER, LIMIT, Court, court_spec
+from tests.contracts.network import address
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import PRICE, Behaviour, FakeMiner, TruthfulRuns, truth
 from tests.market.requester.jobs import running_job
@@ -298,6 +301,17 @@ async def test_this_machine_audits_a_lone_miner(dice):
 
 
 # ---------------------------------------------------------------- the court's limits
+
+
+@pytest.mark.parametrize(("bond", "objection"), [(8_000, "limit for penalties"), (4_000, "bond is below")])
+def test_the_real_court_rules_out_a_miner_that_cannot_pay(tmp_path, bond, objection):
+    with closing(Court.start(tmp_path, court_spec(bond=bond * NOR))) as court:
+        cover = court.read(read_cover)
+        jobs, unit = [court.hire(1, committed=LIMIT // 4) for _ in range(2)], court.decide()
+        assert (cover.rules.cover, court.read(lambda _: cover.objection(address(1)))) == (COVER, "")
+        for job in jobs:
+            court.convict(job, 1, unit)
+        assert objection in court.read(lambda _: cover.objection(address(1)))
 
 
 class FakeCover(Cover):
