@@ -353,3 +353,18 @@ def test_only_a_lack_of_room_saturates(rooms: list[int], expected: bool) -> None
     scheduler = Scheduler(2, 0, local_runs=None, spawn=asyncio.ensure_future)
     scheduler.assignments.update({k: FakeAssignment(k, scheduler, room) for k, room in enumerate(rooms)})
     assert scheduler.is_saturated is expected
+
+
+async def test_each_miner_gets_consecutive_numbers_and_a_later_assignment_reuses_none() -> None:
+    harness = Harness(3, 2, None)
+    first, second, later = harness.assignments
+    later.is_up = False
+    for _ in range(4):
+        harness.add()
+    await harness.finish_local_runs()
+    for numbers in (list(first.replicas), list(second.replicas)):
+        assert numbers == list(range(numbers[0], numbers[0] + 4))
+    highest = max(*first.replicas, *second.replicas)
+    first.lose()
+    later.come_back()
+    assert min(later.replicas) > highest

@@ -109,7 +109,7 @@ class Scheduler:
         )
         self._audits, self.reruns = self._verifier.audits, self._verifier.reruns
         self._stragglers = StragglerDetector()
-        self._numbers = 0
+        self._numbers: dict[int, int] = {}
         self.is_substituting = False
         self._short_since: float | None = None
         self._is_filling = False
@@ -304,11 +304,14 @@ class Scheduler:
         return True
 
     def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
-        self._numbers += 1
+        # A miner stores every gap between its numbers, and refuses units once there are too many. A new key
+        # starts above all others, because after a reorganisation it may stand for an earlier assignment.
+        last = self._numbers.get(assignment.k) or max(self._numbers.values(), default=0)
+        number = self._numbers[assignment.k] = last + 1
         now = self._clock()
         # An audit must look like any other order.
         commits = state.required > 1 and self._audits is None
-        replica = Replica(state, assignment.k, self._numbers, now, needs_commitment=commits, waits_since=now)
+        replica = Replica(state, assignment.k, number, now, needs_commitment=commits, waits_since=now)
         state.replicas.append(replica)
         state.tried.add(assignment.k)
         assignment.order(replica)
