@@ -167,6 +167,7 @@ def test_the_output_holds_the_corrected_results(run, tmp_path, second_lie_is_aud
     assert "1 earlier result ran again, and 1 changed" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_resumed_run_repeats_the_lines_of_a_miner_that_is_caught_later(run, tmp_path, dice):
     output = tmp_path / "out"
     run(8, "-o", "out")
@@ -181,6 +182,7 @@ def test_a_resumed_run_repeats_the_lines_of_a_miner_that_is_caught_later(run, tm
     check(output.read_text(), 8)
 
 
+@pytest.mark.slow
 def test_a_spent_budget_leaves_no_suspect_line(run, tmp_path, second_lie_is_audited):
     with pytest.MonkeyPatch.context() as patch:
         ban = Scheduler.ban

@@ -44,8 +44,9 @@ class SlowLink(FakeMiner):
     """Answers take time, or a miner that repeats a request for money would stop the virtual clock."""
 
     async def handle(self, *request):
+        answer = await super().handle(*request)
         await asyncio.sleep(0.005)
-        return await super().handle(*request)
+        return answer
 
 
 def four(*lies):
