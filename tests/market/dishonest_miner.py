@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from noria.cli.main import main
+from noria.market.miner import self_check
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.journal_records import ReceiptRecord
 from noria.node import market
@@ -61,11 +62,17 @@ def late(outcome: Outcome) -> Outcome:
     return outcome
 
 
+def hundredth(outcome: Outcome) -> Outcome:
+    """Falsify only the integers that end in 03."""
+    return plausible(outcome) if int(decode_result(outcome.output)) % 100 == 3 else outcome
+
+
 OUTCOMES: dict[str, Callable[[Outcome], Outcome]] = {
     "random-bit": random_bit,
     "plausible": plausible,
     "fuel": fuel,
     "late": late,
+    "hundredth": hundredth,
 }
 
 
@@ -132,6 +139,7 @@ def bill_for_phantom_units() -> None:
 
 if __name__ == "__main__":
     fault = sys.argv.pop(1)
+    self_check.SHARE = 0
     if fault in OUTCOMES:
         falsify_outcomes(OUTCOMES[fault])
     elif fault == "copies":

@@ -4,16 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.primitives.amounts import short_amount as short_amount
+
 FUEL_PER_CORE_SECOND: Final = 10**10
 """Approximate speed of a modern core, used to express prices per core-hour."""
-
-
-def short_amount(wei: int) -> str:
-    """Format an amount, rounded to four significant digits."""
-    from noria.primitives.amounts import format_amount
-
-    unit = 10 ** max(0, len(str(wei)) - 4)
-    return format_amount((wei + unit // 2) // unit * unit)
 
 
 def per_core_hour(wei_per_fuel: int) -> str:

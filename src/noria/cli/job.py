@@ -12,8 +12,10 @@ import typer
 
 from noria.cli.errors import BadArgument, CommandError
 from noria.cli.help import examples
+from noria.cli.job_dispute import dispute, disputes, read_dispute_values
 from noria.cli.job_run import EXAMPLES as RUN_EXAMPLES
 from noria.cli.job_run import run
+from noria.cli.job_store import node_of, wallet_of
 from noria.cli.node_access import JsonOption, NodeOption, requester_access
 
 if TYPE_CHECKING:
@@ -34,6 +36,8 @@ JobArgument = Annotated[
 
 
 app.command("run", epilog=RUN_EXAMPLES)(run)
+app.command("disputes", epilog=examples("noria job disputes", "noria job disputes --json"))(disputes)
+app.command("dispute", epilog=examples("noria job dispute", "noria job dispute 12 --yes"))(dispute)
 
 
 @app.command("list", epilog=examples("noria job list", "noria job list --all --json"))
@@ -78,13 +82,14 @@ def list_jobs(
 
 @app.command("show", epilog=examples("noria job show", "noria job show 12 --json"))
 def show(number: JobArgument = None, node: NodeOption = None, json_output: JsonOption = False) -> None:
-    """Show a job's spending, progress and miners."""
-    from noria.cli.job_store import find_job, job_values, opened_journal
+    """Show a job's spending, progress, miners and disputes."""
+    from noria.cli.job_store import audit_story, find_job, job_values, opened_journal
 
     with opened_journal() as journal:
         stored = find_job(journal, number)
+        disputed = asyncio.run(read_dispute_values(node, journal, [stored]))
     chain, problem = asyncio.run(_read_chain_values(node, stored))
-    answer = job_values(stored) | {"chain": chain}
+    answer = job_values(stored) | {"chain": chain, "audits": audit_story(stored), "disputes": disputed}
     if json_output:
         print(json.dumps(answer, indent=2))
         return
@@ -109,7 +114,7 @@ def explain(number: JobArgument = None, node: NodeOption = None, json_output: Js
         from noria.market.access import ChainAccessError
 
         try:
-            async with requester_access(node or _node_of(stored)) as access:
+            async with requester_access(node or node_of(stored)) as access:
                 return await read_on_chain(access, stored)
         except (NoNode, ChainAccessError):
             return None
@@ -212,14 +217,6 @@ def receipts(
 # ---------------------------------------------------------------- helpers
 
 
-def _node_of(stored: StoredJob) -> str | None:
-    """Return the job's node, or None if any node of the saved network can answer for it."""
-    from noria.client.saved_network import load_network
-
-    saved = load_network()
-    return None if saved is not None and saved.genesis_root == stored.chain else stored.node
-
-
 def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
     """Return a job's receipts and whether it is confidential. Print a notice about its enclaves."""
     from noria.cli.job_store import find_job, job_values, opened_journal
@@ -281,7 +278,7 @@ async def _read_chain_values(node: str | None, stored: StoredJob) -> tuple[dict[
     from noria.market.job_on_chain import chain_values
 
     try:
-        async with requester_access(node or _node_of(stored)) as access:
+        async with requester_access(node or node_of(stored)) as access:
             found = await read_on_chain(access, stored)
     except (NoNode, ChainAccessError) as error:
         if node is not None:
@@ -333,6 +330,10 @@ def _print_job(answer: dict[str, Any]) -> None:
             line += f", {short_amount(int(committed[assignment['k']]))} on chain"
         line += f"; {assignment['state']}" + (f", {assignment['reason']}" if assignment["reason"] else "")
         row(f"miner {assignment['k']}", f"{assignment['miner']} {line}")
+    if answer["audits"]:
+        row("checks", "; ".join(answer["audits"]))
+    for each in answer["disputes"]:
+        row("dispute", f"\n{'':12}".join(each["story"] + each["advice"]))
 
 
 def _await_end(journal: JobJournal, stored: StoredJob) -> str:
@@ -357,16 +358,9 @@ async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJo
     """Close an orphaned job, and wait for the refund if it is due soon."""
     from noria.cli.job_store import read_on_chain
     from noria.client.job_recovery import close_orphaned_jobs
-    from noria.client.wallet import open_wallet
-    from noria.primitives.addresses import checksum_address
 
-    wallet = open_wallet(create=False)
-    if wallet.address != stored.requester:
-        raise CommandError(
-            f"the job belongs to {checksum_address(stored.requester)}, not to wallet {wallet}: set "
-            "NORIA_WALLET to the owner's wallet folder"
-        )
-    async with requester_access(node or _node_of(stored)) as access:
+    wallet = wallet_of(stored)
+    async with requester_access(node or node_of(stored)) as access:
         if access.genesis_root != stored.chain:
             raise CommandError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"

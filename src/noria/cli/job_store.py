@@ -11,6 +11,7 @@ from noria.primitives.times import format_iso_time
 
 if TYPE_CHECKING:
     from noria.client.network_access import RequesterAccess
+    from noria.client.wallet import Wallet
     from noria.market.job_on_chain import JobOnChain
     from noria.market.requester.journal import JobJournal, StoredJob
     from noria.market.requester.status import Explanation, JobView
@@ -47,6 +48,35 @@ def find_job(journal: JobJournal, number: int | None) -> StoredJob:
     if not latest:
         raise BadArgument("no jobs yet: start one with `noria job run SCRIPT --map FILE`")
     return latest[0]
+
+
+def node_of(stored: StoredJob) -> str | None:
+    """Return the job's node, or None if any node of the saved network can answer for it."""
+    from noria.client.saved_network import load_network
+
+    saved = load_network()
+    return None if saved is not None and saved.genesis_root == stored.chain else stored.node
+
+
+def wallet_of(stored: StoredJob) -> Wallet:
+    """Open the user's wallet, or raise `CommandError` if another account owns the job."""
+    from noria.client.wallet import open_wallet
+    from noria.primitives.addresses import checksum_address
+
+    wallet = open_wallet(create=False)
+    if wallet.address != stored.requester:
+        raise CommandError(
+            f"the job belongs to {checksum_address(stored.requester)}, not to wallet {wallet}: set "
+            "NORIA_WALLET to the owner's wallet folder"
+        )
+    return wallet
+
+
+def audit_story(job: StoredJob) -> list[str]:
+    """Return what the job's audits have found."""
+    from noria.market.requester.status import audit_lines
+
+    return [] if (view := view_of(job)) is None else audit_lines(view)
 
 
 def view_of(job: StoredJob) -> JobView | None:

@@ -14,6 +14,7 @@ from noria.cli import (
     chain,
     child,
     config,
+    court,
     dev,
     doctor,
     enclave,
@@ -62,6 +63,7 @@ app.add_typer(account.app, name="account")
 app.command("send", epilog=send.EXAMPLES)(send.send)
 app.command("run", epilog=run.EXAMPLES)(run.run)
 app.add_typer(job.app, name="job")
+app.add_typer(court.app, name="court")
 app.command("web", epilog=web.EXAMPLES)(web.web)
 app.add_typer(program.app, name="program")
 app.add_typer(model.app, name="model")

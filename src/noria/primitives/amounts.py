@@ -115,3 +115,9 @@ def format_amount(value: Wei | int, unit: Unit | None = None) -> str:
     whole, fraction = divmod(value, 10**decimals)
     places = f"{fraction:0{decimals}d}".rstrip("0") if fraction else ""
     return f"{whole}.{places} {unit}" if places else f"{whole} {unit}"
+
+
+def short_amount(wei: int) -> str:
+    """Format an amount, rounded to four significant digits."""
+    unit = 10 ** max(0, len(str(wei)) - 4)
+    return format_amount((wei + unit // 2) // unit * unit)

@@ -59,9 +59,14 @@ def write_folder(path: Path, spec: ChainSpec, peers: Sequence[str]) -> None:
 
 def save_folder(spec: ChainSpec, peers: Sequence[str]) -> Path:
     """Write this user's folder of a chain. Its place follows from `spec`, so it replaces no other chain."""
-    path = state_folder(chain_rules(spec, _genesis_header(spec.engine_json())).genesis_root)
+    path = state_folder(genesis_root_of(spec))
     write_folder(path, spec, peers)
     return path
+
+
+def genesis_root_of(spec: ChainSpec) -> bytes:
+    """Return the hash that identifies a specification's chain."""
+    return chain_rules(spec, _genesis_header(spec.engine_json())).genesis_root
 
 
 def state_folder(genesis_root: bytes) -> Path:

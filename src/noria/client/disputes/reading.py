@@ -1,0 +1,176 @@
+"""Derives the state of a job's disputes from its evidence and the chain.
+
+Nothing else records their progress, so a crash or a reorganisation cannot leave a stale record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from noria.client.disputes.coverage import bond_problem, unit_problem
+from noria.client.disputes.values import Dispute, Stakes, State
+from noria.market.access import ChainAccess, ChainAccessError
+from noria.market.contracts import (
+    address_topic,
+    job_topic,
+    read_assignment,
+    read_job,
+    read_program,
+    read_rules,
+)
+from noria.market.court import views
+from noria.market.court.calls import COURT
+from noria.market.court.events import CONVICTED_TOPIC, Convicted, decode_event
+from noria.market.court.values import CONVICTIONS_MAX, MAJORITY, Answer, Case, Conviction, CourtRules, Stage
+from noria.market.requester.evidence import UNDECIDED, Evidence
+from noria.market.requester.journal import StoredJob
+from noria.primitives.keys import PrivateKey
+from noria.work.receipts import Receipt
+
+REWARD_BLOCKS: Final = 1_000
+"""Blocks after a case that are searched for the event of a conviction."""
+OTHER_CHAIN: Final = "the node follows another chain: select the job's network with --node"
+
+
+async def read_disputes(
+    access: ChainAccess, stored: StoredJob, evidence: Sequence[Evidence]
+) -> list[Dispute]:
+    """Return one dispute for each accused assignment of a job, or raise `ChainAccessError`."""
+    if access.genesis_root != stored.chain:
+        return unread_disputes(evidence, OTHER_CHAIN)
+    if (rules := await views.read_court_rules(access)) is None:
+        return unread_disputes(evidence, "this network has no court", State.UNCOVERED)
+    found = [await _read_dispute(access, rules, stored, pieces) for pieces in _by_assignment(evidence)]
+    return [dispute for dispute in found if not _is_redundant(dispute, found, evidence)]
+
+
+def unread_disputes(evidence: Sequence[Evidence], reason: str, state: State = State.UNKNOWN) -> list[Dispute]:
+    """Return a job's disputes without the court's part."""
+    return [Dispute(evidence=pieces[0], state=state, reason=reason) for pieces in _by_assignment(evidence)]
+
+
+def _by_assignment(evidence: Sequence[Evidence]) -> list[list[Evidence]]:
+    groups: dict[tuple[int, int, bytes], list[Evidence]] = {}
+    for piece in evidence:
+        groups.setdefault((piece.receipt.job, piece.receipt.k, piece.receipt.miner), []).append(piece)
+    return list(groups.values())
+
+
+def _is_redundant(dispute: Dispute, found: list[Dispute], evidence: Sequence[Evidence]) -> bool:
+    """Return whether a miner only contradicts another one that has a case of its own.
+
+    One dishonest miner can differ from all others, and only one case against it repays its fees.
+    """
+    if dispute.state is not State.READY or dispute.evidence.basis != UNDECIDED:
+        return False
+    unit = dispute.evidence.receipt.unit_id
+    signers = {piece.receipt.miner for piece in evidence if piece.receipt.unit_id == unit}
+    return any(
+        other.evidence.receipt.miner in signers
+        and other.evidence.receipt.unit_id != unit
+        and other.state not in (State.ACQUITTED, State.UNCOVERED)
+        for other in found
+    )
+
+
+async def _read_dispute(
+    access: ChainAccess, rules: CourtRules, stored: StoredJob, pieces: list[Evidence]
+) -> Dispute:
+    receipt = pieces[0].receipt
+    if (stakes := await _read_stakes(access, rules, stored, receipt)) is None:
+        reason = "the chain does not have the assignment (the node is behind, or a reorganisation removed it)"
+        return Dispute(evidence=pieces[0], state=State.UNCOVERED, reason=reason)
+    if conviction := await views.read_conviction(access, receipt.job, receipt.k):
+        return await _read_convicted(access, stakes, pieces, conviction)
+    program = await read_program(access, pieces[0].program)
+    is_pinned = program is not None and program.pinned
+    options = [await _read_option(access, stakes, piece, is_pinned=is_pinned) for piece in pieces]
+    # If a jury has refuted one accusation, others from the same source are not worth a deposit.
+    refuted = {each.evidence.basis for each in options if each.state is State.ACQUITTED}
+    best = min(
+        (each for each in options if each.state is not State.READY or each.evidence.basis not in refuted),
+        key=lambda each: (list(State).index(each.state), each.case.number if each.case else 0),
+    )
+    failed = max((each.failed for each in options if each.failed), key=lambda case: case.number, default=None)
+    deposit = await views.read_deposit(access, best.evidence.fuel_limit, (await access.head()).base_fee)
+    return replace(best, failed=failed, deposit=deposit)
+
+
+async def _read_stakes(
+    access: ChainAccess, rules: CourtRules, stored: StoredJob, receipt: Receipt
+) -> Stakes | None:
+    job = await read_job(access, receipt.job)
+    if job is None or (job.requester, job.session_key) != (
+        stored.requester,
+        PrivateKey(stored.session_key).address,
+    ):
+        return None
+    assignment = await read_assignment(access, receipt.job, receipt.k)
+    if assignment is None or assignment.miner != receipt.miner:
+        return None
+    available = await views.read_available(access, receipt.miner)
+    closed = job.closing_block or None
+    return Stakes(
+        rules=rules,
+        requester=job.requester,
+        committed=assignment.committed,
+        available=available,
+        is_limited=available + await views.read_taken(access, receipt.miner) >= rules.limit,
+        closing_block=closed,
+        last_commit_block=closed and closed + (await read_rules(access)).close_blocks,
+    )
+
+
+async def _read_option(access: ChainAccess, stakes: Stakes, piece: Evidence, *, is_pinned: bool) -> Dispute:
+    """Return the dispute that this receipt alone would give."""
+    case = await views.read_latest_case(access, piece.receipt.unit_id)
+    dispute = Dispute(evidence=piece, state=State.READY, stakes=stakes, case=case)
+    if problem := unit_problem(piece, stakes.rules, is_pinned=is_pinned):
+        return replace(dispute, state=State.UNCOVERED, reason=problem)
+    if case is not None and not case.is_void:
+        if case.stage < Stage.OVER:
+            return replace(dispute, state=State.OPEN)
+        dispute = await _with_answer(access, dispute, case)
+        if dispute.seats < MAJORITY:
+            dispute = replace(dispute, failed=case)
+        elif dispute.leading == Answer.of(piece.receipt):
+            return replace(dispute, state=State.ACQUITTED)
+        elif case.convictions < CONVICTIONS_MAX:
+            return replace(dispute, state=State.PROVEN)
+    if not stakes.can_convict:
+        return replace(dispute, state=State.UNCOVERED, reason=bond_problem(stakes))
+    return dispute
+
+
+async def _read_convicted(
+    access: ChainAccess, stakes: Stakes, pieces: list[Evidence], conviction: Conviction
+) -> Dispute:
+    if (case := await views.read_case(access, conviction.case)) is None:
+        raise ChainAccessError("the chain reorganised while a conviction was read: try again")
+    piece = next((each for each in pieces if each.receipt.unit_id == case.unit_id), pieces[0])
+    is_own, rules = case.asker == stakes.requester, stakes.rules
+    reward = await _read_reward(access, rules, piece.receipt, case) if is_own else rules.fixed // 2
+    dispute = Dispute(
+        evidence=piece, state=State.CONVICTED, stakes=stakes, case=case, conviction=conviction, reward=reward
+    )
+    return await _with_answer(access, dispute, case)
+
+
+async def _with_answer(access: ChainAccess, dispute: Dispute, case: Case) -> Dispute:
+    for answer, seats in (await views.read_answers(access, case.number)).items():
+        return replace(dispute, leading=answer, seats=seats)
+    return dispute
+
+
+async def _read_reward(access: ChainAccess, rules: CourtRules, receipt: Receipt, case: Case) -> int | None:
+    topics = [[CONVICTED_TOPIC], [address_topic(receipt.miner)], [job_topic(receipt.job)]]
+    last = min((await access.head()).number, case.last_reveal_block + REWARD_BLOCKS)
+    # Old events may be pruned, and a light client has no proof of them. The amount is only displayed.
+    with suppress(ChainAccessError):
+        for log in await access.logs([COURT], topics, case.last_reveal_block, last):
+            if isinstance(event := decode_event(log), Convicted) and event.k == receipt.k:
+                return event.reward if 0 <= event.reward - rules.fixed // 2 <= case.deposit else None
+    return None

@@ -1,0 +1,102 @@
+"""A dispute: the evidence against one assignment, and what the chain says about it. Amounts are in wei."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from noria.market.court.values import Answer, Case, Conviction, CourtRules
+from noria.market.requester.evidence import Evidence
+from noria.primitives.types import Address
+
+
+class DisputeError(Exception):
+    """A dispute cannot continue now. What it has sent stays valid."""
+
+
+class State(StrEnum):
+    """The progress of a dispute. Among an assignment's receipts, the one with the earliest state counts."""
+
+    CONVICTED = "convicted"
+    PROVEN = "proven"
+    """The jury's result contradicts the receipt."""
+    OPEN = "open"
+    READY = "ready"
+    """A case can be opened."""
+    ACQUITTED = "acquitted"
+    UNCOVERED = "uncovered"
+    UNKNOWN = "unknown"
+    """No node of the job's chain answers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Stakes:
+    """The money of an assignment.
+
+    Attributes
+    ----------
+    committed
+        What the miner has charged for it.
+    available
+        What the court can take from the miner now.
+    is_limited
+        Whether the period's limit, and not the bond, bounds `available`.
+    closing_block, last_commit_block
+        When the job closed, and until when the miner can charge more; None while it runs.
+    """
+
+    rules: CourtRules
+    requester: Address
+    committed: int
+    available: int
+    is_limited: bool
+    closing_block: int | None
+    last_commit_block: int | None
+
+    @property
+    def refund(self) -> int:
+        """The full refund."""
+        return min(self.committed, self.rules.cover)
+
+    @property
+    def can_convict(self) -> bool:
+        """Whether the miner can pay the fixed penalty."""
+        return self.available >= self.rules.fixed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Dispute:
+    """A dispute as of the head block.
+
+    Attributes
+    ----------
+    reason
+        Why it is uncovered or unknown.
+    case
+        The case that convicted the assignment, else the unit's latest.
+    leading, seats
+        The answer with the most seats in that case, once it is over.
+    failed
+        The latest case about any of the assignment's units that ended without a result.
+    deposit
+        The price of a new case.
+    reward
+        What the conviction paid the requester beside the refund; None if the node lacks the event.
+    """
+
+    evidence: Evidence
+    state: State
+    reason: str = ""
+    stakes: Stakes | None = None
+    case: Case | None = None
+    leading: Answer | None = None
+    seats: int = 0
+    failed: Case | None = None
+    deposit: int = 0
+    conviction: Conviction | None = None
+    reward: int | None = None
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the court has decided, and the miner owes nothing."""
+        return self.state is State.ACQUITTED or (self.conviction is not None and not self.conviction.due)
