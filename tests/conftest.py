@@ -19,11 +19,10 @@ from noria._core import Engine
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec import ChainSpec, dev_spec
 from noria.work.models.builtin import BUILT_IN, resolve_model
-from noria.work.models.download import download
-from noria.work.models.errors import HubUnreachable
 from noria.work.models.machine import writing
 from noria.work.models.store import InstalledModel, ModelStore
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
+from tests.model_download import download_or_skip
 from tests.tiny_model import install_tiny
 
 GENESIS_TIMESTAMP = 1_700_000_000
@@ -55,6 +54,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("slow")
     if "real_model_folder" in getattr(item, "fixturenames", ()) or item.get_closest_marker("model"):
         item.add_marker("model")
+        item.add_marker(pytest.mark.timeout(900))  # The first test also waits for the download and import.
         item.add_marker("slow")
 
 
@@ -133,11 +133,8 @@ def tiny_model() -> InstalledModel:
 
 @pytest.fixture(scope="session")
 def real_model_folder() -> Path:
-    """SmolLM2's published files in the user's cache; the test is skipped if the hub is unreachable."""
-    try:
-        return download(BUILT_IN["smollm2"])
-    except HubUnreachable as problem:
-        pytest.skip(str(problem))
+    """SmolLM2's published files in the user's cache; the test is skipped if the hub does not deliver."""
+    return download_or_skip(BUILT_IN["smollm2"])
 
 
 @pytest.fixture(scope="session")

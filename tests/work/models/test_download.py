@@ -9,6 +9,7 @@ import pytest
 from noria.work.models.builtin import BUILT_IN, resolve_model
 from noria.work.models.download import BuiltIn, PinnedFile
 from noria.work.models.errors import DownloadFailed, HubUnreachable, ModelTooLarge, UnknownModel
+from tests import model_download
 from tests.cli.command import noria_here
 
 WEIGHTS = "model.safetensors"
@@ -94,6 +95,19 @@ def test_a_missing_file_and_a_slow_or_silent_hub_are_named(hub, store, monkeypat
     monkeypatch.setenv("HF_HUB_DOWNLOAD_TIMEOUT", "0.05")
     with pytest.raises(HubUnreachable, match="timed out"):
         resolve_model("small", store)
+
+
+def test_a_changed_failing_or_slow_hub_skips_the_tests_that_need_it(hub, monkeypatch):
+    def expect_skip(reason):
+        with pytest.raises(pytest.skip.Exception, match=reason):
+            model_download.download_or_skip(BUILT_IN["small"])
+
+    hub.files[WEIGHTS] = b"other"
+    expect_skip("pinned SHA-256")
+    del hub.files[WEIGHTS]
+    expect_skip("404")
+    monkeypatch.setattr(model_download, "PATIENCE_SECONDS", -1)
+    expect_skip("took more than")
 
 
 def test_a_small_machine_is_refused_before_the_download(hub, store, scarce):
