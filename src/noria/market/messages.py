@@ -20,9 +20,97 @@ import msgspec
 from msgspec import Meta
 
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
+from noria.market.message_parts import (
+    INLINE_BYTES_MAX,
+    LOG_BYTES_MAX,
+    PARTIAL_BYTES_MAX,
+    PARTS_MAX,
+    REASON_CHARACTERS_MAX,
+    Allow,
+    Approval,
+    BatchOffer,
+    BlobPart,
+    BytesPart,
+    Count,
+    Failure,
+    Hash,
+    Message,
+    Miner,
+    Name,
+    Partial,
+    Position,
+    Reason,
+    Refused,
+    Result,
+    ResultCommitment,
+    Signed,
+    Unit,
+    WeiText,
+)
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 from noria.work.ids import blob_id
+
+__all__ = [
+    "BLOB_BYTES_MAX",
+    "CONFIDENTIAL_DETAILS",
+    "DETAILS_BYTES_MAX",
+    "INLINE_BYTES_MAX",
+    "KEY_MISSING",
+    "LOG_BYTES_MAX",
+    "MESSAGE_BYTES_MAX",
+    "MODELS_MAX",
+    "PARTIAL_BYTES_MAX",
+    "PARTS_MAX",
+    "PIECE_BYTES_MAX",
+    "REASON_CHARACTERS_MAX",
+    "UNITS_MAX",
+    "UNIT_NUMBERS_MAX",
+    "VERSION",
+    "WAIT_MILLISECONDS_MAX",
+    "WORK_SECONDS",
+    "Allow",
+    "Approval",
+    "Ask",
+    "Attest",
+    "Attestation",
+    "BatchOffer",
+    "BlobPart",
+    "BytesPart",
+    "Collect",
+    "Collected",
+    "Failure",
+    "Follow",
+    "Followed",
+    "Hello",
+    "MalformedWorkMessage",
+    "ModelList",
+    "Models",
+    "Order",
+    "Ordered",
+    "Partial",
+    "Piece",
+    "Position",
+    "Put",
+    "Quote",
+    "Read",
+    "Refused",
+    "Result",
+    "ResultCommitment",
+    "Stored",
+    "Stream",
+    "Unit",
+    "Welcome",
+    "WorkAnswer",
+    "WorkRequest",
+    "decode_answer",
+    "decode_last_partial",
+    "decode_request",
+    "encode_last_partial",
+    "encode_message",
+    "endorsement_digest",
+    "key_upload",
+]
 
 T = TypeVar("T")
 
@@ -30,15 +118,11 @@ VERSION: Final = 1
 """Protocol version. A miner rejects a `Hello` with another version and reports its own."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
-INLINE_BYTES_MAX: Final = 256 << 10
-"""Largest inline input part or output. Larger data is transferred in pieces."""
 PIECE_BYTES_MAX: Final = 1 << 20
 """Longest piece of a blob or an output in one message."""
 BLOB_BYTES_MAX: Final = 64 << 20
 UNITS_MAX: Final = 256
 """Most units in one `Order`, and most results or failures in one `Collected`."""
-PARTS_MAX: Final = 16
-"""Most parts per input."""
 UNIT_NUMBERS_MAX: Final = 4096
 """Most unit numbers or result commitments in one list."""
 WAIT_MILLISECONDS_MAX: Final = 20_000
@@ -46,10 +130,6 @@ WAIT_MILLISECONDS_MAX: Final = 20_000
 WORK_SECONDS: Final = 30.0
 """The protocol's time limit for one request."""
 DETAILS_BYTES_MAX: Final = 1024
-LOG_BYTES_MAX: Final = 64 << 10
-REASON_CHARACTERS_MAX: Final = 500
-PARTIAL_BYTES_MAX: Final = 8 << 10
-"""Most streamed output of one unit that the requester has not confirmed."""
 MODELS_MAX: Final = 256
 
 CONFIDENTIAL_DETAILS: Final = b"confidential"
@@ -57,185 +137,21 @@ CONFIDENTIAL_DETAILS: Final = b"confidential"
 KEY_MISSING: Final = "key-missing"
 """The reason of a refusal or failure if the enclave lacks the job key. Send the key and order again."""
 
-Hash: TypeAlias = Annotated[bytes, Meta(min_length=32, max_length=32)]
-Miner: TypeAlias = Annotated[bytes, Meta(min_length=20, max_length=20)]
-Signed: TypeAlias = Annotated[bytes, Meta(min_length=65, max_length=65)]
-Count: TypeAlias = Annotated[int, Meta(ge=0, le=2**53)]
-Fuel: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-WeiText: TypeAlias = Annotated[str, Meta(pattern=r"^(0|[1-9][0-9]{0,28})$")]
-"""An amount in wei as decimal text, because MessagePack integers have at most 64 bits."""
-Name: TypeAlias = Annotated[str, Meta(max_length=128)]
-Reason: TypeAlias = Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
 Numbers: TypeAlias = Annotated[list[Count], Meta(max_length=UNIT_NUMBERS_MAX)]
-
-
-class _Message(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Base class of all messages and their parts."""
-
-
-# ---------------------------------------------------------------- parts of messages
-
-
-class Allow(_Message, frozen=True):
-    """A payment voucher: the cumulative total that an assignment may charge. See `typed_data`."""
-
-    total: WeiText
-    signature: Signed
-
-
-class Approval(_Message, frozen=True):
-    """The requester's signed approval of a batch, which permits immediate payment. See `typed_data`."""
-
-    root: Hash
-    signature: Signed
-
-
-class BlobPart(_Message, frozen=True, tag="blob"):
-    """An input part that refers to an uploaded blob of `size` bytes."""
-
-    blob: Hash
-    size: Count
-
-
-class BytesPart(_Message, frozen=True, tag="bytes"):
-    """An input part sent inline with its unit."""
-
-    data: Annotated[bytes, Meta(max_length=INLINE_BYTES_MAX)]
-
-
-class Unit(_Message, frozen=True):
-    """An order for one call of the job's program.
-
-    Attributes
-    ----------
-    number
-        Id chosen by the requester, unique per assignment. Ordering the same unit again has no effect.
-    fuel_limit
-        Most fuel that the unit may use.
-    parts
-        The input is the concatenation of these parts.
-    sealed
-        Whether the miner first sends a result commitment and reveals the result only on `Collect.open`.
-    """
-
-    number: Count
-    fuel_limit: Fuel
-    parts: Annotated[list[BytesPart | BlobPart], Meta(max_length=PARTS_MAX)]
-    sealed: bool = False
-
-
-class Refused(_Message, frozen=True):
-    """The miner's refusal of a unit.
-
-    `reason` is ``full`` (the window is full; retry later), ``unpaid`` (send a higher voucher first),
-    ``blob-missing`` (upload the blob and order again), ``blob-size`` (the declared size is wrong),
-    ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program``, `KEY_MISSING` or ``closing``.
-    """
-
-    number: Count
-    reason: Name
-    message: Reason = ""
-
-
-class ResultCommitment(_Message, frozen=True):
-    """The result commitment for one unit; see `noria.market.typed_data.result_commitment`."""
-
-    number: Count
-    seal: Hash
-
-
-class Result(_Message, frozen=True, omit_defaults=True):
-    """The outcome of a unit, with the miner's receipt.
-
-    Attributes
-    ----------
-    number
-        The unit's number from the order.
-    index
-        Receipt index. Indices are consecutive in order of release.
-    status, fuel, weight, output_id
-        The receipt's fields (protocol 3).
-    nonce
-        Nonce of the result commitment; zeros if there was no commitment.
-    output
-        The output, or None if it exceeds `INLINE_BYTES_MAX` and must be fetched with `Read`.
-    output_bytes
-        Length of the full output.
-    log
-        The program's stderr, at most `LOG_BYTES_MAX` bytes.
-    milliseconds
-        Run time on the miner.
-    signature
-        Signature of the miner's account over the receipt's leaf hash.
-    enclave
-        The enclave's signature of the run. Only confidential jobs have this field on the wire, because
-        requesters without support for them reject it.
-    """
-
-    number: Count
-    index: Count
-    status: Annotated[int, Meta(ge=0, le=5)]
-    fuel: Fuel
-    weight: Fuel
-    output_id: Hash
-    nonce: Hash
-    output: Annotated[bytes, Meta(max_length=INLINE_BYTES_MAX)] | None
-    output_bytes: Count
-    log: Annotated[bytes, Meta(max_length=LOG_BYTES_MAX)]
-    milliseconds: Count
-    signature: Signed
-    enclave: Signed | None = None
-
-
-class Failure(_Message, frozen=True):
-    """A unit that this miner could not run, or that was cancelled: no receipt, no price.
-
-    `reason` is ``machine``, ``cancelled``, ``program``, `KEY_MISSING` or ``closing``.
-    """
-
-    number: Count
-    reason: Name
-    message: Reason = ""
-
-
-class BatchOffer(_Message, frozen=True):
-    """A batch that the miner offers for approval before committing it."""
-
-    root: Hash
-    first_index: Count
-    count: Annotated[int, Meta(ge=1, le=4096)]
-    fuel: Fuel
-    weight: Fuel
-
-
-class Partial(_Message, frozen=True):
-    """Output of a streamed unit from byte `offset`, and the unit's fuel when it wrote the last byte."""
-
-    number: Count
-    offset: Count
-    data: Annotated[bytes, Meta(max_length=PARTIAL_BYTES_MAX)]
-    fuel: Fuel
-
-
-class Position(_Message, frozen=True):
-    """The requester has the first `offset` bytes of a streamed unit's output."""
-
-    number: Count
-    offset: Count
 
 
 # ---------------------------------------------------------------- requests
 
 
-class Ask(_Message, frozen=True, tag="ask"):
+class Ask(Message, frozen=True, tag="ask"):
     """Request the miner's price and load. Any peer may send it. The response is `Quote`."""
 
 
-class Attest(_Message, frozen=True, tag="attest"):
+class Attest(Message, frozen=True, tag="attest"):
     """Request the evidence for the miner's enclave. Any peer may send it. The response is `Attestation`."""
 
 
-class Hello(_Message, frozen=True, tag="hello"):
+class Hello(Message, frozen=True, tag="hello"):
     """Authenticate this peer for an assignment. The response is `Welcome`.
 
     Attributes
@@ -258,7 +174,7 @@ class Hello(_Message, frozen=True, tag="hello"):
     signature: Signed
 
 
-class Put(_Message, frozen=True, tag="put"):
+class Put(Message, frozen=True, tag="put"):
     """Upload the next piece of a blob, or query the progress with empty `data`. The response is `Stored`.
 
     `kind` is ``input`` (`blob` is a `noria.work.ids.blob_id`), ``program`` (`blob` is a `program_id`) or
@@ -279,7 +195,7 @@ def key_upload(job: int, k: int, wrapped_key: bytes) -> Put:
     return Put(job, k, blob_id(wrapped_key), "key", len(wrapped_key), 0, wrapped_key)
 
 
-class Order(_Message, frozen=True, tag="order"):
+class Order(Message, frozen=True, tag="order"):
     """Order units, optionally with a higher payment voucher. The response is `Ordered`."""
 
     job: Count
@@ -288,7 +204,7 @@ class Order(_Message, frozen=True, tag="order"):
     allow: Allow | None = None
 
 
-class Collect(_Message, frozen=True, tag="collect"):
+class Collect(Message, frozen=True, tag="collect"):
     """Poll for results. The response is `Collected`, after at most `wait_milliseconds`.
 
     A newer `Collect` for the same assignment ends an older one with an empty response.
@@ -312,15 +228,15 @@ class Collect(_Message, frozen=True, tag="collect"):
     job: Count
     k: Count
     wait_milliseconds: Annotated[int, Meta(ge=0, le=WAIT_MILLISECONDS_MAX)]
-    taken: Numbers = []
-    open: Numbers = []
-    cancel: Numbers = []
+    taken: Numbers = msgspec.field(default_factory=list)
+    open: Numbers = msgspec.field(default_factory=list)
+    cancel: Numbers = msgspec.field(default_factory=list)
     allow: Allow | None = None
-    approvals: Annotated[list[Approval], Meta(max_length=64)] = []
+    approvals: Annotated[list[Approval], Meta(max_length=64)] = msgspec.field(default_factory=list)
     flush: bool = False
 
 
-class Read(_Message, frozen=True, tag="read"):
+class Read(Message, frozen=True, tag="read"):
     """Download a piece of a released output. The response is `Piece`."""
 
     job: Count
@@ -329,7 +245,7 @@ class Read(_Message, frozen=True, tag="read"):
     offset: Count
 
 
-class Models(_Message, frozen=True, tag="models"):
+class Models(Message, frozen=True, tag="models"):
     """Request the miner's models. Any peer may send it. The response is `ModelList`.
 
     A miner that installs models on request fetches `install` from the sender.
@@ -345,13 +261,13 @@ class Stream(Order, frozen=True, tag="stream"):
 class Follow(Collect, frozen=True, tag="follow"):
     """A `Collect` that also fetches and confirms streamed output. The response is `Followed`."""
 
-    received: Annotated[list[Position], Meta(max_length=UNITS_MAX)] = []
+    received: Annotated[list[Position], Meta(max_length=UNITS_MAX)] = msgspec.field(default_factory=list)
 
 
 # ---------------------------------------------------------------- responses
 
 
-class Quote(_Message, frozen=True, tag="quote"):
+class Quote(Message, frozen=True, tag="quote"):
     """A miner's ask price in wei per fuel, and its current load."""
 
     version: Count
@@ -362,7 +278,7 @@ class Quote(_Message, frozen=True, tag="quote"):
     queued: Count
 
 
-class Attestation(_Message, frozen=True, tag="attestation"):
+class Attestation(Message, frozen=True, tag="attestation"):
     """The evidence for a miner's enclave. The receiver must verify all of it.
 
     Attributes
@@ -395,7 +311,7 @@ def endorsement_digest(quote: bytes) -> Hash32:
     return keccak256(b"noria/endorsement/1" + quote)
 
 
-class Welcome(_Message, frozen=True, tag="welcome"):
+class Welcome(Message, frozen=True, tag="welcome"):
     """The miner has accepted the session and is ready for units.
 
     Attributes
@@ -424,20 +340,20 @@ class Welcome(_Message, frozen=True, tag="welcome"):
     known: Numbers
 
 
-class Stored(_Message, frozen=True, tag="stored"):
+class Stored(Message, frozen=True, tag="stored"):
     """Upload progress: the miner has the first `have` bytes of the blob, or all of it if `complete`."""
 
     have: Count
     complete: bool
 
 
-class Ordered(_Message, frozen=True, tag="ordered"):
+class Ordered(Message, frozen=True, tag="ordered"):
     """The refused units of an order. The miner has accepted all others."""
 
     refused: Annotated[list[Refused], Meta(max_length=UNITS_MAX)]
 
 
-class Collected(_Message, frozen=True, tag="collected"):
+class Collected(Message, frozen=True, tag="collected"):
     """The results and status of an assignment.
 
     Attributes
@@ -474,13 +390,13 @@ class Collected(_Message, frozen=True, tag="collected"):
     note: Reason = ""
 
 
-class Piece(_Message, frozen=True, tag="piece"):
+class Piece(Message, frozen=True, tag="piece"):
     """Part of an output."""
 
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)]
 
 
-class ModelList(_Message, frozen=True, tag="model-list"):
+class ModelList(Message, frozen=True, tag="model-list"):
     """The program ids of a miner's models, and whether it is still busy with `Models.install` or why not."""
 
     models: Annotated[list[Hash], Meta(max_length=MODELS_MAX)]
@@ -488,7 +404,7 @@ class ModelList(_Message, frozen=True, tag="model-list"):
     problem: Reason = ""
 
 
-class Followed(_Message, frozen=True, tag="followed"):
+class Followed(Message, frozen=True, tag="followed"):
     """The status of an assignment, and the unconfirmed output of its streamed units."""
 
     collected: Collected
