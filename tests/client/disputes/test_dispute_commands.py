@@ -5,11 +5,13 @@ import json
 import os
 import pty
 import sys
+from contextlib import nullcontext
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from noria.cli.web import jobs as web
 from noria.client import network_access, wallet
 from noria.client.disputes import after_job, consent
 from noria.client.light.folder import genesis_root_of
@@ -17,7 +19,7 @@ from noria.client.local_network import NoNode
 from noria.market.court.values import Answer
 from noria.work.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
-from tests.client.disputes.world import CHARGED, WALLET
+from tests.client.disputes.world import CHARGED, LIAR, WALLET
 from tests.client.runtime import python_runtime
 from tests.contracts.market import key_of
 
@@ -132,3 +134,12 @@ async def test_only_a_yes_after_the_question_consents(world, monkeypatch, typed,
         )
     assert answer is agrees
     assert "publishes" in world.said[1]
+
+
+async def test_the_web_page_gets_the_story(world, monkeypatch):
+    monkeypatch.setattr(web, "CHAIN_SECONDS", 60)
+    world.accuse()
+    world.court.convict(world.job, LIAR, world.court.decide())
+    visitor = Mock(**{"upstream.connected.return_value": nullcontext(world.chain)})
+    [dispute] = (await web.show(visitor, world.row))["disputes"]
+    assert "got back 3 NOR" in dispute["story"][2]

@@ -17,6 +17,8 @@ from noria.cli import job_store
 from noria.cli.errors import CommandError
 from noria.cli.web.images import NoImage, read_image
 from noria.cli.web.upstream import Visitor
+from noria.client.disputes.reading import read_disputes, unread_disputes
+from noria.client.disputes.story import dispute_values
 from noria.market.access import ChainAccessError
 from noria.market.job_on_chain import JobOnChain, chain_values
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
@@ -68,6 +70,8 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
         **_forecast(stored),
         "chain": found and chain_values(found),
         "chain_problem": problem,
+        "audits": job_store.audit_story(stored),
+        "disputes": await _disputes(visitor, stored),
         "results": _shown(await _read_units(job, UnitListing.results)),
         "is_latest": latest is not None and latest.id == stored.id,
     }
@@ -163,6 +167,17 @@ async def _on_chain(visitor: Visitor, stored: StoredJob) -> tuple[JobOnChain | N
     except ChainAccessError as error:
         return None, str(error)
     return found, "" if found else f"{access.url} does not have this job: select its network with --node"
+
+
+async def _disputes(visitor: Visitor, stored: StoredJob) -> list[dict[str, Any]]:
+    if not (evidence := await _read(lambda journal: journal.evidence(stored.id))):
+        return []
+    try:
+        async with asyncio.timeout(CHAIN_SECONDS), visitor.upstream.connected() as access:
+            found = await read_disputes(access, stored, evidence)
+    except (TimeoutError, ChainAccessError) as error:
+        found = unread_disputes(evidence, str(error) or "the node did not answer in time")
+    return [dispute_values(each) for each in found]
 
 
 def _job_row(stored: StoredJob) -> dict[str, Any]:
