@@ -94,3 +94,16 @@ async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(
     job._raise_at = 0.0
     await ask(job, miner.address, new_answer(world.model, 20)).result()
     assert (await read_assignments(world.chain, job.number))[0].cap > cap
+
+
+async def test_a_job_that_returns_to_its_first_number_still_counts_its_vouchers(world):
+    _, before, job = await world.miner(), head(world), await world.job()
+    result = await answered(world, job)
+    number, remaining, branch = job.number, job.remaining, head(world)
+    await renumber(world, job, before)
+    fork(world, branch)
+    await world.mine_until(lambda: job.number == number)
+    assert (job.spent, job.remaining) == (result.cost, remaining)
+    with pytest.raises(NoMiners):
+        await job.choose(0)
+    assert not world.journal.bans(world.chain.genesis_root)

@@ -65,6 +65,8 @@ class StreamingJob:
         self._writer = JournalWriter(journal, config, chain.requester, self._clock, warn)
         self._tasks = BackgroundTasks("streaming job")
         self._assignments: dict[Address, StreamingAssignment] = {}
+        self._superseded: dict[tuple[Address, int, int], StreamingAssignment] = {}
+        """Assignments of other branches, by miner, job number and price. Their vouchers may apply again."""
         self._opened: OpenedJob | None = None
         self._state, self._problem, self._end_reason = "new", "", ""
         self._total, self._head = int(config.plan.budget), 0
@@ -90,7 +92,10 @@ class StreamingJob:
     @property
     def remaining(self) -> int:
         """The wei that no voucher covers, and that the requester is therefore certain to get back."""
-        return self._total - sum(each.budget.allowed for each in self._assignments.values())
+        allowed = {miner: each.budget.allowed for miner, each in self._assignments.items()}
+        for (miner, _, _), each in self._superseded.items():
+            allowed[miner] = max(allowed[miner], each.budget.allowed)
+        return max(0, self._total - sum(allowed.values()))
 
     @property
     def _free(self) -> int:
@@ -310,6 +315,12 @@ class StreamingJob:
                 known.set_cap(row.cap)
                 return
             known.close("a reorganisation changed the job")
+            self._superseded[row.miner, known.claimant.job, known.budget.price] = known
+        if (former := self._superseded.pop((row.miner, job.number, price), None)) is not None:
+            # It stays closed. A fresh start would contradict the miner's receipts and voucher.
+            self._assignments[row.miner] = former
+            former.set_cap(row.cap)
+            return
         terms = JobTerms(
             domain=config.domain,
             job=job.number,
