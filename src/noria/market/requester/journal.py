@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from noria.market.requester import evidence as stored
 from noria.market.requester.verified_result import SignedReceipt
-from noria.primitives.databases import open_database, run_script, transaction
+from noria.primitives.databases import create_private, open_database, run_script, transaction
 from noria.primitives.types import Address, Hash32
 
 JOURNAL_VARIABLE: Final = "NORIA_JOBS"
@@ -213,7 +213,7 @@ class JobJournal:
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             # Create the file first, so that other users can never read it.
-            os.close(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600))
+            create_private(self.path)
             self._database = open_database(self.path, synchronous="NORMAL", busy_seconds=BUSY_SECONDS)
             try:
                 self._prepare()
