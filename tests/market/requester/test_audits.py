@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria.market.requester import audits
-from noria.market.requester.audits import PENDING_MAX, PROBATION_UNITS, audit_probability
+from noria.market.requester.audits import PROBATION_UNITS, audit_probability
 from noria.market.requester.cover import CHECK_SECONDS, Cover, read_cover
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoAgreement, NoMiners
 from noria.market.requester.evidence import INPUT_BYTES_MAX, PER_ASSIGNMENT_MAX
@@ -153,7 +153,7 @@ async def test_audits_are_drawn_after_the_receipt_and_look_like_other_units(monk
     receipts = [unit.future.result().replicas for unit in user.units]
     view = user.runner.view()
     assert sum(len({each.receipt.miner for each in signed}) == 2 for signed in receipts) == view.audited
-    assert 4 * PROBATION_UNITS < view.audited <= 4 * (PROBATION_UNITS + PENDING_MAX + 8) + 20
+    assert 4 * PROBATION_UNITS < view.audited <= 4 * PROBATION_UNITS + 20
     assert all(each.seal is None and each.receipt.weight for signed in receipts for each in signed)
     assert (view.replicas, view.invalid, view.rerun, journal.evidence(1)) == (1, 0, 0, [])
 

@@ -12,7 +12,7 @@ from noria.market.requester.units import AssignmentLink, Replica, UnitCounts, Un
 from noria.work.receipts import Status
 
 PROBATION_UNITS: Final = 10
-"""All of a miner's results are audited until this many are confirmed."""
+"""All of a miner's results are audited until this many are confirmed or pending."""
 PENDING_MAX: Final = 10
 """A miner with this many unfinished audits gets no new units. Lies are faster than their audits."""
 
@@ -45,7 +45,9 @@ class Audits:
         if state not in self._pending:
             # A false failure would push later units beyond the fuel limit that the court accepts.
             is_certain = is_contradicted or replica.signed.receipt.status is not Status.OK
-            probability = audit_probability(self._share, self._confirmed[replica.k])
+            # Pending audits count too: if one fails, all of the miner's results run again anyway.
+            pending = sum(each.audited.k == replica.k for each in self._pending.values())
+            probability = audit_probability(self._share, self._confirmed[replica.k] + pending)
             if not is_certain and self._random.random() >= probability:
                 return False
             self._pending[state] = _Audit(replica)
