@@ -1,0 +1,187 @@
+"""Every page, on a real node with a job, a feed and a child chain."""
+
+import json
+
+import pytest
+from PIL import Image
+
+from noria.childchain.hub.calls import create_call
+from noria.execution.hub_parameters import LOCAL_HUB
+from noria.execution.system_contracts import CHAIN_HUB
+from noria.node.devnet.creation import NetworkPlan
+from tests.node.networks import PARAMETERS
+from tests.pages.journals import waiting_job
+from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible, running_scene
+from tests.work.modules import ECHO
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def scene(browser, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("scene")
+    program, picture, drawing = folder / "echo.wasm", folder / "a.png", folder / "b.svg"
+    program.write_bytes(ECHO)
+    Image.new("RGB", (7, 5)).save(picture)
+    drawing.write_text('<svg xmlns="http://www.w3.org/2000/svg"><script>alert(1)</script></svg>')
+    with running_scene(folder, NetworkPlan(nodes=1, units=1, workers=1, parameters=PARAMETERS)) as scene:
+        files = ("--input", picture, "--input", drawing, "--output-dir", folder / "out")
+        scene.run("job", "run", program, *files, "--replicas", "1", "--miners", "1", "--budget", "3 NOR")
+        scene.run("oracle", "feed", "<b>ETH</b>", "--signer", "me")
+        scene.run("oracle", "post", "<b>ETH</b>", "2400.5")
+        scene.send(CHAIN_HUB, create_call(), LOCAL_HUB.bond_min_wei)
+        waiting_job(folder / "jobs.sqlite", 250)
+        yield scene
+
+
+def wei(tab, name):
+    """Return the exact amount behind a rounded figure."""
+    term = f"[...document.querySelectorAll('dt')].find(each => each.textContent === {name!r})"
+    return int(tab.run(f"{term}.nextSibling.querySelector('[title]').title").split()[0].replace(",", ""))
+
+
+def edit(tab, method, part="result", **fields):
+    tab.run(f"tap.edits.{method} = (result, message) => Object.assign({part} ?? {{}}, {json.dumps(fields)})")
+
+
+def check_chain(tab, scene):
+    tab.open(scene.node)
+    tab.sees("1 of 1 miner active")
+    assert wei(tab, "Floor price") == PARAMETERS.floor_min_wei
+    loaded = tab.run("performance.getEntries().filter(e => e.decodedBodySize).map(e => e.toJSON())")
+    assert all(each["name"].startswith(scene.node) for each in loaded)
+    assert 10_000 < sum(each["decodedBodySize"] for each in loaded) < 100_000
+
+    number = scene.certified_block()
+    certificate = scene.call("noria_getCertificate", hex(number))
+    receipt = certificate["certificate"]["receipt"]
+    tab.search(certificate["root"])
+    tab.sees("Earned by running pathtracer")
+    facts = tab.facts()
+    assert (facts["Unit"], facts["Output"]) == (receipt["unit"], receipt["output"])
+    assert facts["Fuel"].startswith(f"{receipt['fuel']:,} of")
+    assert facts["Run it again"].startswith(f"noria chain verify --block {number} ")
+
+
+def check_market(tab, scene):
+    job = scene.call("noria_job", 1)
+    tab.open(f"{scene.node}#/jobs")
+    assert [(row["Job"], row["Miners"]) for row in tab.table("Jobs on the chain")] == [("job 1", "1")]
+    edit(tab, "noria_job", committed_wei=str(2**53 + 1))  # These units are too cheap to be committed.
+    tab.open(f"{scene.node}#/job/1")
+    assert (wei(tab, "Budget"), wei(tab, "Committed")) == (3 * 10**18, 2**53 + 1)
+    for path in (f"block/{job['opened_block']}", f"address/{job['requester']}"):
+        tab.open(f"{scene.node}#/{path}")
+        tab.sees("opened job 1 with 3 NOR")
+    tab.open(f"{scene.node}#/network")
+    [miner] = tab.table("Miners by price")
+    assert (miner["Bond"], miner["Price per core-hour"]) == ("4,000 NOR", "36 NOR")
+    tab.open(f"{scene.node}#/miner")
+    assert sum(int(day["Units"]) for day in tab.table("Earnings by day")) == 2
+    assert tab.facts()["Cores"] == str(scene.call("noria_machine")["cores"])
+    tab.search("job 9")
+    tab.sees("Job 9 does not exist.")
+
+
+def check_feeds_and_children(tab, scene):
+    tab.open(f"{scene.node}#/feeds")
+    [feed] = tab.table("Feeds of the oracle")
+    assert (feed["Title"], feed["Value"], feed["Signers"]) == ("<b>ETH</b>", "2,400.5", "1 of 1 named")
+    tab.choose(feed["Feed"])
+    tab.sees("Latest reports")
+    signer = scene.call("noria_job", 1)["requester"].lower()
+    assert tab.table("Latest reports")[0]["Signers"] == f"{signer[:8]}…{signer[-4:]}"
+    tab.open(f"{scene.node}#/child/1")
+    assert wei(tab, "Bond") == LOCAL_HUB.bond_min_wei
+    edit(tab, "noria_getChild", operator=None)
+    tab.sees(f"noria child leave 1 --parent '{scene.node}'")
+
+
+def check_averages_and_missed_votes(tab, scene):
+    amounts = {
+        "paidWei": "0",
+        "gasWei": "1",
+        "lostWei": "2",
+        "rewardWei": "13",
+        "fuel": "1",
+        "units": 1,
+        "blocks": 1,
+    }
+    days = [
+        {"day": f"2030-01-0{n}", "earnedWei": str(each), **amounts}
+        for n, each in enumerate((1, 90, 290, 7), 1)
+    ]
+    edit(tab, "noria_earningsByDay", days=days)
+    edit(tab, "noria_minerTerms", missedVotes=2)
+    tab.open(f"{scene.node}#/miner")
+    assert [wei(tab, name) for name in ("Today", "Daily average", "Last 4 days")] == [17, 200, 428]
+    assert "missed" not in tab.text()
+    edit(tab, "noria_minerTerms", missedVotes=3)
+    tab.until("document.querySelector('main').innerText.includes('missed 3 votes in a row')")
+    edit(tab, "noria_minerTerms", missedVotes=0)
+    tab.sees("The miner votes again.")
+
+
+def check_bad_answers(tab, scene):
+    peer = {"peerId": "p" * 20, "agent": HOSTILE, "headSlot": None, "connectedSeconds": 1}
+    edit(tab, "noria_peers", "message", result=[peer])
+    edit(tab, "noria_miners", miners=5)
+    tab.open(f"{scene.node}#/network")
+    assert "unexpected answer" in tab.text()
+    assert tab.table("Peers")[0]["Name"] == DEFUSED
+    edit(tab, "noria_overview", historySeconds=20 * 86_400)
+    edit(tab, "eth_getBlockByNumber", "message", error={"code": 4444, "message": "pruned"})
+    tab.open(f"{scene.node}#/block/1")
+    assert tab.text().count("This node keeps data for 20 days") == 1
+
+
+def check_outputs(tab, scene):
+    tab.open(f"{scene.web}#/mine/1")
+    assert tab.facts()["Units done"] == "2 of 2"
+    assert wei(tab, "Spent") == int(scene.call("jobs_show", 1)["spent_wei"]) > 0
+    picture, drawing = sorted(scene.call("jobs_units", 1)["units"], key=lambda unit: unit["output"])
+    tab.choose(picture["unit"][:8])
+    tab.until("document.querySelector('main img')?.naturalWidth === 7")
+    tab.choose(drawing["unit"][:8])
+    tab.sees(drawing["output"])
+    assert tab.run("document.querySelectorAll('main img, main svg').length") == 0
+
+
+def check_a_waiting_job(tab, scene):
+    tab.open(f"{scene.web}#/mine/2")
+    assert "raise max_price" in tab.text(".part")
+    assert tab.facts()["Title"] == DEFUSED
+    rows = tab.table("Units")
+    assert [row["Status"] for row in rows] == ["failed"] + ["ok"] * 199
+    tab.choose(rows[0]["Unit"])
+    tab.choose("more characters")
+    assert tab.text("pre bdi") == (DEFUSED * 10)[:300]
+    assert len(tab.text("pre")) > 15_000
+    assert "\u202e" not in tab.text()
+    assert tab.run("document.querySelectorAll('main img').length") == 0
+    tab.choose("Next page")
+    tab.sees("Previous page")
+    assert len(tab.table("Units")) == 50
+
+    tab.open(f"{scene.web}#/mine")
+    waiting_job(scene.user.home / "jobs.sqlite", 1)
+    tab.sees("Show 1 new job")
+    assert len(tab.table("Jobs from this machine")) == 2
+    tab.choose("Show 1 new job")
+    tab.until("document.querySelectorAll('tbody tr').length === 3")
+
+
+def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
+    """One test, so that pytest's workers do not each start a network."""
+    check_chain(tab, scene)
+    check_market(tab, scene)
+    check_feeds_and_children(tab, scene)
+    check_averages_and_missed_votes(tab, scene)
+    check_bad_answers(tab, scene)
+    check_outputs(tab, scene)
+    check_a_waiting_job(tab, scene)
+
+
+def test_every_page_is_accessible_in_light_and_dark_and_at_320_pixels(axe, tab, scene):
+    for path in scene.paths():
+        assert_accessible(tab, f"{scene.web}#/{path}", axe)
