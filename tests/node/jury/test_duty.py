@@ -49,8 +49,7 @@ class Bench:
         await self.service.step(replace(await self.court.access.head(), **changes))
         for name, owner, length in containers(self.service):
             assert length <= BOUNDS[name](owner, None), name
-        await asyncio.sleep(0)
-        await self.service.duty._sends.wait()
+        await asyncio.gather(asyncio.sleep(0), *self.service.duty._sends._tasks)
         self.court.network.extend()
 
     async def until(self, done, **changes):
@@ -104,10 +103,11 @@ async def test_a_juror_continues_after_a_restart_at_every_stage(bench):
 @pytest.mark.parametrize("counts", [(1,), (2,), (2, 1)], ids=["redrawn", "replaced", "renumbered"])
 async def test_a_juror_follows_a_reorganisation_that_undoes_its_seal(bench, counts):
     old = bench.court
-    old.grow_to(40)
     bench.ask(1)
     await bench.until(lambda: bench.part().commitment)
     bench.court = Court.start(bench.folder / "branch", old.network.spec)
+    # This chain has no mempool, so the resent transactions must cover the branch's base fee.
+    bench.court.grow_to(old.market.block - 3)
     old.access.market = bench.court.market
     old.close()
     for unit in [bench.ask(count) for count in counts]:
