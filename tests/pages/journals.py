@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 
+from noria.market.requester.evidence import LOCAL, Evidence
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
 from noria.market.requester.verified_result import SignedReceipt
@@ -29,3 +30,15 @@ def waiting_job(path: Path, done: int) -> None:
         row = journal.create(CHAIN, ACCOUNT, bytes(32), title=HOSTILE, node="", budget=10**18)
         journal.update(row, number=12, state="running", view=msgspec.json.encode(view))
         journal.add_receipts(row, map(result, range(done)))
+        wrong = Evidence(
+            receipt=result(0)[0].receipt,
+            signature=bytes(65),
+            program=CHAIN,
+            fuel_limit=1000,
+            input_bytes=0,
+            input=b"",
+            expected=(0, CHAIN, 1000),
+            basis=LOCAL,
+            milliseconds=5,
+        )
+        journal.add_evidence(row, wrong)

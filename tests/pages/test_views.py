@@ -151,6 +151,7 @@ def check_a_waiting_job(tab, scene):
     tab.open(f"{scene.web}#/mine/2")
     assert "raise max_price" in tab.text(".part")
     assert tab.facts()["Title"] == DEFUSED
+    tab.sees("a run on this machine contradicts")
     rows = tab.table("Units")
     assert [row["Status"] for row in rows] == ["failed"] + ["ok"] * 199
     tab.choose(rows[0]["Unit"])

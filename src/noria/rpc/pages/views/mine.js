@@ -51,7 +51,7 @@ export function myJobs() {
 export function myJob(id) {
   const subject = fromJournal(() => required("Your journal has no such job.", "jobs_show", Number(id)));
   const { part, close } = units();
-  return { title: "My job", subject, parts: [reasons, progress, miners, details, part], close };
+  return { title: "My job", subject, parts: [reasons, progress, checks, miners, details, part], close };
 }
 
 function list(page) {
@@ -106,6 +106,15 @@ async function progress(job) {
       ? ["Locked", amount(job.chain.locked_wei), await refund(job.chain)]
       : ["Locked", "unknown", untrusted(job.chain_problem)],
   );
+}
+
+function checks(job) {
+  const stories = job.disputes.map(({ state, story, advice }) => {
+    const [finding, ...rest] = [...story, ...(job.is_latest ? advice : [])].map((line) => untrusted(line));
+    return notice(["convicted", "acquitted"].includes(state) ? "good" : "warn", finding, rest);
+  });
+  const audits = job.audits.length > 0 && facts(["Checks", job.audits.join("; ")]);
+  return (audits || stories.length > 0) && section("Audits and disputes", audits, ...stories);
 }
 
 function miners(job) {
