@@ -5,10 +5,11 @@ import json
 import os
 import signal
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
+from noria.cli.job_store import view_of
 from noria.client.light.folder import write_folder
 from noria.client.rpc_access import RpcAccess
 from noria.market.contracts import ENDED_TOPIC, JOB_MARKET, decode_event
@@ -20,7 +21,7 @@ from noria.primitives.types import NOR
 from tests.cli.command import NORIA, file_with, noria
 from tests.client.runtime import python_runtime
 from tests.market.processes import Market
-from tests.node.networks import PARAMETERS, call
+from tests.node.networks import PARAMETERS, call, final_number, wait_for
 
 SECONDS = 900
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * SECONDS)]
@@ -37,21 +38,34 @@ class Victim:
 
     def run_job(self, units, *options):
         """Run an audited job, and return how many of its results are wrong."""
-        home = self.user.home
-        rows = "".join(json.dumps({"n": n}) + "\n" for n in range(units))
-        script, inputs = file_with(home / "count.py", SCRIPT), file_with(home / "inputs.jsonl", rows)
-        done = subprocess.run(
-            [*NORIA, "job", "run", script, "--map", inputs, "--audit", "5%", "--budget", "100 NOR", *options],
-            env=self.environment,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=SECONDS,
-        )
-        print(done.stderr)
-        assert done.returncode == 0
-        results = [json.loads(line)["result"] for line in done.stdout.splitlines()]
+        *rows, last = (json.dumps({"n": n}) + "\n" for n in range(units))
+        script = file_with(self.user.home / "count.py", SCRIPT)
+        command = [*NORIA, "job", "run", script, "--map", "-", "--audit", "5%", "--budget", "100 NOR"]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with (
+            closing(self.user.journal()) as journal,
+            subprocess.Popen([*command, *options], env=self.environment, text=True, **pipes) as process,
+        ):
+            try:
+                print(*rows, sep="", end="", file=process.stdin, flush=True)
+                self._await_final_miners(journal)
+                printed, _ = process.communicate(last, SECONDS)
+            finally:
+                process.kill()
+        assert process.returncode == 0
+        results = [json.loads(line)["result"] for line in printed.splitlines()]
         return sum(result != n for n, result in zip(range(units), results, strict=True))
+
+    def _await_final_miners(self, journal):
+        """A late liar would miss the last unit, and a second draw would void the evidence against it."""
+
+        def have_answered():
+            places = view_of(journal.jobs()[0]).places
+            return sum(each.state in ("ready", "banned") for each in places) == len(self.market.network.nodes)
+
+        wait_for("all miners have answered", have_answered, SECONDS)
+        head = int(call(self.node, "eth_blockNumber"), 16)
+        wait_for("their draw is final", lambda: final_number(self.node) >= head and have_answered(), SECONDS)
 
     def output(self, *arguments):
         done = noria(*arguments, environment=self.environment)
