@@ -35,6 +35,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::noria.client.job_warnings.NotCo
 def dice(monkeypatch):
     # A duplicate of a slow unit would be an unplanned audit.
     monkeypatch.setattr("noria.market.requester.timeouts.STRAGGLER_SECONDS", 600)
+    monkeypatch.setattr("noria.market.requester.timeouts.STUCK_SECONDS", 600)
     return Dice(monkeypatch, probation=False)
 
 
