@@ -5,14 +5,13 @@ import os
 import signal
 import sys
 
-from noria.work.models.store import ModelStore
-
 from noria.client.chain_setup import connect
 from noria.client.model_market import open_model_job
 from noria.client.wallet import open_wallet
 from noria.market.requester.streaming import unit_stream
 from noria.primitives.types import NOR
 from noria.work.inference.language_model import LanguageModel
+from noria.work.models.store import ModelStore
 from tests.market.streaming.world import ask, new_answer
 
 

@@ -5,8 +5,6 @@ import random
 from collections import Counter
 
 import pytest
-from noria.work.models.errors import DownloadFailed
-from noria.work.models.store import ModelStore, is_intact
 
 from noria._core import ModelPlan
 from noria.client.model_market import fetch_model
@@ -16,6 +14,8 @@ from noria.market.requester.streaming.model_search import ModelSearch, draw_orde
 from noria.network.blobs import BlobKind, BlobName, BlobServer
 from noria.network.model_transfer import ModelFiles, is_local_peer, serve_locally
 from noria.network.peers import PeerInfo
+from noria.work.models.errors import DownloadFailed
+from noria.work.models.store import ModelStore, is_intact
 from tests.market.streaming.world import PRICE, ask, new_answer
 
 

@@ -6,8 +6,6 @@ import asyncio
 import secrets
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
-from noria.work.models.store import ModelStore
-
 from noria.chain.work_archive import WorkArchive
 from noria.client.chain_setup import requester_transport
 from noria.market.access import MinerContact
@@ -38,6 +36,7 @@ from noria.work.inference.answer import Answer
 from noria.work.inference.formats import RECORD
 from noria.work.inference.language_model import LanguageModel
 from noria.work.inference.units import AnswerUnit
+from noria.work.models.store import ModelStore
 from noria.work.receipts import WeightRules
 from tests.contracts.market import REQUESTER, Market, key_of, market_spec
 from tests.market.chains import EngineAccess
