@@ -187,7 +187,8 @@ def _runner(*, local: bool = False, executor: object = None, **settings: Any) ->
         return BatchRunner(executor, is_borrowed=True)
     known = SETTINGS if local else NETWORK_SETTINGS | {"local", "executor"}
     if unknown := settings.keys() - known:
-        raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {', '.join(sorted(known))}")
+        usable = ", ".join(sorted(known - {"audit"}))
+        raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {usable}")
     if local:
         return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
     if settings.get("audit"):
