@@ -32,7 +32,7 @@ from noria.primitives.amounts import format_amount
 
 WORKERS: Final = 2
 MILLISECONDS: Final = 100
-TASKS: Final = 100
+TASKS: Final = 400
 LONG_UNITS: Final = 10_000
 SCRIPT: Final = """
 from noria import Executor
@@ -290,7 +290,7 @@ def main() -> None:
             Table("Latency and throughput", ["", "measured", "target"], measure_latency(1_000 // share))
         )
     if arguments.only in (None, "peers"):
-        tasks = max(TASKS // share, 20)
+        tasks = TASKS // share
         tables.append(
             Table(
                 f"{tasks} tasks of {MILLISECONDS} ms in the sandbox, {WORKERS} workers or miners",
