@@ -20,7 +20,7 @@ pub fn run<T>(code: impl FnOnce() -> T) -> T {
 #[inline]
 #[target_feature(enable = "avx2")]
 fn pinned(mut sum: __m256i) -> __m256i {
-    // SAFETY: there is no instruction.
+    // SAFETY: the assembly is only a comment, so it executes nothing.
     unsafe { core::arch::asm!("/* {} */", inout(ymm_reg) sum, options(nomem, nostack, preserves_flags)) };
     sum
 }
