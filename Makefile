@@ -46,7 +46,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo quick test check lint format bench conformance contracts enclave lock clean peers runtime science soak
+.PHONY: help build tools demo quick test check lint format bench conformance contract-tools contracts enclave multicall lock clean peers runtime science soak
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -96,12 +96,14 @@ format: tools ## Format Python and Rust sources in place
 	@$(BIN)/ruff format -q .
 	@$(CARGO) fmt --all
 
-bench: build tools peers science $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
+bench: build tools peers science contract-tools $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
 	@for file in $$(grep -l '^if __name__ ==' benchmarks/*.py); do \
 		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools science $(STAMPS)/aave ## Run Aave's oracle on a feed, the full Ethereum suites, and ten times as many random programs
+conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, and ten times as many random programs
+	$(call say,Hardhat$(comma) viem and Foundry on noria dev and on anvil)
+	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_contract_tools.py
 	$(call say,AaveOracle on a feed and on its mirror)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_aave.py
 	@test -d "$(NORIA_FIXTURES)/ethereum-tests" || { echo "no test data: put a checkout of ethereum/tests at" \
@@ -119,7 +121,7 @@ conformance: build tools science $(STAMPS)/aave ## Run Aave's oracle on a feed, 
 			build/conformance/statetests.jsonl && exit $$status
 	$(call say,Witnesses$(comma) tries and RLP)
 	@$(PYTEST) -m 'conformance or not conformance' --ignore tests/conformance/test_aave.py \
-		tests/conformance tests/primitives/test_rlp_suite.py
+		--ignore tests/conformance/test_contract_tools.py tests/conformance tests/primitives/test_rlp_suite.py
 	$(call say,python-science: a second build)
 	@$(BIN)/noria runtime verify python-science --rebuild
 	$(call say,The examples in a hundred processes)
@@ -131,6 +133,10 @@ soak: build tools peers science ## Run five times as many random cases, then lon
 
 contracts: tools ## Compile the system contracts into the package
 	@$(BIN)/python contracts/build.py
+
+multicall: contract-tools ## Compile the development chain's Multicall3 into the package
+	@code=$$(cd build/tools && node ../../contracts/development/build.mjs) \
+		&& echo "$$code" > src/noria/execution/artifacts/Multicall3.hex
 
 enclave: build ## Build the SGX image of the enclave worker and print its code ids (needs Gramine)
 	@$(call need,gramine-sgx,install Gramine 1.9 (see docs/enclave-mining.md))
@@ -202,6 +208,19 @@ $(STAMPS)/peers: tests/peers/package.json tests/peers/package-lock.json
 	$(call say,Peers from npm: anvil$(comma) cast$(comma) ethers)
 	@mkdir -p $(PEERS) $(@D) && cp $^ $(PEERS)/
 	@cd $(PEERS) && npm ci --no-fund --no-audit --loglevel=error
+	@touch $@
+
+# Hardhat needs Node.js 22. If the system's is older, micromamba can supply one.
+contract-tools: $(STAMPS)/contract-tools
+
+$(STAMPS)/contract-tools: tests/peers/tools/package.json tests/peers/tools/package-lock.json
+	@$(call need,npm,install Node.js 22 or newer)
+	$(call say,Hardhat$(comma) viem and Foundry from npm)
+	@mkdir -p build/tools $(@D) && cp $^ build/tools/
+	@node -e 'process.exit(+(parseInt(process.versions.node) < 22))' || test -x build/tools/node/bin/node || { \
+		$(call need,micromamba,Hardhat needs Node.js 22 or newer: install that$(comma) or micromamba to fetch it); \
+		micromamba create -y -q -p $(abspath build/tools/node) -c conda-forge nodejs=24; }
+	@cd build/tools && PATH=$$PWD/node/bin:$$PATH npm ci --ignore-scripts --no-fund --no-audit --loglevel=error
 	@touch $@
 
 # Aave's contracts are under the Business Source License, so the repository holds only their checksum.

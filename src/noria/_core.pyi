@@ -172,6 +172,14 @@ class Transaction:
     def to_json(self) -> bytes:
         """The geth RPC object of a pending transaction."""
 
+def build_transaction(
+    request: bytes, *, private_key: bytes | None = None, impersonate: bool = False
+) -> Transaction:
+    """Build a transaction from an RPC object, as JSON, that has a nonce, a gas limit and fees.
+
+    Without a key its signature is zero, or a mark that only `DevEngine` accepts if ``impersonate`` is set.
+    """
+
 def decode_transaction(raw: bytes) -> Transaction:
     """Decode one network-encoded transaction and recover its sender; raise `InvalidTransaction`."""
 
@@ -241,6 +249,8 @@ class ExecutedBlock:
     """
     def rlp(self) -> bytes:
         """``rlp([header, transactions, [], []])``, the block as Ethereum encodes it."""
+    def to_json(self, full: bool) -> bytes:
+        """The RPC's block object, with whole transactions or their hashes."""
 
 @final
 class CallResult:
@@ -257,16 +267,28 @@ class CallResult:
 class Engine:
     """Store, state and EVM of one chain in one data directory. Thread-safe; reads see a consistent snapshot."""
 
-    def __init__(self, path: str, genesis: bytes, *, sync: bool = True, max_bytes: int = ...) -> None:
+    def __init__(
+        self,
+        path: str,
+        genesis: bytes,
+        *,
+        sync: bool = True,
+        max_bytes: int = ...,
+        upstream: Upstream | None = None,
+    ) -> None:
         """Open or create. ``genesis`` is the JSON of `noria.execution.spec.ChainSpec.engine_json`.
 
         ``sync=False`` gives up durability against power loss (never against a killed process).
+        A genesis with a ``base`` forks the state of ``upstream``, so reads can block and raise `UpstreamFailure`.
         Raise a `StoreError` subclass, or `InvalidRequest` for a bad specification."""
+    is_fork: bool
     genesis_hash: bytes
     chain_id: int
     @property
     def head(self) -> Header: ...
     def close(self) -> None: ...
+    def rule_changes_json(self) -> bytes:
+        """For each hard fork, oldest first: ``[time, whether Prague applies, {precompile: address}]``."""
     # -- blocks
     def header(self, block_hash: bytes) -> Header | None: ...
     def canonical_hash(self, number: int) -> bytes | None: ...
@@ -281,6 +303,7 @@ class Engine:
     def receipt_json(self, block_hash: bytes, index: int) -> bytes | None: ...
     def block_receipts_json(self, block_hash: bytes) -> bytes | None: ...
     def raw_transaction(self, block_hash: bytes, index: int) -> bytes | None: ...
+    def raw_receipts(self, block_hash: bytes) -> list[bytes] | None: ...
     def logs_json(
         self,
         block_hashes: Sequence[bytes],
@@ -338,23 +361,31 @@ class Engine:
         block_overrides: bytes | None = None,
     ) -> CallResult: ...
     def estimate_gas(
-        self, block_hash: bytes, request: bytes, *, gas_cap: int, state_overrides: bytes | None = None
-    ) -> tuple[int, CallResult]:
-        """Return the lowest gas limit that succeeds with its result, or 0 and the failing result."""
-    def access_list_json(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> bytes:
-        """The ``eth_createAccessList`` object."""
-    def trace_transaction_json(self, block_hash: bytes, index: int, tracer_config: bytes) -> bytes:
-        """callTracer output; ``tracer_config`` is ``{"onlyTopCall": bool, "withLog": bool}``."""
-    def trace_call_json(
         self,
         block_hash: bytes,
         request: bytes,
-        tracer_config: bytes,
         *,
         gas_cap: int,
         state_overrides: bytes | None = None,
         block_overrides: bytes | None = None,
-    ) -> bytes: ...
+    ) -> tuple[int, CallResult]:
+        """Return the lowest gas limit that succeeds with its result, or 0 and the failing result."""
+    def access_list_json(
+        self,
+        block_hash: bytes,
+        request: bytes,
+        *,
+        gas_cap: int,
+        state_overrides: bytes | None = None,
+        block_overrides: bytes | None = None,
+    ) -> bytes:
+        """The ``eth_createAccessList`` object."""
+    def simulate_json(self, block_hash: bytes, payload: bytes, *, gas_cap: int) -> bytes:
+        """The result of ``eth_simulateV1``. All calls share ``gas_cap``.
+
+        Besides the usual kinds, `InvalidTransaction` can be ``"block-number"``, ``"block-time"``,
+        ``"block-gas"`` or ``"limit"``.
+        """
     # -- building and importing
     def build(
         self,
@@ -445,6 +476,64 @@ class Engine:
         The state can grow before it runs, so add a margin. Raises `InvalidTransaction` with the reason if
         it would be left out with any room.
         """
+
+class Upstream(Protocol):
+    """Supplies the state that an `Engine` forks. Any thread may call it; exceptions become `UpstreamFailure`."""
+
+    def account(self, address: bytes, /) -> tuple[int, bytes, bytes]:
+        """Return the nonce, the balance in 32 bytes, and the code."""
+    def slot(self, address: bytes, slot: bytes, /) -> bytes: ...
+    def block_hash(self, number: int, /) -> bytes: ...
+
+@final
+class DevEngine:
+    """The operations of an engine that break consensus rules. Only development chains use them."""
+
+    def __init__(self, engine: Engine) -> None: ...
+    def build(
+        self,
+        parent_hash: bytes,
+        attributes: BlockAttributes,
+        transactions: Sequence[Transaction],
+        *,
+        base_fee: int,
+        deadline_seconds: float | None = None,
+    ) -> ExecutedBlock:
+        """Like `Engine.build`, with any time, gas limit and base fee, and impersonated contracts as senders."""
+    def commit(self, block: ExecutedBlock) -> None:
+        """Store a block as the head. If it was stored before, it loses the edits of that time."""
+    def hold(self, block: ExecutedBlock) -> bytes:
+        """Return a handle that state reads and calls take instead of a block hash. The last 64 stay valid."""
+    def edit_state(self, block_hash: bytes, changes: bytes) -> None:
+        """Apply a state override, as JSON, to the stored state after a block. The block keeps its hash."""
+    def state_version(self, block_hash: bytes) -> tuple[bytes, int]: ...
+    def restore_state(self, block_hash: bytes, version: tuple[bytes, int]) -> None:
+        """Undo the edits of a block's state since `state_version` returned ``version``."""
+    def restore_genesis(self) -> None:
+        """Undo all edits of the genesis state."""
+    def dump_state(self, block_hash: bytes) -> bytes:
+        """The accounts after a block by address, as JSON. A fork lists only its own changes."""
+    def set_chain_id(self, chain_id: int) -> None:
+        """Change the chain id until the engine closes."""
+    def take_over(self, other: Engine) -> None:
+        """Close this engine's store and continue with that of ``other``, which is then closed."""
+
+@final
+class Tracer:
+    """One of geth's tracers on an engine. ``options`` is geth's JSON object; traces above ``max_bytes`` fail."""
+
+    def __init__(self, engine: Engine, options: bytes, *, max_bytes: int) -> None: ...
+    def block(self, block_hash: bytes, only: int | None = None) -> list[tuple[bytes, bytes]]:
+        """The hash and the trace, as JSON, of each transaction of a block, or of the one at index ``only``."""
+    def call(
+        self,
+        block_hash: bytes,
+        request: bytes,
+        *,
+        gas_cap: int,
+        state_overrides: bytes | None = None,
+        block_overrides: bytes | None = None,
+    ) -> bytes: ...
 
 def compact_store(path: str, progress: Callable[[int, int], object]) -> None:
     """Atomically replace a closed store's data file with a dense copy.
@@ -588,6 +677,9 @@ INSTRUMENTER_VERSION: int
 """Version of the fuel table and the injected code. It is part of the chain's rules."""
 FUEL_MAX: int
 """Maximum fuel that a unit can use, regardless of its limit."""
+
+class UpstreamFailure(NoriaError):
+    """The node behind a forked state did not answer as required."""
 
 class InvalidProgram(NoriaError):
     """A program that cannot be run. ``args == (kind, message)``.

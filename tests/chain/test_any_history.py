@@ -61,6 +61,7 @@ from tests.chain.network_machine import NetworkMachine, WatchedNode
 from tests.chain.test_offences import another_block, with_input
 from tests.chain.transfers import transfer
 from tests.consensus.world import FAKE
+from tests.traces import call_trace
 from tests.virtual_time import run_virtually
 from tests.work.modules import SPIN
 
@@ -77,7 +78,6 @@ CUT_SLOTS = 3 * EPOCH
 that miss each other's votes for LEAK epochs diverge permanently.
 """
 EPOCHS_LOST_MAX = 3
-TRACER = b'{"onlyTopCall": false, "withLog": true}'
 PROVEN = (RECORDER, CONSENSUS, MINER_REGISTRY, WORK_LEDGER, BEACON_ROOTS)
 SLOTS = [slot.to_bytes(32, "big") for slot in range(RECORDED_SLOTS)]
 
@@ -135,9 +135,7 @@ def engine_view(node: Node, state: BlockState, holders: list[Address]) -> dict[s
         "header": header.to_json(),
         "block": engine.block_json(block_hash, True),
         "receipts": engine.block_receipts_json(block_hash),
-        "traces": [
-            engine.trace_transaction_json(block_hash, index, TRACER) for index in range(len(transactions))
-        ],
+        "traces": [call_trace(engine, block_hash, index, withLog=True) for index in range(len(transactions))],
         "accounts": engine.nonces(block_hash, holders),
         "proofs": proofs,
         **read(ConsensusState(engine, block_hash, SMALL.leak_epochs), header.number),

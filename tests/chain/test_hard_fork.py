@@ -16,6 +16,7 @@ from tests.chain.harness import Network, Node, address, agree, final_roots, runn
 from tests.chain.transfers import transfer, tx_hash
 from tests.contracts.enclaves import SIGNER, registration, with_enclaves
 from tests.contracts.network import call_request
+from tests.traces import call_trace
 from tests.virtual_time import run_virtually
 from tests.work.modules import SPIN
 
@@ -66,7 +67,7 @@ async def cross_the_fork(network: Network) -> list[bytes]:
     for node in network.nodes:
         assert registered_signer(node, node.engine.head.hash) == SIGNER
         block, _, index = node.engine.transaction_location(tx_hash(raw))
-        trace = json.loads(node.engine.trace_transaction_json(block, index, b"{}"))
+        trace = call_trace(node.engine, block, index)
         [verified] = [call for call in trace["calls"] if call["to"] == format_data(QUOTE_PRECOMPILE)]
         assert len(verified["output"]) == 2 + 10 * 64
         assert trace["gasUsed"] == json.loads(node.engine.receipt_json(block, index))["gasUsed"]

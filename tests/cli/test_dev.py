@@ -142,3 +142,25 @@ def test_blocks_come_at_the_pace_that_was_asked_for() -> None:
 )
 def test_a_startup_error_is_one_line(arguments: list[str], words: list[str]) -> None:
     assert_one_line_error(noria("dev", "--quiet", "--port", "0", *arguments), 1, *words)
+
+
+def test_a_fork_of_another_process_keeps_its_key_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NORIA_CACHE", str(tmp_path))
+    rich = "0x" + "99" * 20
+    with noria_dev("-q", "--chain-id", "77") as origin:
+        rpc(origin.url, "anvil_setBalance", rich, "0x5")
+        rpc(origin.url, "anvil_mine", 3)
+        with noria_dev(
+            "--fork-url", f"{origin.url}/?key=secret", "--fork-block-number", "2", "--no-mining"
+        ) as fork:
+            answers = [
+                rpc(fork.url, method) for method in ("eth_chainId", "eth_blockNumber", "anvil_getAutomine")
+            ]
+            assert (answers, rpc(fork.url, "eth_getBalance", rich)) == (["0x4d", "0x2", False], "0x5")
+            assert rpc(fork.url, "web3_clientVersion").startswith("anvil-compatible/noria/")
+            code, out, err = fork.stop()
+    assert (code, f"Fork       block 2 of {origin.url}" in fork.lines) == (0, True)
+    assert "secret" not in "".join([*fork.lines, out, err])
+    assert_one_line_error(noria("dev", "--fork-url", origin.url), 1, f"cannot reach the node {origin.url}")

@@ -138,3 +138,35 @@ def test_same_answers_to_calls_and_estimates(nodes: tuple[Node, Node]) -> None:
                 assert abs(int(got, 16) - int(expected, 16)) <= int(expected, 16) // 50, call
             else:
                 assert got == expected, (method, call)
+
+
+def test_same_traces(nodes: tuple[Node, Node]) -> None:
+    story = Story()
+    token = story.deploy(0, erc20().init_code + word(SUPPLY), gas=2_000_000)
+    call = {"from": hexed(story.address(0)), "to": hexed(token), "gas": "0x30000"}
+    call["data"] = hexed(selector("transfer(address,uint256)") + word(5) + word(0))
+    for node in nodes:
+        for raws in story.finished():
+            mine(node, raws)
+
+    def traces(**options: Any) -> list[Any]:
+        return [result(node, "debug_traceCall", call, "latest", options) for node in nodes]
+
+    fields = ("pc", "op", "gas", "gasCost", "depth", "stack")
+    ours, theirs = ([[step[name] for name in fields] for step in trace["structLogs"]] for trace in traces())
+    assert ours == theirs
+    assert len(ours) > 20
+    ours, theirs = (trace[hexed(token)] for trace in traces(tracer="prestateTracer"))
+    assert ours == theirs
+
+
+@pytest.mark.parametrize("direction", [1, -1], ids=["to anvil", "from anvil"])
+def test_dumps_load_into_the_other_node(nodes: tuple[Node, Node], direction: int) -> None:
+    source, target = nodes[::direction]
+    story = Story()
+    token = story.deploy(0, erc20().init_code + word(SUPPLY), gas=2_000_000)
+    for raws in story.finished():
+        mine(source, raws)
+    assert result(target, "anvil_loadState", result(source, "anvil_dumpState")) is True
+    assert account(target, token) == account(source, token)
+    assert account(target, token)["code"] != "0x"

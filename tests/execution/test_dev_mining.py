@@ -87,15 +87,15 @@ async def test_time_on_demand(chain: DevChain, wall: Wall) -> None:
     now = int(wall.seconds)
     assert (await chain.mine()).timestamp == now
     assert (await chain.mine()).timestamp == now + 1
-    assert chain.increase_time(1_000) == 1_000
-    assert (await chain.mine()).timestamp == now + 1_000
+    assert chain.increase_time(1_000) == 1_001
+    assert (await chain.mine()).timestamp == now + 1_001
     chain.set_next_timestamp(now + 5_000)
     assert (await chain.mine()).timestamp == now + 5_000
     wall.seconds += 3
     assert (await chain.mine()).timestamp == now + 5_003
     assert (await chain.mine(now + 9_000)).timestamp == now + 9_000
     with pytest.raises(InvalidTimestamp):
-        await chain.mine(now + 9_000)
+        await chain.mine(now + 8_999)
     with pytest.raises(InvalidTimestamp):
         chain.set_next_timestamp(now)
     assert (await chain.mine()).timestamp == now + 9_001
@@ -159,7 +159,7 @@ async def test_waiters_receive_the_production_error(
     def full(*_: object) -> None:
         raise StoreFull("the disk is full")
 
-    monkeypatch.setattr(automining._writer, "build", full)
+    monkeypatch.setattr(automining._dev, "mine", full)
     raw = transfer(dev_keys[0], 0)
     waiting = asyncio.ensure_future(automining.wait_for_transaction(tx_hash(raw), 60))
     await asyncio.sleep(0)

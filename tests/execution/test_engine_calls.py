@@ -24,6 +24,7 @@ from noria._core import (
 from noria.execution.accounts import DevAccount
 from noria.execution.system_contracts import BLAKE3_PRECOMPILE, BLS_VERIFY_PRECOMPILE, CONSENSUS
 from tests.execution.blocks import GWEI, extend, sign
+from tests.traces import call_trace
 
 GAS_CAP = 50_000_000
 TARGET = "0x" + "cc" * 20
@@ -208,7 +209,7 @@ def test_a_trace_shows_inner_calls(engine: Engine, dev_keys: list[DevAccount]) -
     init = bytes.fromhex("5f5fa0" + "5f5f60045f5f60045af1" + "00")
     first = sign(dev_keys[0], 0, to=dev_keys[1].address, value=3)
     created = extend(engine, [first, sign(dev_keys[0], 1, gas=200_000, data=init)])
-    trace = json.loads(engine.trace_transaction_json(created.header.hash, 1, b'{"withLog": true}'))
+    trace = call_trace(engine, created.header.hash, 1, withLog=True)
     assert trace["type"] == "CREATE"
     assert trace["from"] == hexed(dev_keys[0].address)
     assert trace["gas"] == hex(200_000)
@@ -216,12 +217,12 @@ def test_a_trace_shows_inner_calls(engine: Engine, dev_keys: list[DevAccount]) -
     assert len(trace["logs"]) == 1
     receipt = json.loads(engine.receipt_json(created.header.hash, 1) or b"")
     assert trace["gasUsed"] == receipt["gasUsed"]
-    top = json.loads(engine.trace_transaction_json(created.header.hash, 1, b'{"onlyTopCall": true}'))
+    top = call_trace(engine, created.header.hash, 1, onlyTopCall=True)
     assert "calls" not in top
-    plain = json.loads(engine.trace_transaction_json(created.header.hash, 0, b"{}"))
+    plain = call_trace(engine, created.header.hash, 0)
     assert (plain["type"], plain["value"], plain["gasUsed"]) == ("CALL", "0x3", hex(21_000))
     with pytest.raises(InvalidRequest):
-        engine.trace_transaction_json(created.header.hash, 2, b"{}")
+        call_trace(engine, created.header.hash, 2)
 
 
 def test_receipts_and_logs(engine: Engine, dev_keys: list[DevAccount]) -> None:

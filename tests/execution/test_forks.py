@@ -24,6 +24,7 @@ from noria.execution.system_contracts import (
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
 from tests.execution.blocks import attributes, extend, sign, system_calls
+from tests.traces import call_trace
 
 AT_GENESIS = {"forks": {ENCLAVES: 0}}
 
@@ -133,10 +134,7 @@ def test_the_first_block_at_or_after_its_time_activates_a_fork(
         ]
 
     def gas(block_hash: bytes) -> list[int]:
-        return [
-            int(json.loads(forked.trace_transaction_json(block_hash, i, b"{}"))["gasUsed"], 16)
-            for i in (0, 1)
-        ]
+        return [int(call_trace(forked, block_hash, i)["gasUsed"], 16) for i in (0, 1)]
 
     time = spec.timestamp + 10
     with opened(tmp_path / "forked", scheduled(spec, 10)) as forked:

@@ -18,6 +18,7 @@ from noria._core import Engine
 from noria.execution.accounts import DevAccount
 from noria.execution.dev_chain import DevChain
 from noria.execution.spec import ChainSpec
+from noria.node.dev import DevNode
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
 from tests.rpc import evm
 
@@ -151,12 +152,12 @@ def serve(backend: Backend) -> Serve:
     """Start a server with chosen settings."""
 
     @asynccontextmanager
-    async def serving(node: Backend = backend, **settings: Any) -> AsyncIterator[RpcServer]:
+    async def started(node: Backend = backend, **settings: Any) -> AsyncIterator[RpcServer]:
         config = RpcConfig(**({"port": 0, "shutdown_seconds": 1} | settings))
         async with RpcServer(node, config) as server:
             yield server
 
-    return serving
+    return started
 
 
 @pytest.fixture
@@ -198,3 +199,12 @@ def alice(dev_keys: list[DevAccount]) -> str:
 def bob(dev_keys: list[DevAccount]) -> str:
     """Address of the second development account."""
     return hexed(dev_keys[1].address)
+
+
+@asynccontextmanager
+async def serving(node: DevNode, http: httpx.AsyncClient) -> AsyncIterator[Rpc]:
+    """Serve a whole development node."""
+    accounts = DevAccounts({account.address: account.private_key for account in node.accounts})
+    backend = Backend(node.chain, "noria/test", accounts, dev_node=node)
+    async with RpcServer(backend, RpcConfig(port=0, shutdown_seconds=1)) as server:
+        yield Rpc(server.http_url, http, node.chain)

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
+from noria._core import keccak256, rlp_encode
 from noria.execution.accounts import DevAccount
 from tests.rpc import evm
-from tests.rpc.conftest import Rpc, hexed
+from tests.rpc.conftest import Rpc, Serve, hexed
 
 UNKNOWN = "0x" + "ab" * 32
 CALL_TRACER = {"tracer": "callTracer"}
@@ -67,23 +68,103 @@ async def test_trace_of_a_deployment(rpc: Rpc, alice: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    "name", ["muxTracer", "{step: function() {}}", "x" * 10_000], ids=lambda name: name[:5]
+)
+async def test_other_tracers(rpc: Rpc, name: str) -> None:
+    for method, params in (("debug_traceTransaction", [UNKNOWN]), ("debug_traceCall", [{}, "latest"])):
+        failure = await rpc.failure(method, *params, {"tracer": name})
+        assert failure.code == -32000
+        assert failure.message.startswith(f'tracer "{name[:40]}" is not supported')
+        assert len(failure.message) < 200
+
+
+async def test_the_opcode_logger_is_the_default(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
+    keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
+    sent = await rpc("eth_sendTransaction", {"from": alice, "to": keeper, "data": hexed(evm.word(7))})
+    trace = await rpc("debug_traceTransaction", sent)
+    steps = trace["structLogs"]
+    assert [step["op"] for step in steps] == ["PUSH0", "CALLDATALOAD", "PUSH0", "SSTORE", "STOP"]
+    assert (steps[3]["stack"], steps[3]["gasCost"], steps[3]["depth"]) == (["0x7", "0x0"], 22_100, 1)
+    assert [int(value, 16) for value in steps[3]["storage"].values()] == [7]
+    assert (trace["failed"], hex(trace["gas"])) == (False, (await rpc.mined(sent))["gasUsed"])
+    short = await rpc("debug_traceTransaction", sent, {"limit": 2, "disableStack": True})
+    assert [set(step) & {"stack", "storage"} for step in short["structLogs"]] == [set(), set()]
+
+
+async def test_prestate_and_selectors(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
+    keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
+    await rpc("anvil_setStorageAt", keeper, "0x0", "0x5")
+    sent = await rpc("eth_sendTransaction", {"from": alice, "to": keeper, "data": "0x" + "11" * 32})
+    slot = hexed(evm.word(0))
+    before = await rpc("debug_traceTransaction", sent, {"tracer": "prestateTracer"})
+    assert (before[keeper]["code"], before[keeper]["storage"]) == (
+        hexed(evm.KEEPER),
+        {slot: hexed(evm.word(5))},
+    )
+    assert before[alice]["nonce"] == 1
+    changes = await rpc(
+        "debug_traceTransaction", sent, {"tracer": "prestateTracer", "tracerConfig": {"diffMode": True}}
+    )
+    assert (changes["post"][keeper]["storage"], changes["post"][alice]["nonce"]) == (
+        {slot: "0x" + "11" * 32},
+        2,
+    )
+    assert await rpc("debug_traceTransaction", sent, {"tracer": "4byteTracer"}) == {"0x11111111-28": 1}
+
+
+async def test_a_block_trace_sees_each_transaction_after_the_one_before(
+    rpc: Rpc, dev_keys: list[DevAccount], alice: str
+) -> None:
+    keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
+    await rpc("evm_setAutomine", False)
+    call = {"from": alice, "to": keeper}
+    sent = [await rpc("eth_sendTransaction", call | {"data": hexed(evm.word(value))}) for value in (1, 2, 3)]
+    await rpc("evm_mine")
+    options = {"tracer": "prestateTracer"}
+    traces = await rpc("debug_traceBlockByNumber", "latest", options)
+    assert [trace["txHash"] for trace in traces] == sent
+    assert [int(trace["result"][keeper]["storage"][hexed(evm.word(0))], 16) for trace in traces] == [0, 1, 2]
+    assert [trace["result"] for trace in traces] == [
+        await rpc("debug_traceTransaction", one, options) for one in sent
+    ]
+    assert await rpc("debug_traceBlockByHash", hexed(rpc.chain.head.hash), options) == traces
+    assert (await rpc.failure("debug_traceBlockByNumber", "earliest")).message == "genesis is not traceable"
+    assert (await rpc.failure("debug_traceBlockByHash", UNKNOWN)).code == -32000
+
+
+@pytest.mark.parametrize(
+    ("code", "options"),
     [
-        (None, "the default struct logger is not supported"),
-        ({}, "the default struct logger is not supported"),
-        (
-            {"tracer": "prestateTracer"},
-            'tracer "prestateTracer" is not supported; set "tracer" to "callTracer"',
-        ),
-        ({"tracer": "x" * 10_000}, 'tracer "xxx'),
+        pytest.param(evm.SPINNER.hex(), {}, id="steps"),
+        pytest.param("5f19" + "80" * 900 + "5b61038656", {}, id="stack"),
+        pytest.param("5f620f0000525b600656", {"enableMemory": True}, id="memory"),
+        pytest.param("5b5a54505f56", {"disableStack": True}, id="storage"),
+        pytest.param("5b5f5f620100005f305afa505f56", CALL_TRACER, id="inputs"),
     ],
 )
-async def test_other_tracers(rpc: Rpc, options: Any, words: str) -> None:
-    for method, params in (("debug_traceTransaction", [UNKNOWN]), ("debug_traceCall", [{}, "latest"])):
-        failure = await rpc.failure(method, *params, options)
-        assert failure.code == -32000
-        assert failure.message.startswith(words)
-        assert len(failure.message) < 200
+async def test_a_trace_stops_at_the_response_limit(serve: Serve, rpc: Rpc, code: str, options: Any) -> None:
+    target = "0x" + "99" * 20
+    options = options | {"stateOverrides": {target: {"code": "0x" + code}}}
+    async with serve(max_response_bytes=1 << 20) as server:
+        small = Rpc(server.http_url, rpc.http, rpc.chain)
+        failure = await small.failure("debug_traceCall", {"to": target}, "latest", options)
+    assert failure.message.startswith("the trace is too large")
+
+
+async def test_a_step_limit_lets_a_long_execution_finish(rpc: Rpc) -> None:
+    target = "0x" + "99" * 20
+    options = {"limit": 5, "stateOverrides": {target: {"code": hexed(evm.SPINNER)}}}
+    trace = await rpc("debug_traceCall", {"to": target, "gas": hex(3_000_000)}, "latest", options)
+    assert (len(trace["structLogs"]), trace["failed"], trace["gas"]) == (5, True, 3_000_000)
+
+
+async def test_raw_receipts_give_the_receipts_root(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
+    logger = await rpc.deploy(dev_keys[0], evm.LOGGER)
+    receipt = await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": logger}))
+    (raw,) = await rpc("debug_getRawReceipts", receipt["blockNumber"])
+    # The trie's only leaf has the path of the key rlp(0).
+    leaf = rlp_encode([bytes.fromhex("2080"), bytes.fromhex(raw[2:])])
+    assert keccak256(leaf) == rpc.chain.head.receipts_root
 
 
 @pytest.mark.parametrize(

@@ -13,10 +13,9 @@ from eth_account.messages import encode_defunct, encode_typed_data
 
 from noria._core import decode_transaction
 from noria.execution.accounts import DevAccount
-from noria.execution.dev_chain import DevChain
+from noria.execution.dev_chain import BLOCKS_AT_ONCE_MAX, DevChain
 from noria.execution.spec import DEV_CHAIN_ID
 from noria.rpc import Backend
-from noria.rpc.methods.dev import MAX_BLOCKS_AT_ONCE
 from tests.rpc import evm
 from tests.rpc.conftest import Rpc, Serve, hexed
 
@@ -77,6 +76,26 @@ async def test_completed_transaction(rpc: Rpc, chain: DevChain, alice: str, bob:
     assert transaction["maxFeePerGas"] == hex(2 * base_fee + 10**9)
 
 
+async def test_the_first_account_is_the_default_sender(rpc: Rpc, alice: str, bob: str) -> None:
+    assert (await rpc("eth_sendTransactionSync", {"to": bob}))["from"] == alice
+
+
+async def test_signatures_equal_those_of_a_wallet(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
+    fields = {"from": alice, "to": alice, "gas": hex(200_000), "maxFeePerGas": hex(10**10)}
+    assert (await rpc("eth_signTransaction", fields))["raw"] == hexed(evm.signed(dev_keys[0], 0))
+
+
+async def test_a_delegation(rpc: Rpc, dev_keys: list[DevAccount], alice: str, bob: str) -> None:
+    echo = await rpc.deploy(dev_keys[0], evm.ECHO)
+    fields = {"chainId": DEV_CHAIN_ID, "address": bytes.fromhex(echo[2:]), "nonce": 0}
+    signed = Account.sign_authorization(fields, dev_keys[1].private_key)
+    numbers = {"chainId": DEV_CHAIN_ID, "nonce": 0, "yParity": signed.y_parity, "r": signed.r, "s": signed.s}
+    authorization = {name: hex(value) for name, value in numbers.items()} | {"address": echo}
+    call = {"from": alice, "to": bob, "authorizationList": [authorization]}
+    assert (await rpc("eth_sendTransactionSync", call))["type"] == "0x4"
+    assert await rpc("eth_call", {"to": bob, "data": "0x12"}) == "0x12"
+
+
 async def test_given_fields_are_kept(rpc: Rpc, alice: str, bob: str) -> None:
     given = {
         "from": alice,
@@ -131,7 +150,6 @@ async def test_signed_transaction_is_not_sent(
 @pytest.mark.parametrize(
     ("fields", "code", "words"),
     [
-        ({"from": None}, -32602, 'invalid argument 0: missing "from"'),
         ({"from": STRANGER}, -32000, "unknown account " + STRANGER),
         ({"from": "0x12"}, -32602, "invalid argument 0: hex string has length 2, want 40 for address"),
         ({"to": None}, -32602, "invalid argument 0: contract creation without any data provided"),
@@ -147,7 +165,7 @@ async def test_signed_transaction_is_not_sent(
         ),
         ({"chainId": "0x1"}, -32000, f"chainId does not match node's (have=1, want={DEV_CHAIN_ID})"),
         ({"blobVersionedHashes": []}, -32602, "invalid argument 0: blob transactions are not accepted"),
-        ({"authorizationList": []}, -32602, "invalid argument 0: a transaction with an authorizationList"),
+        ({"authorizationList": [5]}, -32602, "invalid argument 0: call object"),
         ({"nonce": "0x10000000000000000"}, -32602, "invalid argument 0: hex number > 64 bits"),
         ({"value": hex(10**30)}, -32000, "insufficient funds"),
     ],
@@ -237,14 +255,14 @@ async def test_mine_at_a_time(rpc: Rpc, chain: DevChain) -> None:
     assert chain.head.timestamp == later + 10
     failure = await rpc.failure("evm_mine", later)
     assert failure.code == -32000
-    assert failure.message.startswith(f"timestamp {later} is not later than the parent block's")
+    assert failure.message.startswith(f"timestamp {later} is lower than previous block's timestamp")
 
 
 async def test_mine_too_many(rpc: Rpc, chain: DevChain) -> None:
-    failure = await rpc.failure("evm_mine", {"blocks": MAX_BLOCKS_AT_ONCE + 1})
+    failure = await rpc.failure("evm_mine", {"blocks": BLOCKS_AT_ONCE_MAX + 1})
     assert (
         failure.message
-        == f"invalid argument 0: too many blocks: {MAX_BLOCKS_AT_ONCE + 1}, at most 1000 at once"
+        == f"invalid argument 0: too many blocks: {BLOCKS_AT_ONCE_MAX + 1}, at most 100000 at once"
     )
     assert chain.head.number == 0
 
@@ -271,7 +289,7 @@ async def test_next_timestamp(rpc: Rpc, chain: DevChain, alice: str, bob: str) -
     assert await rpc("evm_setNextBlockTimestamp", later) is None
     await rpc.mined(await rpc("eth_sendTransaction", {"from": alice, "to": bob}))
     assert chain.head.timestamp == later
-    failure = await rpc.failure("evm_setNextBlockTimestamp", later)
+    failure = await rpc.failure("evm_setNextBlockTimestamp", later - 1)
     assert failure.code == -32000
 
 

@@ -216,7 +216,7 @@ async def test_block_with_a_transaction(rpc: Rpc, dev_keys: list[DevAccount]) ->
     assert block["gasUsed"] == "0x5208"
 
 
-@pytest.mark.parametrize("tag", ["latest", "pending", "safe", "finalized"])
+@pytest.mark.parametrize("tag", ["latest", "safe", "finalized"])
 async def test_tags_of_the_head(rpc: Rpc, chain: DevChain, tag: str) -> None:
     head = await chain.mine()
     assert (await rpc("eth_getBlockByNumber", tag, False))["hash"] == hexed(head.hash)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -9,74 +10,26 @@ import pytest
 from noria.rpc.methods import registry_for
 from noria.rpc.params import QUANTITY, TextArg
 from noria.rpc.registry import Registry
+from tests.fixtures import REPOSITORY
 from tests.rpc.conftest import Rpc
 
-EXPECTED = [
-    "debug_getRawBlock",
-    "debug_getRawHeader",
-    "debug_getRawTransaction",
-    "debug_traceCall",
-    "debug_traceTransaction",
+FOR_UNLOCKED_ACCOUNTS = {
     "eth_accounts",
-    "eth_blobBaseFee",
-    "eth_blockNumber",
-    "eth_call",
-    "eth_chainId",
-    "eth_createAccessList",
-    "eth_estimateGas",
-    "eth_feeHistory",
-    "eth_gasPrice",
-    "eth_getBalance",
-    "eth_getBlockByHash",
-    "eth_getBlockByNumber",
-    "eth_getBlockReceipts",
-    "eth_getBlockTransactionCountByHash",
-    "eth_getBlockTransactionCountByNumber",
-    "eth_getCode",
-    "eth_getFilterChanges",
-    "eth_getFilterLogs",
-    "eth_getLogs",
-    "eth_getProof",
-    "eth_getRawTransactionByHash",
-    "eth_getStorageAt",
-    "eth_getTransactionByBlockHashAndIndex",
-    "eth_getTransactionByBlockNumberAndIndex",
-    "eth_getTransactionByHash",
-    "eth_getTransactionCount",
-    "eth_getTransactionReceipt",
-    "eth_getUncleByBlockHashAndIndex",
-    "eth_getUncleByBlockNumberAndIndex",
-    "eth_getUncleCountByBlockHash",
-    "eth_getUncleCountByBlockNumber",
-    "eth_maxPriorityFeePerGas",
-    "eth_newBlockFilter",
-    "eth_newFilter",
-    "eth_newPendingTransactionFilter",
-    "eth_sendRawTransaction",
+    "eth_requestAccounts",
     "eth_sendTransaction",
+    "eth_sendTransactionSync",
+    "eth_sendUnsignedTransaction",
     "eth_sign",
     "eth_signTransaction",
+    "eth_signTypedData",
     "eth_signTypedData_v4",
-    "eth_subscribe",
-    "eth_syncing",
-    "eth_uninstallFilter",
-    "eth_unsubscribe",
-    "evm_increaseTime",
-    "evm_mine",
-    "evm_revert",
-    "evm_setNextBlockTimestamp",
-    "evm_snapshot",
-    "net_listening",
-    "net_peerCount",
-    "net_version",
-    "noria_parameters",
-    "noria_server",
     "personal_sign",
-    "rpc_discover",
-    "rpc_modules",
-    "web3_clientVersion",
-    "web3_sha3",
-]
+}
+CONTROLS = ("anvil_", "hardhat_", "evm_")
+
+
+def names(**kind: bool) -> set[str]:
+    return {method.name for method in registry_for(**kind)}
 
 
 async def test_discover(rpc: Rpc) -> None:
@@ -84,7 +37,7 @@ async def test_discover(rpc: Rpc) -> None:
     assert document["openrpc"].startswith("1.")
     assert document["info"]["version"] == "noria/test"
     methods: dict[str, Any] = {method["name"]: method for method in document["methods"]}
-    assert list(methods) == EXPECTED
+    assert list(methods) == sorted(names(development=True))
     for method in methods.values():
         assert method["summary"].endswith(".")
         assert isinstance(method["result"]["schema"], dict)
@@ -94,7 +47,7 @@ async def test_discover(rpc: Rpc) -> None:
     balance = methods["eth_getBalance"]
     assert [(param["name"], param["required"]) for param in balance["params"]] == [
         ("address", True),
-        ("block", True),
+        ("block", False),
     ]
     assert balance["params"][0]["schema"]["pattern"] == "^0x[0-9a-fA-F]{40}$"
     assert balance["result"]["schema"]["type"] == "string"
@@ -103,25 +56,27 @@ async def test_discover(rpc: Rpc) -> None:
 
 async def test_modules(rpc: Rpc) -> None:
     assert await rpc("rpc_modules") == dict.fromkeys(
-        ["debug", "eth", "evm", "net", "noria", "personal", "rpc", "web3"], "1.0"
+        ["anvil", "debug", "eth", "evm", "hardhat", "net", "noria", "personal", "rpc", "txpool", "web3"],
+        "1.0",
     )
 
 
 def test_only_development_nodes_have_development_methods() -> None:
-    public = {method.name for method in registry_for(development=False)}
-    assert {name for name in EXPECTED if name not in public} == {
-        "eth_accounts",
-        "eth_sendTransaction",
-        "eth_sign",
-        "eth_signTransaction",
-        "eth_signTypedData_v4",
-        "evm_increaseTime",
-        "evm_mine",
-        "evm_revert",
-        "evm_setNextBlockTimestamp",
-        "evm_snapshot",
-        "personal_sign",
-    }
+    everything = names(development=True)
+    controls = {name for name in everything if name.startswith(CONTROLS)}
+    assert len(controls) > 100
+    assert everything - names(development=False) == controls | FOR_UNLOCKED_ACCOUNTS
+    assert not names(development=False, consensus=True) & (controls | FOR_UNLOCKED_ACCOUNTS)
+
+
+def test_the_manual_lists_every_method() -> None:
+    text = "".join((REPOSITORY / "docs" / page).read_text() for page in ("rpc.md", "dev-chain.md"))
+    listed = set(re.findall(r"`(\w+)", text))
+    actions = {name.partition("_")[2] for name in listed if name.startswith(CONTROLS)}
+    for name in names(development=True) - listed:
+        assert name.startswith("eth_getUncle") or (
+            name.startswith(CONTROLS) and name.partition("_")[2] in actions
+        )
 
 
 def test_names_are_unique() -> None:

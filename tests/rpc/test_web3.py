@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from web3 import AsyncHTTPProvider, AsyncWeb3, WebSocketProvider
+from web3 import AsyncHTTPProvider, AsyncWeb3, HTTPProvider, Web3, WebSocketProvider
 from web3.exceptions import BlockNotFound, ContractLogicError, TransactionNotFound, Web3RPCError
 from web3.types import TxParams
 
@@ -16,6 +16,7 @@ from noria.execution.spec import DEV_CHAIN_ID
 from noria.rpc import RpcServer
 from tests.rpc import evm
 from tests.rpc.conftest import WAIT_SECONDS
+from tests.rpc.test_dev import TYPED
 from tests.rpc.test_errors import error_string
 
 ABI: list[dict[str, Any]] = [
@@ -109,3 +110,18 @@ async def test_subscription(server: RpcServer, chain: DevChain) -> None:
                 assert bytes(message["result"]["hash"]) == mined.hash
                 break
         assert await web3.eth.unsubscribe(subscription)
+
+
+async def test_simulation_mempool_and_typed_data(web3: AsyncWeb3[Any]) -> None:
+    sender, receiver = (await web3.eth.accounts)[:2]
+    payment = {"from": sender, "to": receiver, "value": 5}
+    (block,) = await web3.eth.simulate_v1(
+        {"blockStateCalls": [{"calls": [payment]}], "traceTransfers": True}, "latest"
+    )
+    assert (block["calls"][0]["status"], len(block["calls"][0]["logs"])) == (1, 1)
+    sent = await web3.eth.send_transaction(payment)
+    assert (await web3.eth.get_transaction_receipt(sent))["status"] == 1
+    assert await web3.geth.txpool.status() == {"pending": "0x0", "queued": "0x0"}
+    # The asynchronous client fails on typed data before it sends anything.
+    blocking = Web3(HTTPProvider(web3.provider.endpoint_uri))
+    assert len(await asyncio.to_thread(blocking.eth.sign_typed_data, sender, TYPED)) == 65

@@ -139,11 +139,13 @@ pub fn open_block<S: StateSource>(
     let block = block_env(header, &config);
     let mut machine = machine(overlay, config, block, rules.noria_precompiles);
     let beacon_root = header.parent_beacon_block_root.unwrap_or_default();
+    machine.state().skips_upstream_slots = true;
     run_system_call(&mut machine, eip4788::BEACON_ROOTS_ADDRESS, Bytes::copy_from_slice(beacon_root.as_slice()))?;
     if rules.spec.is_enabled_in(SpecId::PRAGUE) {
         let data = Bytes::copy_from_slice(parent.hash.as_slice());
         run_system_call(&mut machine, eip2935::HISTORY_STORAGE_ADDRESS, data)?;
     }
+    machine.state().skips_upstream_slots = false;
     for (contract, data) in system_calls {
         run_system_call(&mut machine, *contract, data.clone())?;
     }
@@ -167,6 +169,10 @@ impl Progress {
     fn run<S: StateSource>(&mut self, machine: &mut Machine<S>, tx: &Arc<SignedTransaction>) -> Result<(), RunError> {
         self.push(tx, run_transaction(machine, tx.env())?);
         Ok(())
+    }
+
+    pub(crate) fn gas_used(&self) -> u64 {
+        self.gas_used
     }
 
     pub(crate) fn push(&mut self, tx: &Arc<SignedTransaction>, result: ExecutionResult) {
@@ -220,7 +226,15 @@ pub fn build<S: StateSource>(
     candidates: &[Arc<SignedTransaction>],
     deadline: Option<Instant>,
 ) -> Result<Executed, BlockError> {
-    let header = Header {
+    let header = next_header(spec, parent, &attributes);
+    check_header(spec, parent, &header)?;
+    let machine = open_block(spec, source, parent, &header, &attributes.system_calls)?;
+    fill(header, machine, &attributes.system_calls, candidates, deadline, |_, _| {})
+}
+
+/// The header of a child of `parent`, without the results of execution.
+pub(crate) fn next_header(spec: &ChainSpec, parent: Parent<'_>, attributes: &Attributes) -> Header {
+    Header {
         parent_hash: parent.hash,
         number: parent.header.number + 1,
         timestamp: attributes.timestamp,
@@ -228,12 +242,21 @@ pub fn build<S: StateSource>(
         base_fee_per_gas: Some(next_base_fee(parent.header)),
         beneficiary: attributes.fee_recipient,
         mix_hash: attributes.prev_randao,
-        extra_data: attributes.extra_data,
+        extra_data: attributes.extra_data.clone(),
         parent_beacon_block_root: Some(attributes.parent_beacon_block_root),
         ..blank_header(spec.rules_at(attributes.timestamp), B256::ZERO)
-    };
-    check_header(spec, parent, &header)?;
-    let mut machine = open_block(spec, source, parent, &header, &attributes.system_calls)?;
+    }
+}
+
+/// Runs the candidates that fit into an opened block, calling `prepare` before each, and seals the block.
+pub(crate) fn fill<S: StateSource>(
+    header: Header,
+    mut machine: Machine<S>,
+    system_calls: &[SystemCall],
+    candidates: &[Arc<SignedTransaction>],
+    deadline: Option<Instant>,
+    prepare: impl Fn(&mut Machine<S>, &SignedTransaction),
+) -> Result<Executed, BlockError> {
     let mut progress = Progress::new();
     let mut rejected = Vec::new();
     for tx in candidates {
@@ -244,13 +267,14 @@ pub fn build<S: StateSource>(
         if tx.envelope.gas_limit() > left || progress.bytes + tx.raw.len() + 4 > MAX_BLOCK_BYTES {
             continue;
         }
+        prepare(&mut machine, tx);
         match progress.run(&mut machine, tx) {
             Ok(()) => {}
             Err(RunError::Transaction(error)) => rejected.push((tx.hash, error)),
             Err(error @ RunError::Read(_)) => return Err(error.into()),
         }
     }
-    seal(header, machine, progress, encode_system_calls(&attributes.system_calls), rejected)
+    seal(header, machine, progress, encode_system_calls(system_calls), rejected)
 }
 
 /// Validates a block against its parent, executes it and checks the results against its header.

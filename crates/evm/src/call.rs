@@ -142,11 +142,31 @@ impl<S: StateSource> CallContext<'_, S> {
         if let Some(changes) = overrides.block {
             override_block(&mut block, &mut overlay, changes)?;
         }
-        for (address, change) in overrides.state.into_iter().flatten() {
-            override_account(&mut overlay, address, change)?;
+        let mut machine = machine(overlay, config, block, rules.noria_precompiles);
+        if let Some(changes) = overrides.state {
+            override_state(&mut machine, changes)?;
         }
-        Ok(machine(overlay, config, block, rules.noria_precompiles))
+        Ok(machine)
     }
+}
+
+/// Applies a state override. As in geth, an overridden precompile becomes an ordinary account.
+pub(crate) fn override_state<S: StateSource>(
+    machine: &mut Machine<S>,
+    changes: StateOverride,
+) -> Result<(), RequestError> {
+    if let Some(target) =
+        changes.values().filter_map(|each| each.move_precompile_to).find(|to| changes.contains_key(to))
+    {
+        return Err(RequestError::invalid(format!("account {target} is already overridden")));
+    }
+    for (address, change) in changes {
+        if !machine.0.precompiles.displace(address, change.move_precompile_to) && change.move_precompile_to.is_some() {
+            return Err(RequestError::invalid(format!("account {address} is not a precompile")));
+        }
+        override_account(machine.state(), address, change)?;
+    }
+    Ok(())
 }
 
 fn override_block<S: StateSource>(
@@ -174,16 +194,11 @@ fn override_block<S: StateSource>(
     Ok(())
 }
 
-fn override_account<S: StateSource>(
+pub(crate) fn override_account<S: StateSource>(
     overlay: &mut Overlay<S>,
     address: Address,
     change: alloy_rpc_types_eth::state::AccountOverride,
 ) -> Result<(), RequestError> {
-    if change.move_precompile_to.is_some() {
-        return Err(RequestError::invalid(format!(
-            "state override of {address}: movePrecompileToAddress is not supported"
-        )));
-    }
     overlay.edit(address, |info| {
         info.nonce = change.nonce.unwrap_or(info.nonce);
         info.balance = change.balance.unwrap_or(info.balance);
@@ -286,25 +301,30 @@ pub fn estimate_gas<S: StateSource>(
     gas_cap: u64,
 ) -> Result<(u64, CallResult), RequestError> {
     let rules = rules(at.spec, at.header);
-    let block_cap = if at.spec.child { MAX_WORK } else { at.header.gas_limit };
+    let block_gas = overrides.block.as_ref().and_then(|block| block.gas_limit).unwrap_or(at.header.gas_limit);
+    let block_cap = if at.spec.child { MAX_WORK } else { block_gas };
     let transaction_cap = rules.config().tx_gas_limit_cap().min(block_cap);
     let mut high = call_gas(request, gas_cap.min(transaction_cap));
     let mut tx = call_env(request, at.spec.chain_id, high)?;
     let mut machine = at.simulator(overrides, tx.gas_price == 0)?;
+    let mut affordable = u64::MAX;
     if tx.gas_price > 0 {
         // Cap the search at the gas that the sender can afford.
         let balance =
             revm::Database::basic(machine.state(), tx.caller).map_err(RunError::Read)?.unwrap_or_default().balance;
         let funds =
             balance.checked_sub(tx.value).ok_or_else(|| RequestError::invalid("insufficient funds for transfer"))?;
-        high = high.min((funds / U256::from(tx.gas_price)).saturating_to());
+        affordable = (funds / U256::from(tx.gas_price)).saturating_to();
+        high = high.min(affordable);
     }
     let mut attempt = |gas: u64, tx: &mut TxEnv| -> Result<CallResult, RequestError> {
         tx.gas_limit = gas;
         match machine.transact(tx.clone()).map_err(RunError::from) {
             Ok(outcome) => Ok(outcome.result.into()),
             Err(RunError::Transaction(error)) if error.kind == "intrinsic-gas" => {
-                Ok(CallResult { status: "halt", output: Bytes::new(), gas_used: gas, error: error.message })
+                // If the sender's money has set the limit, the caller's gas is not at fault.
+                let error = if gas == affordable { "out of gas".into() } else { error.message };
+                Ok(CallResult { status: "halt", output: Bytes::new(), gas_used: gas, error })
             }
             Err(error) => Err(error.into()),
         }
@@ -337,13 +357,13 @@ pub fn estimate_gas<S: StateSource>(
 pub fn access_list<S: StateSource>(
     at: CallContext<'_, S>,
     request: &TransactionRequest,
+    overrides: Overrides,
     gas_cap: u64,
 ) -> Result<AccessListResult, RequestError> {
     let mut tx = call_env(request, at.spec.chain_id, call_gas(request, gas_cap))?;
     tx.tx_type = tx.tx_type.max(1);
-    let mut machine = at
-        .simulator(Overrides::default(), tx.gas_price == 0)?
-        .with_inspector(AccessListInspector::new(AccessList::default()));
+    let mut machine =
+        at.simulator(overrides, tx.gas_price == 0)?.with_inspector(AccessListInspector::new(AccessList::default()));
     let mut list = tx.access_list.clone();
     for _ in 0..ACCESS_LIST_ROUNDS {
         tx.access_list = list.clone();

@@ -1,5 +1,6 @@
 //! The execution engine of one chain: store, rules and EVM.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,18 +12,21 @@ use alloy_rpc_types_eth::{EIP1186AccountProofResponse, EIP1186StorageProof};
 use alloy_serde::JsonStorageKey;
 use alloy_trie::TrieAccount;
 use noria_state::{HeadChange, NewBlock, Options, Reader, Root, Store, StoreError};
+use revm::Database;
+use revm::primitives::hardfork::SpecId;
 
 use crate::block::{self, Attributes, Executed, MAX_BLOCK_BYTES, Parent, SystemCall};
-use crate::block_codec::{decode_block, decode_system_calls, encode_system_calls};
+use crate::block_codec::{decode_block, encode_system_calls};
 use crate::call::CallContext;
+use crate::dev::held::HeldBlocks;
 use crate::errors::{BlockError, RequestError};
-use crate::evm::Machine;
 use crate::json::BlockRef;
-use crate::machine::run_transaction;
-use crate::overlay::{Overlay, StoredAccount, read_account, read_slot};
+use crate::overlay::{Overlay, StateSource, read_account, read_slot};
+use crate::precompiles::Precompiles;
 use crate::snapshot::{CodeCache, Snapshot};
 use crate::spec::{ChainSpec, RulesRecord};
 use crate::transaction::SignedTransaction;
+use crate::upstream::{Remote, Upstream};
 
 /// A header with its hash and state.
 #[derive(Debug, Clone)]
@@ -46,25 +50,43 @@ impl Sealed {
 }
 
 /// Store, state and EVM of one chain. Thread-safe; each call reads one consistent snapshot.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Engine {
-    spec: ChainSpec,
+    pub(crate) spec: ChainSpec,
     pub(crate) store: Store,
     codes: Arc<CodeCache>,
     genesis_hash: B256,
+    upstream: Option<Arc<Upstream>>,
+    pub(crate) held: Arc<HeldBlocks>,
 }
 
 impl Engine {
     /// Open or create the chain that this specification describes.
-    pub fn open(path: &Path, genesis: &[u8], options: Options) -> Result<Self, RequestError> {
+    ///
+    /// A specification with a `base` needs the `remote` that supplies that block's state.
+    pub fn open(
+        path: &Path,
+        genesis: &[u8],
+        options: Options,
+        remote: Option<Box<dyn Remote>>,
+    ) -> Result<Self, RequestError> {
         let spec = ChainSpec::parse(genesis)?;
+        let upstream = match (&spec.base, remote) {
+            (Some(base), Some(remote)) => Some(Arc::new(Upstream::new(remote, base.number))),
+            (None, None) => None,
+            _ => return Err(RequestError::invalid("chain specification: a base and an upstream belong together")),
+        };
         let store = Store::open(path, options)?;
         let mut genesis = genesis_block(&spec)?;
         let genesis_hash = genesis.hash;
         genesis.extra = vec![(RULES_KEY.to_vec(), Some(to_json(&spec.rules_record())))];
-        store.init_genesis(&genesis)?;
+        if upstream.is_some() {
+            store.init_base(&genesis)?
+        } else {
+            store.init_genesis(&genesis)?
+        }
         check_rules(&spec, &store)?;
-        Ok(Self { spec, store, codes: Arc::default(), genesis_hash })
+        Ok(Self { spec, store, codes: Arc::default(), genesis_hash, upstream, held: Arc::default() })
     }
 
     /// The chain's rules.
@@ -87,7 +109,7 @@ impl Engine {
     }
 
     pub(crate) fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        Ok(Snapshot::new(self.store.reader()?, Arc::clone(&self.codes)))
+        Ok(Snapshot::new(self.store.reader()?, Arc::clone(&self.codes), self.upstream.clone()))
     }
 
     /// The underlying store.
@@ -121,40 +143,51 @@ impl Engine {
 
     /// Reads several accounts from one snapshot.
     pub fn accounts(&self, hash: B256, addresses: &[Address]) -> Result<Vec<TrieAccount>, RequestError> {
-        let reader = self.store.reader()?;
-        let state = with_state(&reader, hash)?.state;
-        addresses
-            .iter()
-            .map(|address| Ok(read_account(&reader, state, address)?.map_or_else(TrieAccount::default, |a| a.account)))
-            .collect()
+        let (source, block) = self.state(hash)?;
+        let read = |address: &Address| match (read_account(&source, block.state, address)?, source.upstream()) {
+            (None, Some(upstream)) => Ok(upstream.account(*address)?.unwrap_or_default()),
+            (stored, _) => Ok(stored.map(|stored| stored.account).unwrap_or_default()),
+        };
+        addresses.iter().map(read).collect()
     }
 
     /// Contract code after this block.
-    pub fn code(&self, hash: B256, address: Address) -> Result<Vec<u8>, RequestError> {
-        let reader = self.store.reader()?;
-        let state = with_state(&reader, hash)?.state;
-        match read_account(&reader, state, &address)? {
-            Some(StoredAccount { account, .. }) if account.code_hash != alloy_primitives::KECCAK256_EMPTY => {
-                Ok(reader.code(account.code_hash)?.map(<[u8]>::to_vec).unwrap_or_default())
-            }
-            _ => Ok(Vec::new()),
-        }
+    pub fn code(&self, hash: B256, address: Address) -> Result<Bytes, RequestError> {
+        let mut state = self.overlay(hash)?;
+        let code_hash = state.basic(address)?.unwrap_or_default().code_hash;
+        Ok(state.code_by_hash(code_hash)?.original_bytes())
     }
 
     /// A storage slot after this block.
     pub fn storage(&self, hash: B256, address: Address, slot: U256) -> Result<U256, RequestError> {
-        let reader = self.store.reader()?;
-        let state = with_state(&reader, hash)?.state;
-        match read_account(&reader, state, &address)? {
-            Some(account) => Ok(read_slot(&reader, account.storage, &slot)?),
-            None => Ok(U256::ZERO),
-        }
+        Ok(self.overlay(hash)?.storage(address, slot)?)
+    }
+
+    /// A snapshot that can read the state of a stored or held block, and that block.
+    pub(crate) fn state(&self, hash: B256) -> Result<(Snapshot, Sealed), RequestError> {
+        let mut source = self.snapshot()?;
+        let block = match with_state(&source, hash) {
+            Err(unknown @ RequestError::UnknownBlock(_)) => {
+                let (block, draft) = self.held.get(hash).ok_or(unknown)?;
+                source.draft = Some(draft);
+                block
+            }
+            found => found?,
+        };
+        Ok((source, block))
+    }
+
+    pub(crate) fn overlay(&self, hash: B256) -> Result<Overlay<Snapshot>, RequestError> {
+        let (source, block) = self.state(hash)?;
+        Ok(Overlay::new(source, block.state, block.header.parent_hash, block.header.number, true))
     }
 
     /// `eth_getProof`.
     pub fn proof_json(&self, hash: B256, address: Address, slots: &[B256]) -> Result<Vec<u8>, RequestError> {
-        let reader = self.store.reader()?;
-        let state = with_state(&reader, hash)?.state;
+        if self.upstream.is_some() {
+            return Err(RequestError::invalid("a fork has no proofs of its own blocks: ask for an earlier block"));
+        }
+        let (reader, Sealed { state, .. }) = self.state(hash)?;
         let stored = read_account(&reader, state, &address)?;
         let account = stored.map_or_else(TrieAccount::default, |stored| stored.account);
         let storage = stored.map_or(Root::EMPTY, |stored| stored.storage);
@@ -187,46 +220,22 @@ impl Engine {
         hash: B256,
         f: impl FnOnce(CallContext<'_, Snapshot>) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
-        let reader = self.snapshot()?;
-        let block = with_state(&reader, hash)?;
-        f(CallContext { spec: &self.spec, source: reader, header: &block.header, state: block.state })
+        let (source, block) = self.state(hash)?;
+        f(CallContext { spec: &self.spec, source, header: &block.header, state: block.state })
     }
 
-    /// callTracer output of a transaction of a stored block.
-    pub fn trace_transaction(&self, hash: B256, index: usize, config: &[u8]) -> Result<Vec<u8>, RequestError> {
-        let config = crate::call::parse(config, "tracer configuration")?;
-        let reader = self.snapshot()?;
-        let block = sealed(&reader, hash)?;
-        reader.require_state(block.header.number.saturating_sub(1))?;
-        let parent = sealed(&reader, block.header.parent_hash)?;
-        let txs = transactions(&reader, hash, index.saturating_add(1))?;
-        if txs.len() <= index {
-            return Err(RequestError::invalid(format!("block {hash} has no transaction {index}")));
-        }
-        let machine = if self.spec.child {
-            self.child_machine_after(reader, &parent, &block, &txs[..index])?
-        } else {
-            self.machine_after(reader, &parent, &block, &txs[..index])?
+    /// The rules from each hard fork on, oldest first: its time, whether Prague applies, and the precompiles.
+    pub fn rule_changes(&self) -> Vec<(u64, bool, BTreeMap<String, Address>)> {
+        let spec = &self.spec;
+        let times = spec.hardforks.iter().map(|(_, time)| *time).chain(spec.forks.iter().map(|fork| fork.time));
+        let times: BTreeSet<u64> = times.map(|time| if time <= spec.timestamp { 0 } else { time }).collect();
+        let describe = |time: u64| {
+            let at = time.max(spec.timestamp);
+            let precompiles = Precompiles::new(spec.rules_at(at), spec.precompiles_at(at));
+            let names = precompiles.names().into_iter().map(|(name, address)| (name.to_owned(), address)).collect();
+            (time, spec.rules_at(at).is_enabled_in(SpecId::PRAGUE), names)
         };
-        Ok(to_json(&crate::trace::traced(machine, txs[index].env(), config)?))
-    }
-
-    /// The EVM of a stored block just before the transaction that follows `earlier`.
-    fn machine_after(
-        &self,
-        reader: Snapshot,
-        parent: &Sealed,
-        block: &Sealed,
-        earlier: &[SignedTransaction],
-    ) -> Result<Machine<Snapshot>, RequestError> {
-        let hash = block.hash;
-        let calls = reader.system_calls(hash)?.and_then(decode_system_calls);
-        let calls = calls.ok_or_else(|| StoreError::Damaged(format!("system calls of block {hash}")))?;
-        let mut machine = block::open_block(&self.spec, reader, parent.parent(), &block.header, &calls)?;
-        for tx in earlier {
-            run_transaction(&mut machine, tx.env())?;
-        }
-        Ok(machine)
+        times.into_iter().map(describe).collect()
     }
 
     // ------------------------------------------------------------------ building and importing
@@ -337,7 +346,8 @@ pub(crate) fn genesis_block(spec: &ChainSpec) -> Result<NewBlock, StoreError> {
     let change = overlay.finish()?;
     let header = spec.genesis_header(change.root.hash);
     Ok(NewBlock {
-        hash: header.hash_slow(),
+        hash: spec.base.as_ref().map_or_else(|| header.hash_slow(), |base| base.hash),
+        number: header.number,
         header_rlp: alloy_rlp::encode(&header),
         system_calls: encode_system_calls(&[]),
         state_root: change.root,

@@ -139,4 +139,10 @@ impl From<StateError> for ReadError {
     }
 }
 
+impl From<ReadError> for RequestError {
+    fn from(error: ReadError) -> Self {
+        Self::Store(error.0)
+    }
+}
+
 impl DBErrorMarker for ReadError {}

@@ -1,6 +1,7 @@
 //! Queries on stored blocks: transactions, receipts, logs and fees, mostly returned as RPC JSON.
 
 use alloy_consensus::Transaction as _;
+use alloy_eips::eip2718::Encodable2718;
 use alloy_primitives::{Address, B256};
 use alloy_rlp::Decodable;
 use alloy_rpc_types_eth::BlockTransactions;
@@ -118,6 +119,12 @@ impl Engine {
         }))
     }
 
+    /// The consensus encodings (EIP-2718) of a block's receipts.
+    pub fn raw_receipts(&self, hash: B256) -> Result<Vec<Vec<u8>>, RequestError> {
+        let outcomes = outcomes(&self.store.reader()?, hash, usize::MAX)?;
+        Ok(outcomes.iter().map(|outcome| outcome.receipt().encoded_2718()).collect())
+    }
+
     /// Matching logs of these blocks, in order; more than `limit` is an error.
     pub fn logs(
         &self,
@@ -162,7 +169,7 @@ impl Engine {
             let block = sealed(&reader, next)?;
             let tips = tips(&reader, &block, percentiles)?;
             next = block.header.parent_hash;
-            let oldest = block.header.number == 0 || (first_block > 1 && block.header.number == first_block);
+            let oldest = block.hash == self.genesis_hash() || (first_block > 1 && block.header.number == first_block);
             history.push((block, tips));
             if oldest {
                 break;

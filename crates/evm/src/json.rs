@@ -5,7 +5,8 @@ use alloy_consensus::{Header, ReceiptEnvelope, ReceiptWithBloom, Transaction as 
 use alloy_primitives::{B256, U256};
 use alloy_rpc_types_eth::{Block, BlockTransactions, Header as RpcHeader, Log, Transaction, TransactionReceipt};
 
-use crate::block::Outcome;
+use crate::block::{Executed, Outcome};
+use crate::block_codec::encode_block;
 use crate::transaction::{Envelope, SignedTransaction};
 
 /// The block that contains an RPC object.
@@ -124,4 +125,17 @@ pub fn receipt(
         to: tx.envelope.to(),
         contract_address: created,
     }
+}
+
+/// A block that is not stored.
+pub fn executed_block(executed: &Executed, full: bool) -> Block<Transaction<Envelope>> {
+    let block_ref = BlockRef { header: &executed.header, hash: executed.hash };
+    let all = executed.transactions.iter();
+    let size = encode_block(&alloy_rlp::encode(&executed.header), all.clone().map(|tx| tx.raw.as_ref())).len();
+    let body = if full {
+        BlockTransactions::Full(all.zip(0..).map(|(tx, index)| transaction(tx, block_ref, index)).collect())
+    } else {
+        BlockTransactions::Hashes(all.map(|tx| tx.hash).collect())
+    };
+    block(block_ref, size, body)
 }

@@ -114,7 +114,7 @@ impl From<ReadError> for BlockError {
 }
 
 /// Runs a transaction and commits its changes to the overlay.
-pub fn run_transaction<S: StateSource>(machine: &mut Machine<S>, tx: TxEnv) -> Result<ExecutionResult, RunError> {
+pub fn run_transaction<S: StateSource, I>(machine: &mut Machine<S, I>, tx: TxEnv) -> Result<ExecutionResult, RunError> {
     Ok(machine.transact_commit(tx)?)
 }
 

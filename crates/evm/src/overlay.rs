@@ -12,9 +12,12 @@ use revm::database_interface::{Database, DatabaseCommit};
 use revm::state::{Account, AccountInfo, AccountStatus, Bytecode};
 
 use crate::errors::ReadError;
+use crate::upstream::Upstream;
 
 /// Size of the ring buffer in the EIP-2935 contract.
 const HISTORY_BLOCKS: u64 = 8_191;
+/// A storage trie with this key hides all upstream slots of its account. No known slot hashes to it.
+pub(crate) const HIDES_UPSTREAM: B256 = B256::ZERO;
 
 /// The backing data of an overlay: trie nodes, contract code and earlier block hashes.
 pub trait StateSource: NodeSource {
@@ -22,6 +25,14 @@ pub trait StateSource: NodeSource {
     fn code(&self, hash: &B256) -> Result<Option<Bytecode>, StoreError>;
     /// Hash of a block's parent; `None` for genesis.
     fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError>;
+    /// The forked state, which supplies the accounts and slots that the trie lacks.
+    fn upstream(&self) -> Option<&Upstream> {
+        None
+    }
+    /// Hands over the source's uncommitted nodes, so that a further change can extend them.
+    fn take_nodes(&mut self) -> NodeBatch {
+        NodeBatch::new()
+    }
 }
 
 impl<S: StateSource + ?Sized> StateSource for &S {
@@ -31,6 +42,10 @@ impl<S: StateSource + ?Sized> StateSource for &S {
 
     fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError> {
         (**self).parent_hash(block)
+    }
+
+    fn upstream(&self) -> Option<&Upstream> {
+        (**self).upstream()
     }
 }
 
@@ -73,12 +88,14 @@ pub fn read_slot<S: NodeSource + ?Sized>(source: &S, storage: Root, slot: &U256)
     if storage.id == 0 {
         return Ok(U256::ZERO);
     }
-    match noria_state::get(source, storage, keccak256(slot.to_be_bytes::<32>()).as_slice())? {
-        Some(Leaf { mut value, .. }) => {
-            U256::decode(&mut value).map_err(|error| StoreError::Damaged(format!("storage slot {slot:#x}: {error}")))
-        }
-        None => Ok(U256::ZERO),
-    }
+    Ok(find_slot(source, storage, keccak256(slot.to_be_bytes::<32>()))?.unwrap_or_default())
+}
+
+/// The value under a hashed key of a storage trie.
+fn find_slot<S: NodeSource + ?Sized>(source: &S, storage: Root, key: B256) -> Result<Option<U256>, StoreError> {
+    let damaged = |error| StoreError::Damaged(format!("storage key {key}: {error}"));
+    let leaf = noria_state::get(source, storage, key.as_slice())?;
+    leaf.map(|Leaf { mut value, .. }| U256::decode(&mut value).map_err(damaged)).transpose()
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +139,8 @@ pub struct Overlay<S> {
     pub block_hash_rule: Option<fn(u64) -> B256>,
     /// Read block hashes from the EIP-2935 contract, so that a witness needs no old headers.
     pub block_hashes_from_state: bool,
+    /// Read slots as zero instead of asking the upstream node. For calls that only overwrite their slots.
+    pub skips_upstream_slots: bool,
     /// EIP-161: delete touched empty accounts.
     state_clear: bool,
 }
@@ -140,6 +159,7 @@ impl<S: StateSource> Overlay<S> {
             block_hash_overrides: HashMap::default(),
             block_hash_rule: None,
             block_hashes_from_state: false,
+            skips_upstream_slots: false,
             state_clear,
         }
     }
@@ -149,16 +169,37 @@ impl<S: StateSource> Overlay<S> {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
                 let stored = read_account(&self.source, self.root, &address)?;
-                let info = stored.map(|stored| AccountInfo {
-                    nonce: stored.account.nonce,
-                    balance: stored.account.balance,
-                    code_hash: stored.account.code_hash,
+                let account = match (stored, self.source.upstream()) {
+                    (None, Some(upstream)) => upstream.account(address)?,
+                    _ => stored.map(|stored| stored.account),
+                };
+                let info = account.map(|account| AccountInfo {
+                    nonce: account.nonce,
+                    balance: account.balance,
+                    code_hash: account.code_hash,
                     code: None,
                     ..AccountInfo::default()
                 });
                 Ok(entry.insert(CachedAccount { stored, info, ..CachedAccount::default() }))
             }
         }
+    }
+
+    /// A slot of the underlying state.
+    fn stored_slot(&self, address: Address, storage: Root, slot: U256) -> Result<U256, StoreError> {
+        let Some(upstream) = self.source.upstream().filter(|_| !self.skips_upstream_slots) else {
+            return read_slot(&self.source, storage, &slot);
+        };
+        match find_slot(&self.source, storage, keccak256(slot.to_be_bytes::<32>()))? {
+            Some(value) => Ok(value),
+            None if find_slot(&self.source, storage, HIDES_UPSTREAM)?.is_some() => Ok(U256::ZERO),
+            None => upstream.slot(address, slot),
+        }
+    }
+
+    /// The accessed accounts, each with its accessed slots.
+    pub fn accessed(&self) -> impl Iterator<Item = (Address, impl Iterator<Item = U256>)> {
+        self.accounts.iter().map(|(address, account)| (*address, account.slots.keys().copied()))
     }
 
     /// Whether the account has any non-zero storage.
@@ -219,15 +260,18 @@ impl<S: StateSource> Overlay<S> {
     }
 
     /// Applies all writes to the tries.
-    pub fn finish(self) -> Result<StateChange, StoreError> {
-        let mut nodes = NodeBatch::new();
+    pub fn finish(mut self) -> Result<StateChange, StoreError> {
+        let mut nodes = self.source.take_nodes();
         let mut changes = Vec::with_capacity(self.accounts.len());
         for (address, cached) in self.accounts {
             if !cached.written {
                 continue;
             }
             let key = keccak256(address);
-            let Some(info) = cached.info else {
+            // On a fork, a deleted account or a zero slot stays in the trie, or its upstream value would return.
+            let upstream = self.source.upstream().map(|upstream| upstream.account(address)).transpose()?.flatten();
+            let hides_slots = upstream.as_ref().is_some_and(Upstream::may_have_storage);
+            let Some(info) = cached.info.or_else(|| upstream.map(|_| AccountInfo::default())) else {
                 if cached.stored.is_some() {
                     changes.push((key, None));
                 }
@@ -238,12 +282,15 @@ impl<S: StateSource> Overlay<S> {
             let mut slots: Vec<_> = cached
                 .slots
                 .into_iter()
-                .filter(|(_, (value, written))| *written && !(base.id == 0 && value.is_zero()))
+                .filter(|(_, (value, written))| *written && (hides_slots || base.id != 0 || !value.is_zero()))
                 .map(|(slot, (value, _))| {
-                    let value = (!value.is_zero()).then(|| (alloy_rlp::encode(value), 0));
+                    let value = (hides_slots || !value.is_zero()).then(|| (alloy_rlp::encode(value), 0));
                     (keccak256(slot.to_be_bytes::<32>()), value)
                 })
                 .collect();
+            if hides_slots && cached.wiped {
+                slots.push((HIDES_UPSTREAM, Some((alloy_rlp::encode(U256::ZERO), 0))));
+            }
             let storage = if slots.is_empty() {
                 base
             } else {
@@ -298,10 +345,8 @@ impl<S: StateSource> Database for Overlay<S> {
         if let Some((value, _)) = account.slots.get(&slot) {
             return Ok(*value);
         }
-        let value = match account.stored {
-            Some(stored) if !account.wiped => read_slot(&self.source, stored.storage, &slot)?,
-            _ => U256::ZERO,
-        };
+        let storage = account.stored.map_or(Root::EMPTY, |stored| stored.storage);
+        let value = if account.wiped { U256::ZERO } else { self.stored_slot(address, storage, slot)? };
         self.load(address)?.slots.insert(slot, (value, false));
         Ok(value)
     }
@@ -319,6 +364,9 @@ impl<S: StateSource> Database for Overlay<S> {
         if self.block_hashes_from_state {
             let slot = U256::from(number % HISTORY_BLOCKS);
             return Ok(self.storage(HISTORY_STORAGE_ADDRESS, slot)?.into());
+        }
+        if let Some(upstream) = self.source.upstream().filter(|upstream| number < upstream.number()) {
+            return Ok(upstream.block_hash(number)?);
         }
         let back = (self.next_number - 1 - number) as usize;
         while self.ancestors.len() <= back {

@@ -1,14 +1,16 @@
 //! Ethereum's precompiles and Noria's additions: BLAKE3, and verification of BLS signatures, enclave quotes and the
 //! blocks of child chains.
 
+use std::collections::BTreeMap;
+
 use alloy_primitives::{Address, Bytes, U256, address};
 use revm::context::{Block, Cfg};
 use revm::context_interface::ContextTr;
 use revm::handler::{EthPrecompiles, PrecompileProvider, precompile_output_to_interpreter_result};
 use revm::interpreter::{CallInputs, InterpreterResult};
 use revm::precompile::{PrecompileHalt, PrecompileOutput};
-use revm::primitives::AddressSet;
 use revm::primitives::hardfork::SpecId;
+use revm::primitives::{AddressMap, AddressSet};
 use serde::{Deserialize, Serialize};
 
 use crate::child::{posted, proof};
@@ -141,6 +143,16 @@ impl Precompile {
         }
     }
 
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Blake3 => "NORIA_BLAKE3",
+            Self::BlsVerify => "NORIA_BLS_VERIFY",
+            Self::Quote { .. } => "NORIA_QUOTE",
+            Self::Execute { .. } => "NORIA_EXECUTE",
+            Self::Blocks => "NORIA_BLOCKS",
+        }
+    }
+
     fn run(&self, input: &[u8], gas_limit: u64, reservoir: u64, now: u64) -> PrecompileOutput {
         match self {
             Self::Blake3 => blake3(input, gas_limit, reservoir),
@@ -158,6 +170,8 @@ pub struct Precompiles {
     ethereum: EthPrecompiles,
     noria: Vec<Precompile>,
     warm: AddressSet,
+    /// For each address that a state override has changed, the original address of the precompile that it now runs.
+    overridden: AddressMap<Option<Address>>,
 }
 
 impl Precompiles {
@@ -167,7 +181,36 @@ impl Precompiles {
         let mut warm = AddressSet::default();
         warm.clone_from(ethereum.warm_addresses());
         warm.extend(noria.iter().map(Precompile::address));
-        Self { ethereum, noria, warm }
+        Self { ethereum, noria, warm, overridden: AddressMap::default() }
+    }
+
+    /// Names and addresses, as `eth_config` lists them.
+    pub fn names(&self) -> BTreeMap<&str, Address> {
+        let ethereum = self.ethereum.precompiles.inner().values().map(|each| (each.id().name(), *each.address()));
+        ethereum.chain(self.noria.iter().map(|each| (each.name(), each.address()))).collect()
+    }
+
+    /// Makes `address` an ordinary account, and moves its precompile to `target`. Returns whether it had one.
+    pub(crate) fn displace(&mut self, address: Address, target: Option<Address>) -> bool {
+        if !self.ethereum.contains(&address) && self.noria.iter().all(|each| each.address() != address) {
+            return false;
+        }
+        self.overridden.entry(address).or_insert(None);
+        self.overridden.extend(target.map(|target| (target, Some(address))));
+        true
+    }
+
+    fn run_original<C: ContextTr<Cfg: Cfg<Spec = SpecId>>>(
+        &mut self,
+        context: &mut C,
+        inputs: &CallInputs,
+    ) -> Result<Option<InterpreterResult>, String> {
+        if let Some(precompile) = self.noria.iter().rfind(|each| each.address() == inputs.bytecode_address) {
+            let now = context.block().timestamp().saturating_to();
+            let output = precompile.run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir, now);
+            return Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)));
+        }
+        self.ethereum.run(context, inputs)
     }
 }
 
@@ -183,12 +226,13 @@ impl<C: ContextTr<Cfg: Cfg<Spec = SpecId>>> PrecompileProvider<C> for Precompile
     }
 
     fn run(&mut self, context: &mut C, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
-        if let Some(precompile) = self.noria.iter().rfind(|each| each.address() == inputs.bytecode_address) {
-            let now = context.block().timestamp().saturating_to();
-            let output = precompile.run(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir, now);
-            return Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)));
+        match self.overridden.get(&inputs.bytecode_address).copied() {
+            None => self.run_original(context, inputs),
+            Some(None) => Ok(None),
+            Some(Some(original)) => {
+                self.run_original(context, &CallInputs { bytecode_address: original, ..inputs.clone() })
+            }
         }
-        self.ethereum.run(context, inputs)
     }
 
     fn warm_addresses(&self) -> &AddressSet {

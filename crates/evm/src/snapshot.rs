@@ -5,10 +5,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use alloy_primitives::map::B256Map;
 use alloy_primitives::{B256, Bytes};
-use noria_state::{NodeId, NodeSource, Reader, StateError, StoreError};
+use noria_state::{NodeBatch, NodeId, NodeSource, Reader, StateError, StoreError};
 use revm::state::Bytecode;
 
+use crate::block::Executed;
 use crate::overlay::{StateSource, bytecode};
+use crate::upstream::Upstream;
 
 /// Maximum bytes of cached code. The cache is cleared when it is full.
 const CACHE_MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -40,16 +42,42 @@ impl CodeCache {
     }
 }
 
+/// The state of blocks that were executed but not stored: a pending block, or simulated ones.
+#[derive(Debug, Clone, Default)]
+pub struct Draft {
+    nodes: NodeBatch,
+    codes: B256Map<Bytecode>,
+    parents: B256Map<B256>,
+}
+
+impl Draft {
+    /// This draft with one more block. `nodes` are the nodes of that block and of all earlier ones.
+    pub fn with(&self, block: &Executed, nodes: NodeBatch) -> Self {
+        let (mut codes, mut parents) = (self.codes.clone(), self.parents.clone());
+        codes.extend(block.change.codes.iter().map(|(hash, code)| (*hash, bytecode(code.clone()))));
+        parents.insert(block.hash, block.header.parent_hash);
+        Self { nodes, codes, parents }
+    }
+
+    /// This draft without its nodes.
+    pub fn without_nodes(&self) -> Self {
+        Self { nodes: NodeBatch::new(), codes: self.codes.clone(), parents: self.parents.clone() }
+    }
+}
+
 /// An immutable view of the store for one execution.
 pub struct Snapshot {
     reader: Reader,
     codes: Arc<CodeCache>,
+    upstream: Option<Arc<Upstream>>,
+    /// Unstored blocks on top of the store.
+    pub draft: Option<Arc<Draft>>,
 }
 
 impl Snapshot {
     /// Combines a reader with the shared code cache.
-    pub fn new(reader: Reader, codes: Arc<CodeCache>) -> Self {
-        Self { reader, codes }
+    pub fn new(reader: Reader, codes: Arc<CodeCache>, upstream: Option<Arc<Upstream>>) -> Self {
+        Self { reader, codes, upstream, draft: None }
     }
 }
 
@@ -63,7 +91,10 @@ impl Deref for Snapshot {
 
 impl NodeSource for Snapshot {
     fn node(&self, id: NodeId) -> Result<&[u8], StateError> {
-        self.reader.node(id)
+        match &self.draft {
+            Some(draft) => draft.nodes.node(id).or_else(|_| self.reader.node(id)),
+            None => self.reader.node(id),
+        }
     }
 }
 
@@ -73,13 +104,25 @@ impl StateSource for Snapshot {
             return Ok(Some(code));
         }
         let Some(code) = self.reader.code(*hash)?.map(|code| bytecode(Bytes::copy_from_slice(code))) else {
-            return Ok(None);
+            let drafted = self.draft.as_ref().and_then(|draft| draft.codes.get(hash).cloned());
+            return Ok(drafted.or_else(|| self.upstream.as_ref()?.code(hash)));
         };
         self.codes.keep(*hash, &code);
         Ok(Some(code))
     }
 
     fn parent_hash(&self, block: &B256) -> Result<Option<B256>, StoreError> {
+        if let Some(parent) = self.draft.as_ref().and_then(|draft| draft.parents.get(block)) {
+            return Ok(Some(*parent));
+        }
         Ok(self.reader.header(*block)?.filter(|header| header.number > 0).map(|header| header.parent_hash))
+    }
+
+    fn upstream(&self) -> Option<&Upstream> {
+        self.upstream.as_deref()
+    }
+
+    fn take_nodes(&mut self) -> NodeBatch {
+        self.draft.take().map(|draft| Arc::unwrap_or_clone(draft).nodes).unwrap_or_default()
     }
 }

@@ -27,6 +27,18 @@ pub struct GenesisAccount {
     pub storage: BTreeMap<B256, B256>,
 }
 
+/// The block of another chain at which a development chain starts.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Base {
+    /// Its number.
+    pub number: u64,
+    /// Its hash. The genesis block takes this hash, although its header is only similar.
+    pub hash: B256,
+    /// Its gas used, which sets the next base fee.
+    pub gas_used: u64,
+}
+
 /// The execution-related part of a chain specification.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,6 +71,9 @@ pub struct ChainSpec {
     /// Whether blocks follow the rules of a [child chain](crate::child).
     #[serde(default)]
     pub child: bool,
+    /// The forked block, if the chain forks another one.
+    #[serde(default)]
+    pub base: Option<Base>,
     /// Genesis state.
     pub alloc: BTreeMap<Address, GenesisAccount>,
     /// `hardforks`, resolved.
@@ -186,7 +201,8 @@ impl ChainSpec {
     pub fn genesis_header(&self, state_root: B256) -> Header {
         Header {
             parent_hash: B256::ZERO,
-            number: 0,
+            number: self.base.as_ref().map_or(0, |base| base.number),
+            gas_used: self.base.as_ref().map_or(0, |base| base.gas_used),
             timestamp: self.timestamp,
             gas_limit: self.gas_limit,
             base_fee_per_gas: Some(self.base_fee_per_gas),

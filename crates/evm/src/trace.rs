@@ -1,46 +1,218 @@
-//! `debug_traceTransaction` and `debug_traceCall` with geth's callTracer.
+//! `debug_trace*` with geth's tracers.
 
+use std::cell::RefCell;
+
+use alloy_primitives::map::HashSet;
+use alloy_primitives::{Address, B256, U256};
 use alloy_rpc_types_eth::TransactionRequest;
-use alloy_rpc_types_trace::geth::CallFrame;
-use alloy_rpc_types_trace::geth::call::CallConfig;
-use revm::InspectEvm;
-use revm::context::TxEnv;
-use revm_inspectors::tracing::{TraceLimitBehavior, TraceLimits, TracingInspector, TracingInspectorConfig};
+use alloy_rpc_types_trace::geth::{GethDebugTracingOptions, GethDefaultTracingOptions, GethTrace};
+use revm::bytecode::opcode::{SLOAD, SSTORE};
+use revm::context::{ContextTr, TxEnv};
+use revm::context_interface::context::ContextError;
+use revm::inspector::NoOpInspector;
+use revm::interpreter::interpreter_types::{InputsTr, Jumps, LoopControl, ReturnData};
+use revm::interpreter::{CallInputs, CallOutcome, CreateInputs, CreateOutcome, Interpreter};
+use revm::primitives::Log;
+use revm::state::{AccountInfo, Bytecode};
+use revm::{Database, DatabaseRef, ExecuteCommitEvm, InspectEvm, Inspector};
+use revm_inspectors::tracing::{DebugInspector, DebugInspectorError, TransactionContext};
 
 use crate::call::{CallContext, Overrides, call_env, call_gas};
-use crate::errors::RequestError;
+use crate::engine::{Engine, to_json};
+use crate::errors::{ReadError, RequestError};
 use crate::evm::Machine;
-use crate::machine::RunError;
-use crate::overlay::StateSource;
+use crate::machine::{RunError, run_transaction};
+use crate::overlay::{Overlay, StateSource};
 
-/// Maximum bytes of call data per trace. A larger trace fails.
-const MAX_RECORDED_BYTES: usize = 64 * 1024 * 1024;
+/// Approximate lengths in a trace's JSON.
+const STEP_BYTES: usize = 80;
+const FRAME_BYTES: usize = 200;
+const WORD_BYTES: usize = 69;
 
-/// Runs and traces a transaction.
-pub(crate) fn traced<S: StateSource>(
-    machine: Machine<S>,
-    tx: TxEnv,
-    config: CallConfig,
-) -> Result<CallFrame, RequestError> {
-    let limits =
-        TraceLimits::default().set_max_recorded_bytes(Some(MAX_RECORDED_BYTES)).set_behavior(TraceLimitBehavior::Halt);
-    let inspector = TracingInspector::new(TracingInspectorConfig::from_geth_call_config(&config)).with_limits(limits);
-    let gas_limit = tx.gas_limit;
-    let mut machine = machine.with_inspector(inspector);
-    let result = machine.inspect_one_tx(tx).map_err(RunError::from)?;
-    let inspector = &mut machine.0.inspector;
-    inspector.set_transaction_gas_limit(gas_limit);
-    Ok(inspector.geth_builder().geth_call_traces(config, result.tx_gas_used()))
+/// The tracer to run, and the size of JSON above which a trace fails.
+#[derive(Debug)]
+pub struct Tracing {
+    /// geth's options.
+    pub options: GethDebugTracingOptions,
+    /// Limit for the whole answer.
+    pub max_bytes: usize,
 }
 
-/// Trace a simulated call.
+/// Stops an execution whose trace grows too large. The tracers' own limit counts neither steps, stacks nor storage.
+#[derive(Debug, Default)]
+struct Budget {
+    bytes_left: usize,
+    records_calls: bool,
+    /// The options of the opcode logger, if it runs.
+    logger: Option<GethDefaultTracingOptions>,
+    steps: u64,
+    /// The logger repeats all known slots of a contract at each access.
+    slots: HashSet<(Address, U256)>,
+}
+
+impl Budget {
+    fn spend(&mut self, context: &mut impl ContextTr, bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        if self.bytes_left == 0 && context.error().is_ok() {
+            *context.error() = Err(ContextError::Custom(TOO_LARGE.into()));
+        }
+    }
+
+    fn step_bytes(&mut self, interpreter: &Interpreter) -> usize {
+        let Some(logger) = self.logger else { return 0 };
+        self.steps += 1;
+        if logger.limit.is_some_and(|limit| (1..self.steps).contains(&limit)) {
+            return 0;
+        }
+        let mut bytes = STEP_BYTES;
+        if logger.is_stack_enabled() {
+            // Short numbers still take a whole word in memory.
+            bytes += interpreter.stack.data().iter().map(|word| (2 * word.byte_len() + 5).max(32)).sum::<usize>();
+        }
+        if logger.is_memory_enabled() {
+            bytes += interpreter.memory.len() / 32 * WORD_BYTES;
+        }
+        if logger.is_return_data_enabled() {
+            bytes += 2 * interpreter.return_data.buffer().len();
+        }
+        if logger.is_storage_enabled()
+            && matches!(interpreter.bytecode.opcode(), SLOAD | SSTORE)
+            && let Ok(slot) = interpreter.stack.peek(0)
+        {
+            self.slots.insert((interpreter.input.target_address(), slot));
+            bytes += 2 * WORD_BYTES * self.slots.len();
+        }
+        bytes
+    }
+}
+
+const TOO_LARGE: &str = "the trace is too large: use another tracer, or set limit, disableStack or disableStorage";
+
+impl<C: ContextTr> Inspector<C> for Budget {
+    fn step(&mut self, interpreter: &mut Interpreter, context: &mut C) {
+        let bytes = self.step_bytes(interpreter);
+        self.spend(context, bytes);
+        if self.bytes_left == 0 {
+            interpreter.bytecode.reset_action();
+            interpreter.halt_fatal();
+        }
+    }
+
+    fn log(&mut self, context: &mut C, log: Log) {
+        self.spend(context, if self.records_calls { 2 * log.data.data.len() } else { 0 });
+    }
+
+    fn call(&mut self, context: &mut C, inputs: &mut CallInputs) -> Option<CallOutcome> {
+        self.spend(context, if self.records_calls { FRAME_BYTES + 2 * inputs.input.len() } else { 0 });
+        None
+    }
+
+    fn call_end(&mut self, context: &mut C, _: &CallInputs, outcome: &mut CallOutcome) {
+        self.spend(context, if self.records_calls { 2 * outcome.result.output.len() } else { 0 });
+    }
+
+    fn create(&mut self, context: &mut C, inputs: &mut CreateInputs) -> Option<CreateOutcome> {
+        self.spend(context, if self.records_calls { FRAME_BYTES + 2 * inputs.init_code().len() } else { 0 });
+        None
+    }
+}
+
+type Tracer = (Budget, DebugInspector);
+
+fn idle() -> Tracer {
+    (Budget::default(), DebugInspector::Noop(NoOpInspector))
+}
+
+/// The tracers read the state through a shared reference.
+struct SharedState<'a, S>(RefCell<&'a mut Overlay<S>>);
+
+impl<S: StateSource> DatabaseRef for SharedState<'_, S> {
+    type Error = ReadError;
+
+    fn basic_ref(&self, address: Address) -> Result<Option<AccountInfo>, ReadError> {
+        self.0.borrow_mut().basic(address)
+    }
+
+    fn code_by_hash_ref(&self, hash: B256) -> Result<Bytecode, ReadError> {
+        self.0.borrow_mut().code_by_hash(hash)
+    }
+
+    fn storage_ref(&self, address: Address, slot: U256) -> Result<U256, ReadError> {
+        self.0.borrow_mut().storage(address, slot)
+    }
+
+    fn block_hash_ref(&self, number: u64) -> Result<B256, ReadError> {
+        self.0.borrow_mut().block_hash(number)
+    }
+}
+
+/// Runs, traces and commits a transaction.
+fn traced<S: StateSource>(
+    machine: &mut Machine<S, Tracer>,
+    tx: TxEnv,
+    place: Option<TransactionContext>,
+    options: &GethDebugTracingOptions,
+    bytes_left: usize,
+) -> Result<GethTrace, RequestError> {
+    let tracer = DebugInspector::new(options.clone())
+        .map_err(|error| RequestError::invalid(format!("tracer configuration: {error}")))?;
+    let budget = Budget {
+        bytes_left,
+        records_calls: !matches!(tracer, DebugInspector::FourByte(_) | DebugInspector::Noop(_)),
+        logger: matches!(tracer, DebugInspector::Default(..)).then_some(options.config),
+        ..Budget::default()
+    };
+    let outcome = machine.inspect(tx.clone(), (budget, tracer)).map_err(RunError::from)?;
+    let (_, mut tracer) = std::mem::replace(&mut machine.0.inspector, idle());
+    let block = machine.0.ctx.block.clone();
+    let mut before = SharedState(RefCell::new(machine.state()));
+    let trace = tracer.get_result(place, &tx, &block, &outcome, &mut before).map_err(|error| match error {
+        DebugInspectorError::Database(read) => read.into(),
+        other => RequestError::invalid(other.to_string()),
+    })?;
+    machine.commit(outcome.state);
+    Ok(trace)
+}
+
+/// The trace of a simulated call, as JSON.
 pub fn trace_call<S: StateSource>(
     at: CallContext<'_, S>,
     request: &TransactionRequest,
     overrides: Overrides,
     gas_cap: u64,
-    config: CallConfig,
-) -> Result<CallFrame, RequestError> {
+    tracing: &Tracing,
+) -> Result<Vec<u8>, RequestError> {
     let tx = call_env(request, at.spec.chain_id, call_gas(request, gas_cap))?;
-    traced(at.simulator(overrides, tx.gas_price == 0)?, tx, config)
+    let mut machine = at.simulator(overrides, tx.gas_price == 0)?.with_inspector(idle());
+    Ok(to_json(&traced(&mut machine, tx, None, &tracing.options, tracing.max_bytes)?))
+}
+
+impl Engine {
+    /// The hash and the trace, as JSON, of every transaction of a stored block, or of the one at index `only`.
+    pub fn trace_block(
+        &self,
+        hash: B256,
+        only: Option<usize>,
+        tracing: &Tracing,
+    ) -> Result<Vec<(B256, Vec<u8>)>, RequestError> {
+        let (mut traces, mut bytes_left) = (Vec::new(), tracing.max_bytes);
+        let count = only.map_or(usize::MAX, |index| index.saturating_add(1));
+        self.replay_block(hash, count, idle(), |machine, index, tx| {
+            if only.is_some_and(|only| index < only) {
+                run_transaction(machine, tx.env())?;
+                return Ok(());
+            }
+            let place = TransactionContext::default().with_block_hash(hash).with_tx_index(index).with_tx_hash(tx.hash);
+            let trace = to_json(&traced(machine, tx.env(), Some(place), &tracing.options, bytes_left)?);
+            bytes_left = bytes_left.checked_sub(trace.len()).ok_or_else(|| RequestError::invalid(TOO_LARGE))?;
+            traces.push((tx.hash, trace));
+            Ok(())
+        })?;
+        match only {
+            Some(index) if traces.is_empty() => {
+                Err(RequestError::invalid(format!("block {hash} has no transaction {index}")))
+            }
+            _ => Ok(traces),
+        }
+    }
 }

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use alloy_consensus::transaction::SignerRecoverable;
-use alloy_consensus::{EthereumTxEnvelope, Transaction as _, TxEip4844, Typed2718};
+use alloy_consensus::{
+    EthereumTxEnvelope, EthereumTypedTransaction, SignableTransaction, Transaction as _, TxEip4844, Typed2718,
+};
 use alloy_eips::eip2718::{Decodable2718, Encodable2718};
-use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
+use alloy_primitives::{Address, B256, Bytes, Signature, TxKind, U256, keccak256};
+use alloy_rpc_types_eth::TransactionRequest;
+use noria_crypto::ecdsa::PrivateKey;
 use rayon::prelude::*;
 use revm::context::TxEnv;
 use revm::context::either::Either;
@@ -28,7 +32,46 @@ pub struct SignedTransaction {
     pub raw: Bytes,
 }
 
+/// The source of a new transaction's signature.
+#[derive(Debug, Clone, Copy)]
+pub enum Signer<'a> {
+    /// The sender's key.
+    Key(&'a PrivateKey),
+    /// A mark that only a development chain accepts. It contains the sender, so that senders get different hashes.
+    Impersonation,
+    /// Zeros, for a transaction that is only shown or simulated.
+    Blank,
+}
+
+fn impersonation(sender: Address) -> Signature {
+    Signature::new(sender.into_word().into(), U256::ONE, false)
+}
+
 impl SignedTransaction {
+    /// Builds a transaction from an RPC object that has a nonce, a gas limit and fees.
+    pub fn from_request(mut request: TransactionRequest, signer: Signer<'_>) -> Result<Self, TransactionError> {
+        let claimed = request.from.unwrap_or_default();
+        request.to.get_or_insert(TxKind::Create);
+        let typed: EthereumTypedTransaction<TxEip4844> =
+            request.build_consensus_tx().map_err(|error| TransactionError::new("encoding", error.error))?.into();
+        let (sender, signature) = match signer {
+            Signer::Key(key) => {
+                let signature = Signature::from_raw_array(&key.sign(&typed.signature_hash()));
+                (key.address(), signature.map_err(|error| TransactionError::new("signature", error.to_string()))?)
+            }
+            Signer::Impersonation => (claimed, impersonation(claimed)),
+            Signer::Blank => (claimed, Signature::new(U256::ZERO, U256::ZERO, false)),
+        };
+        let envelope = Envelope::new_unhashed(typed, signature);
+        let raw = Bytes::from(envelope.encoded_2718());
+        Ok(Self { envelope, sender, hash: keccak256(&raw), raw })
+    }
+
+    /// Whether the transaction has the mark of [`Signer::Impersonation`].
+    pub fn is_impersonated(&self) -> bool {
+        *self.envelope.signature() == impersonation(self.sender)
+    }
+
     /// Strictly decodes a network-encoded transaction of a supported type and recovers its sender.
     pub fn decode(raw: &[u8]) -> Result<Self, TransactionError> {
         // Check the type first, so that a blob transaction gets a specific error with or without its sidecar.

@@ -225,6 +225,10 @@ impl ExecutedBlock {
         let header = alloy_rlp::encode(&self.0.header);
         convert::bytes(py, encode_block(&header, self.0.transactions.iter().map(|tx| tx.raw.as_ref())))
     }
+
+    fn to_json<'py>(&self, py: Python<'py>, full: bool) -> Bound<'py, PyBytes> {
+        convert::bytes(py, py.detach(|| to_json(&json::executed_block(&self.0, full))))
+    }
 }
 
 /// Outcome of a read-only execution.

@@ -12,7 +12,8 @@ use noria_evm::child::rules::Inputs;
 use noria_evm::engine::{Engine as Chain, to_json};
 use noria_evm::errors::RequestError;
 use noria_evm::history::LogFilter;
-use noria_evm::trace;
+use noria_evm::transaction::SignedTransaction;
+use noria_evm::upstream::Remote;
 use noria_state::{Horizon, Options, Reader, Store, StoreError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
@@ -21,6 +22,7 @@ use pyo3::types::{PyBytes, PyInt};
 use crate::block::{Account, BlockAttributes, CallResult, Calls, ExecutedBlock, Header, system_calls};
 use crate::child::{self, ChildBlock, EntryFields};
 use crate::convert::{self, ByteStrings};
+use crate::dev::PythonRemote;
 use crate::transaction::Transaction;
 use crate::{errors, proven};
 
@@ -36,6 +38,11 @@ impl Engine {
         guard.clone().ok_or_else(|| errors::StoreError::new_err("the engine is closed"))
     }
 
+    /// Replace the chain, and return the old one. Running calls finish on it.
+    pub(crate) fn swap(&self, chain: Option<Arc<Chain>>) -> Option<Arc<Chain>> {
+        std::mem::replace(&mut self.0.write().unwrap_or_else(std::sync::PoisonError::into_inner), chain)
+    }
+
     /// Run a read with the GIL released.
     pub(crate) fn read<T: Send>(
         &self,
@@ -44,6 +51,16 @@ impl Engine {
     ) -> PyResult<T> {
         let chain = self.chain()?;
         py.detach(|| f(&chain)).map_err(errors::request)
+    }
+
+    /// Run a small read of the state. Only a fork releases the GIL, because its upstream node may be slow.
+    fn read_state<T: Send>(
+        &self,
+        py: Python<'_>,
+        f: impl FnOnce(&Chain) -> Result<T, RequestError> + Send,
+    ) -> PyResult<T> {
+        let chain = self.chain()?;
+        if chain.spec().base.is_some() { py.detach(|| f(&chain)) } else { f(&chain) }.map_err(errors::request)
     }
 
     /// Run a slow operation of the store with the GIL released.
@@ -79,8 +96,16 @@ fn filter(addresses: &[PyBackedBytes], topics: &Topics) -> PyResult<LogFilter> {
     Ok(LogFilter { addresses: convert::addresses(addresses)?, topics })
 }
 
-fn parse_call(request: &[u8]) -> Result<TransactionRequest, RequestError> {
+pub(crate) fn parse_call(request: &[u8]) -> Result<TransactionRequest, RequestError> {
     call::parse(request, "call object")
+}
+
+pub(crate) fn candidates(transactions: &[Bound<'_, Transaction>]) -> Vec<Arc<SignedTransaction>> {
+    transactions.iter().map(|tx| Arc::clone(&tx.get().0)).collect()
+}
+
+pub(crate) fn deadline(seconds: Option<f64>) -> Option<Instant> {
+    seconds.map(|seconds| Instant::now() + Duration::from_secs_f64(seconds.clamp(0.0, 3600.0)))
 }
 
 type Bytes<'py> = Bound<'py, PyBytes>;
@@ -88,10 +113,27 @@ type Bytes<'py> = Bound<'py, PyBytes>;
 #[pymethods]
 impl Engine {
     #[new]
-    #[pyo3(signature = (path, genesis, *, sync = true, max_bytes = 1 << 40))]
-    fn new(py: Python<'_>, path: PathBuf, genesis: PyBackedBytes, sync: bool, max_bytes: u64) -> PyResult<Self> {
-        let chain = py.detach(|| Chain::open(&path, &genesis, Options { sync, max_bytes })).map_err(errors::request)?;
-        Ok(Self(RwLock::new(Some(Arc::new(chain)))))
+    #[pyo3(signature = (path, genesis, *, sync = true, max_bytes = 1 << 40, upstream = None))]
+    fn new(
+        py: Python<'_>,
+        path: PathBuf,
+        genesis: PyBackedBytes,
+        sync: bool,
+        max_bytes: u64,
+        upstream: Option<Py<PyAny>>,
+    ) -> PyResult<Self> {
+        let remote = upstream.map(|upstream| Box::new(PythonRemote(upstream)) as Box<dyn Remote>);
+        let chain = py.detach(|| Chain::open(&path, &genesis, Options { sync, max_bytes }, remote));
+        Ok(Self(RwLock::new(Some(Arc::new(chain.map_err(errors::request)?)))))
+    }
+
+    #[getter]
+    fn is_fork(&self) -> PyResult<bool> {
+        Ok(self.chain()?.spec().base.is_some())
+    }
+
+    fn rule_changes_json<'py>(&self, py: Python<'py>) -> PyResult<Bytes<'py>> {
+        Ok(convert::bytes(py, to_json(&self.chain()?.rule_changes())))
     }
 
     #[getter]
@@ -111,7 +153,7 @@ impl Engine {
 
     /// Close the engine. Running calls finish, and later calls fail.
     fn close(&self, py: Python<'_>) {
-        let chain = self.0.write().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let chain = self.swap(None);
         py.detach(|| drop(chain));
     }
 
@@ -185,6 +227,11 @@ impl Engine {
         Ok(found.map(|raw| convert::bytes(py, raw)))
     }
 
+    fn raw_receipts(&self, py: Python<'_>, block_hash: &[u8]) -> PyResult<Option<ByteStrings>> {
+        let hash = convert::hash(block_hash)?;
+        self.find(py, |chain| chain.raw_receipts(hash))
+    }
+
     fn logs_json<'py>(
         &self,
         py: Python<'py>,
@@ -229,9 +276,9 @@ impl Engine {
 
     // ---------------------------------------------------------------- state
 
-    fn account(&self, block_hash: &[u8], address: &[u8]) -> PyResult<Account> {
+    fn account(&self, py: Python<'_>, block_hash: &[u8], address: &[u8]) -> PyResult<Account> {
         let (hash, address) = (convert::hash(block_hash)?, convert::address(address)?);
-        let account = self.chain()?.account(hash, address).map_err(errors::request)?;
+        let account = self.read_state(py, |chain| chain.account(hash, address))?;
         Ok(Account {
             nonce: account.nonce,
             balance: account.balance,
@@ -255,13 +302,13 @@ impl Engine {
 
     fn code<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8]) -> PyResult<Bytes<'py>> {
         let (hash, address) = (convert::hash(block_hash)?, convert::address(address)?);
-        Ok(convert::bytes(py, self.chain()?.code(hash, address).map_err(errors::request)?))
+        Ok(convert::bytes(py, self.read_state(py, |chain| chain.code(hash, address))?))
     }
 
     fn storage<'py>(&self, py: Python<'py>, block_hash: &[u8], address: &[u8], slot: &[u8]) -> PyResult<Bytes<'py>> {
         let (hash, address) = (convert::hash(block_hash)?, convert::address(address)?);
         let slot = U256::from_be_bytes(convert::hash(slot)?.0);
-        let value = self.chain()?.storage(hash, address, slot).map_err(errors::request)?;
+        let value = self.read_state(py, |chain| chain.storage(hash, address, slot))?;
         Ok(convert::bytes(py, value.to_be_bytes::<32>()))
     }
 
@@ -326,7 +373,7 @@ impl Engine {
         Ok(CallResult(result))
     }
 
-    #[pyo3(signature = (block_hash, request, *, gas_cap, state_overrides = None))]
+    #[pyo3(signature = (block_hash, request, *, gas_cap, state_overrides = None, block_overrides = None))]
     fn estimate_gas(
         &self,
         py: Python<'_>,
@@ -334,64 +381,47 @@ impl Engine {
         request: PyBackedBytes,
         gas_cap: u64,
         state_overrides: Option<PyBackedBytes>,
+        block_overrides: Option<PyBackedBytes>,
     ) -> PyResult<(u64, CallResult)> {
         let hash = convert::hash(block_hash)?;
         let (gas, result) = self.read(py, |chain| {
             let request = parse_call(&request)?;
-            let overrides = Overrides::parse(state_overrides.as_deref(), None)?;
+            let overrides = Overrides::parse(state_overrides.as_deref(), block_overrides.as_deref())?;
             chain.at(hash, |at| call::estimate_gas(at, &request, overrides, gas_cap))
         })?;
         Ok((gas, CallResult(result)))
     }
 
-    #[pyo3(signature = (block_hash, request, *, gas_cap))]
+    #[pyo3(signature = (block_hash, request, *, gas_cap, state_overrides = None, block_overrides = None))]
     fn access_list_json<'py>(
         &self,
         py: Python<'py>,
         block_hash: &[u8],
         request: PyBackedBytes,
         gas_cap: u64,
-    ) -> PyResult<Bytes<'py>> {
-        let hash = convert::hash(block_hash)?;
-        let list = self.read(py, |chain| {
-            let request = parse_call(&request)?;
-            chain.at(hash, |at| call::access_list(at, &request, gas_cap))
-        })?;
-        Ok(convert::bytes(py, to_json(&list)))
-    }
-
-    fn trace_transaction_json<'py>(
-        &self,
-        py: Python<'py>,
-        block_hash: &[u8],
-        index: usize,
-        tracer_config: PyBackedBytes,
-    ) -> PyResult<Bytes<'py>> {
-        let hash = convert::hash(block_hash)?;
-        let frame = self.read(py, |chain| chain.trace_transaction(hash, index, &tracer_config))?;
-        Ok(convert::bytes(py, frame))
-    }
-
-    #[pyo3(signature = (block_hash, request, tracer_config, *, gas_cap, state_overrides = None, block_overrides = None))]
-    #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
-    fn trace_call_json<'py>(
-        &self,
-        py: Python<'py>,
-        block_hash: &[u8],
-        request: PyBackedBytes,
-        tracer_config: PyBackedBytes,
-        gas_cap: u64,
         state_overrides: Option<PyBackedBytes>,
         block_overrides: Option<PyBackedBytes>,
     ) -> PyResult<Bytes<'py>> {
         let hash = convert::hash(block_hash)?;
-        let frame = self.read(py, |chain| {
+        let list = self.read(py, |chain| {
             let request = parse_call(&request)?;
-            let config = call::parse(&tracer_config, "tracer configuration")?;
             let overrides = Overrides::parse(state_overrides.as_deref(), block_overrides.as_deref())?;
-            chain.at(hash, |at| trace::trace_call(at, &request, overrides, gas_cap, config))
+            chain.at(hash, |at| call::access_list(at, &request, overrides, gas_cap))
         })?;
-        Ok(convert::bytes(py, to_json(&frame)))
+        Ok(convert::bytes(py, to_json(&list)))
+    }
+
+    #[pyo3(signature = (block_hash, payload, *, gas_cap))]
+    fn simulate_json<'py>(
+        &self,
+        py: Python<'py>,
+        block_hash: &[u8],
+        payload: PyBackedBytes,
+        gas_cap: u64,
+    ) -> PyResult<Bytes<'py>> {
+        let hash = convert::hash(block_hash)?;
+        let blocks = self.read(py, |chain| chain.simulate(hash, call::parse(&payload, "simulation")?, gas_cap))?;
+        Ok(convert::bytes(py, blocks))
     }
 
     // ---------------------------------------------------------------- building and importing
@@ -408,9 +438,7 @@ impl Engine {
         let hash = convert::hash(parent_hash)?;
         let chain = self.chain()?;
         let attributes = attributes.get().0.clone();
-        let candidates: Vec<_> = transactions.iter().map(|tx| Arc::clone(&tx.get().0)).collect();
-        let deadline =
-            deadline_seconds.map(|seconds| Instant::now() + Duration::from_secs_f64(seconds.clamp(0.0, 3600.0)));
+        let (candidates, deadline) = (candidates(&transactions), deadline(deadline_seconds));
         py.detach(|| chain.build(hash, attributes, &candidates, deadline)).map(ExecutedBlock).map_err(errors::block)
     }
 
@@ -466,7 +494,7 @@ impl Engine {
         let (anchor, fee_recipient) = (child::anchor(anchor)?, convert::address(fee_recipient)?);
         let inputs = Inputs { anchor, entries: &entries, time: timestamp, fee_recipient };
         let limits = Limits { proof_bytes: max_proof_bytes, posted_bytes: max_posted_bytes };
-        let candidates: Vec<_> = transactions.iter().map(|tx| Arc::clone(&tx.get().0)).collect();
+        let candidates = candidates(&transactions);
         ChildBlock::new(py, py.detach(|| chain.build_child(hash, inputs, &candidates, limits)).map_err(errors::block)?)
     }
 

@@ -26,6 +26,7 @@ create_exception!(_core, StoreSchema, StoreError, "The store was written by an i
 create_exception!(_core, StoreTruncated, StoreError, "The data file is shorter than its page table says.");
 create_exception!(_core, StoreUnsettled, StoreError, "The machine stopped while disk syncs were deferred.");
 create_exception!(_core, StoreFull, StoreError, "The disk or the maximum size is exhausted.");
+create_exception!(_core, UpstreamFailure, NoriaError, "The node behind a forked state did not answer as required.");
 create_exception!(_core, InvalidProgram, NoriaError, "A program that cannot be run: (kind, message).");
 create_exception!(
     _core,
@@ -57,6 +58,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("StoreTruncated", py.get_type::<StoreTruncated>())?;
     module.add("StoreUnsettled", py.get_type::<StoreUnsettled>())?;
     module.add("StoreFull", py.get_type::<StoreFull>())?;
+    module.add("UpstreamFailure", py.get_type::<UpstreamFailure>())?;
     module.add("InvalidProgram", py.get_type::<InvalidProgram>())?;
     module.add("SealBroken", py.get_type::<SealBroken>())?;
     module.add("CacheFailure", py.get_type::<CacheFailure>())?;
@@ -75,6 +77,7 @@ pub fn store(error: Store) -> PyErr {
         Store::Truncated { .. } => StoreTruncated::new_err(message),
         Store::Unsettled(_) => StoreUnsettled::new_err(message),
         Store::Unproven(_) => InvalidProof::new_err(message),
+        Store::Upstream(_) => UpstreamFailure::new_err(message),
         Store::Full(_) => StoreFull::new_err(message),
         Store::UnknownParent { .. } | Store::UnknownBlock(_) => UnknownBlock::new_err(message),
         Store::StateRemoved { .. } | Store::BlockRemoved { .. } => HistoryRemoved::new_err(message),

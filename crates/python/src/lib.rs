@@ -5,6 +5,7 @@ mod block;
 mod child;
 mod convert;
 mod crypto;
+mod dev;
 mod enclave;
 mod engine;
 mod errors;
@@ -16,6 +17,7 @@ mod proven;
 mod sandbox;
 mod state_transfer;
 mod statetest;
+mod tracing;
 mod transaction;
 
 use pyo3::prelude::*;
@@ -32,6 +34,8 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     child::register(module)?;
     statetest::register(module)?;
     engine::register(module)?;
+    module.add_class::<dev::DevEngine>()?;
+    module.add_class::<tracing::Tracer>()?;
     proven::register(module)?;
     module.add_class::<state_transfer::StateTransfer>()?;
     model::register(module)?;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use alloy_consensus::Transaction as _;
 use alloy_primitives::U256;
+use noria_crypto::ecdsa::PrivateKey;
 use noria_evm::engine::to_json;
-use noria_evm::transaction::{SignedTransaction, decode_many};
+use noria_evm::transaction::{SignedTransaction, Signer, decode_many};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyInt, PyList};
@@ -115,9 +116,21 @@ fn decode_transactions<'py>(py: Python<'py>, raws: Vec<PyBackedBytes>) -> PyResu
     Ok(list)
 }
 
+#[pyfunction]
+#[pyo3(signature = (request, *, private_key = None, impersonate = false))]
+fn build_transaction(request: &[u8], private_key: Option<&[u8]>, impersonate: bool) -> PyResult<Transaction> {
+    let request = crate::engine::parse_call(request).map_err(errors::request)?;
+    let key = private_key.map(PrivateKey::from_bytes).transpose();
+    let key = key.map_err(|error| errors::InvalidKey::new_err(error.to_string()))?;
+    let unsigned = if impersonate { Signer::Impersonation } else { Signer::Blank };
+    let built = SignedTransaction::from_request(request, key.as_ref().map_or(unsigned, Signer::Key));
+    built.map(|tx| Transaction(Arc::new(tx))).map_err(errors::transaction)
+}
+
 /// Add the class and the functions to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Transaction>()?;
+    module.add_function(wrap_pyfunction!(build_transaction, module)?)?;
     module.add_function(wrap_pyfunction!(decode_transaction, module)?)?;
     module.add_function(wrap_pyfunction!(decode_transactions, module)?)
 }

@@ -14,7 +14,7 @@ pub struct NewBlock {
     pub hash: B256,
     /// Hash of the parent header; ignored for genesis.
     pub parent_hash: B256,
-    /// Block number; 0 only for genesis.
+    /// Block number.
     pub number: u64,
     /// RLP of the header.
     pub header_rlp: Vec<u8>,

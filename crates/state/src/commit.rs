@@ -1,12 +1,15 @@
 //! Writing blocks and moving the head.
 
-use alloy_primitives::B256;
+use std::ops::Range;
+
+use alloy_primitives::{B256, Bytes};
 use heed::{PutFlags, RoTxn, RwTxn};
 
+use crate::batch::NodeBatch;
 use crate::block::{HeadChange, NewBlock, StoredHeader};
 use crate::errors::StoreError;
 use crate::items::Items;
-use crate::node::{LOCAL, Root, push_resolved, resolved};
+use crate::node::{LOCAL, NodeId, Root, push_resolved, resolved};
 use crate::schema::{HeaderRecord, MAX_EXTRA_KEY_BYTES, Part, Tables, damaged, encode_location, fork_key, hashes_of};
 use crate::store::{Failure, Store};
 
@@ -14,10 +17,15 @@ impl Store {
     /// Writes the genesis block to a new store and makes it the head. For an existing store, returns
     /// [`StoreError::Foreign`] if the stored genesis differs.
     pub fn init_genesis(&self, genesis: &NewBlock) -> Result<(), StoreError> {
-        genesis.check()?;
         if genesis.number != 0 {
             return Err(genesis.inconsistent("the genesis block must have number 0"));
         }
+        self.init_base(genesis)
+    }
+
+    /// Like [`Store::init_genesis`], for a first block with any number: the block at which another chain is forked.
+    pub fn init_base(&self, genesis: &NewBlock) -> Result<(), StoreError> {
+        genesis.check()?;
         let tables = &self.shared.tables;
         self.shared.write(|txn| match tables.meta_hash(txn, "genesis")? {
             Some(found) if found == genesis.hash => Ok(()),
@@ -63,6 +71,32 @@ impl Store {
         })
     }
 
+    /// Gives a stored block another state, without changing its header or hash. Only development chains do this.
+    ///
+    /// `root` is a stored state or refers to `nodes`. The old state stays readable. A store that prunes refuses,
+    /// because pruning relies on the nodes that each block has created.
+    pub fn replace_state(
+        &self,
+        hash: B256,
+        root: Root,
+        nodes: &NodeBatch,
+        codes: &[(B256, Bytes)],
+        extra: &[(Vec<u8>, Option<Vec<u8>>)],
+    ) -> Result<(), StoreError> {
+        let tables = &self.shared.tables;
+        self.shared.write(|txn| {
+            if tables.prunable(txn)? {
+                let reason = "a store that prunes cannot change a block's state".to_owned();
+                return Err(StoreError::Inconsistent { block: hash, reason }.into());
+            }
+            let (state_root, _) = tables.write_state(txn, hash, root, nodes, codes)?;
+            let header = tables.header(txn, hash)?.ok_or(StoreError::UnknownBlock(hash))?;
+            let record = HeaderRecord::encode(&StoredHeader { state_root, ..header });
+            tables.headers.put(txn, hash.as_slice(), &record)?;
+            tables.write_extra(txn, extra)
+        })
+    }
+
     /// Makes a stored block the canonical head and updates the indices, in one transaction.
     pub fn set_head(&self, hash: B256) -> Result<HeadChange, StoreError> {
         self.shared.write(|txn| self.shared.tables.move_head(txn, hash))
@@ -92,30 +126,43 @@ impl NewBlock {
 }
 
 impl Tables {
-    /// Writes a block without updating the canonical indices.
-    pub(crate) fn write_block(&self, txn: &mut RwTxn<'_>, block: &NewBlock) -> Result<(), Failure> {
+    /// Appends the nodes and code of a block's state. Returns its root with the final id, and the ids of the nodes.
+    fn write_state(
+        &self,
+        txn: &mut RwTxn<'_>,
+        block: B256,
+        root: Root,
+        nodes: &NodeBatch,
+        codes: &[(B256, Bytes)],
+    ) -> Result<(Root, Range<NodeId>), Failure> {
         let first = self.next_node(txn)?;
-        if block.state_root.id & LOCAL == 0 && block.state_root.id >= first {
-            return Err(block.inconsistent("the state root is not stored").into());
+        if root.id & LOCAL == 0 && root.id >= first {
+            return Err(StoreError::Inconsistent { block, reason: "the state root is not stored".to_owned() }.into());
         }
         let (mut next, mut record) = (first, Vec::with_capacity(1024));
-        for node in block.nodes.iter() {
+        for node in nodes.iter() {
             record.clear();
             push_resolved(&mut record, node, first);
             self.nodes.put_with_flags(txn, PutFlags::APPEND, &next, &record)?;
             next += 1;
         }
         self.meta.put(txn, "next_node", &next.to_le_bytes())?;
-        for (hash, code) in &block.codes {
+        for (hash, code) in codes {
             if self.code.get(txn, hash.as_slice())?.is_none() {
                 self.code.put(txn, hash.as_slice(), code)?;
             }
         }
+        Ok((Root { hash: root.hash, id: resolved(root.id, first) }, first..next))
+    }
+
+    /// Writes a block without updating the canonical indices.
+    pub(crate) fn write_block(&self, txn: &mut RwTxn<'_>, block: &NewBlock) -> Result<(), Failure> {
+        let (state_root, nodes) = self.write_state(txn, block.hash, block.state_root, &block.nodes, &block.codes)?;
         let header = StoredHeader {
             number: block.number,
             parent_hash: block.parent_hash,
-            state_root: Root { hash: block.state_root.hash, id: resolved(block.state_root.id, first) },
-            nodes: first..next,
+            state_root,
+            nodes,
             rlp: &block.header_rlp,
         };
         self.headers.put(txn, block.hash.as_slice(), &HeaderRecord::encode(&header))?;
@@ -180,8 +227,9 @@ impl Tables {
     /// The blocks to remove and add to move from the current head to `hash`.
     fn head_change(&self, txn: &RoTxn<'_>, hash: B256) -> Result<HeadChange, StoreError> {
         let mut change = HeadChange::default();
-        let parent = |(number, parent): (u64, B256)| match number {
-            0 => Ok(None),
+        let genesis = self.meta_hash(txn, "genesis")?;
+        let parent = |block: B256, (_, parent): (u64, B256)| match genesis {
+            Some(first) if first == block => Ok(None),
             _ => self.stored(txn, parent).map(|found| Some((parent, found))),
         };
         let mut new = Some((hash, self.stored(txn, hash)?));
@@ -193,11 +241,11 @@ impl Tables {
             if height(old) >= height(new) {
                 let Some((removed, at)) = old else { break };
                 change.removed.push(removed);
-                old = parent(at)?;
+                old = parent(removed, at)?;
             } else {
                 let Some((added, at)) = new else { break };
                 change.added.push(added);
-                new = parent(at)?;
+                new = parent(added, at)?;
             }
         }
         change.added.reverse();

@@ -120,6 +120,9 @@ pub enum StoreError {
     /// The store is not ready for this step of an import.
     #[error("the store cannot start at a checkpoint: {0}")]
     Import(&'static str),
+    /// The node behind a forked state did not supply a part of it.
+    #[error("{0}")]
+    Upstream(String),
     /// The store holds no genesis yet.
     #[error("the store has no genesis block yet; write it first")]
     NoGenesis,

@@ -147,6 +147,11 @@ impl Reader {
         }
         Ok(self.tables.extra.get(&self.txn, key)?)
     }
+
+    /// The keys of the `extra` table that start with `prefix`, without it.
+    pub fn extra_keys(&self, prefix: &[u8]) -> Result<Vec<&[u8]>, StoreError> {
+        self.tables.extra.prefix_iter(&self.txn, prefix)?.map(|entry| Ok(&entry?.0[prefix.len()..])).collect()
+    }
 }
 
 impl NodeSource for Reader {

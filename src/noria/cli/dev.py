@@ -21,10 +21,14 @@ if TYPE_CHECKING:
 LARGEST_CHAIN_ID: Final = 2**63 - 37
 TRANSACTIONS_SHOWN: Final = 16
 """Most transactions logged per block. For a larger block the log gives only the count."""
+MESSAGE_BYTES_MAX: Final = 128 << 20
+"""Limit for requests and responses. Opcode traces and dumps exceed a full node's."""
 EXAMPLES: Final = examples(
     "noria dev",
     "noria dev --port 0 --block-time 2",
     "noria dev --data-dir ./chain --accounts 3",
+    "noria dev --chain-id 31337",
+    "noria dev --fork-url http://127.0.0.1:8545 --fork-block-number 12 --port 8546",
 )
 
 
@@ -42,6 +46,26 @@ def dev(
             show_default=False,
         ),
     ] = None,
+    no_mining: Annotated[
+        bool, typer.Option("--no-mining", help="Produce blocks only on request (evm_mine).")
+    ] = False,
+    fork_url: Annotated[
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="Start with the state of the chain behind this JSON-RPC URL, and with its chain id.",
+            show_default=False,
+        ),
+    ] = None,
+    fork_block_number: Annotated[
+        int | None,
+        typer.Option(
+            min=0, max=2**62, help="Fork this block, and cache its state on disk.", show_default="the newest"
+        ),
+    ] = None,
+    no_fork_cache: Annotated[
+        bool, typer.Option("--no-fork-cache", help="Neither read nor write the cache of the forked state.")
+    ] = False,
     data_dir: Annotated[
         Path | None,
         typer.Option(
@@ -83,7 +107,7 @@ def dev(
     """Run a development chain with funded accounts.
 
     The node serves JSON-RPC over HTTP and WebSocket, and is ready when it prints `Listening on http://…`.
-    Press Ctrl-C to stop it.
+    Press Ctrl-C to stop it. Hardhat, viem and Foundry can use it in place of anvil.
 
     The default private keys are public. Use them only for development.
     """
@@ -93,6 +117,8 @@ def dev(
     from noria.node.logs import configure_logging
     from noria.rpc.config import RpcConfig
 
+    if no_mining and block_time is not None:
+        raise BadArgument("--no-mining and --block-time exclude each other: omit one")
     try:
         configure_logging("error" if quiet else log_level)
         node = DevConfig(
@@ -103,12 +129,18 @@ def dev(
             gas_limit=gas_limit,
             simulated_enclaves=simulated_enclaves,
             mnemonic=mnemonic or DEV_MNEMONIC,
+            automine=not no_mining,
+            fork_url=fork_url,
+            fork_block_number=fork_block_number,
+            fork_cache=not no_fork_cache,
         )
         server = RpcConfig(
             host=host,
             port=port,
             cors_origins=tuple(cors_origin or ()),
             allowed_hosts=tuple(allowed_host or ()),
+            max_body_bytes=MESSAGE_BYTES_MAX,
+            max_response_bytes=MESSAGE_BYTES_MAX,
         )
     except (InvalidConfiguration, ValueError) as error:
         raise BadArgument(str(error)) from None
@@ -131,7 +163,10 @@ async def _serve(node_config: DevConfig, rpc_config: RpcConfig, quiet: bool) -> 
         loop.add_signal_handler(number, stop.set)
     async with DevNode(node_config) as node:
         keys = {bytes(account.address): account.private_key for account in node.accounts}
-        backend = Backend(node.chain, client_version(), DevAccounts(keys))
+        # Hardhat's helpers refuse a node whose version does not start with a name that they know.
+        backend = Backend(
+            node.chain, f"anvil-compatible/{client_version()}", DevAccounts(keys), dev_node=node
+        )
         async with RpcServer(backend, rpc_config) as server:
             if not quiet:
                 _print_banner(node, server, rpc_config.host)
@@ -176,6 +211,7 @@ def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
         f"Gas limit  {node.spec.gas_limit}",
         f"Head       block {head.number}, 0x{head.hash.hex()}",
         f"Storage    {storage}",
+        *([f"Fork       block {node.fork.block.number} of {node.fork.node.origin}"] if node.fork else []),
         *([f"Enclaves   {SIMULATED_NOTICE}"] if node.spec.simulated_enclaves else []),
         "",
     ]
@@ -192,7 +228,8 @@ async def _log_blocks(node: DevNode) -> None:
         async with node.chain.events.subscribe_heads() as heads:
             try:
                 async for event in heads:
-                    _log_event(node, event)
+                    if node.logs_blocks:
+                        _log_event(node, event)
                 return
             except SubscriptionClosed:
                 # Logging fell behind. Subscribe again and continue with the next block.

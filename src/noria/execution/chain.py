@@ -202,6 +202,11 @@ class ExecutionChain:
         # A block is readable as soon as it is stored, shortly before the mempool is updated.
         return self.engine.head if self._changing else self.pool_head
 
+    @property
+    def next_base_fee(self) -> int:
+        """The base fee of the next block, in wei per gas."""
+        return self.head.next_base_fee()
+
     async def read(self, function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow engine read in a reader thread."""
         return await asyncio.get_running_loop().run_in_executor(self._readers, function, *arguments)
@@ -246,7 +251,7 @@ class ExecutionChain:
             Time after which the build adds no more transactions.
         """
         parent = self.pool_head
-        candidates = self._candidates(parent)
+        candidates = self._candidates(parent.next_base_fee(), self.spec.gas_limit)
         built, accounts = await self.read(
             self._writer.draft, parent, attributes, candidates, deadline_seconds
         )
@@ -334,11 +339,9 @@ class ExecutionChain:
     async def _write(self, function: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._writing, function, *arguments)
 
-    def _candidates(self, parent: Header) -> list[Transaction]:
-        """Return the best pending transactions for a child of `parent`."""
-        return self.mempool.candidates(
-            parent.next_base_fee(), limit=self.spec.gas_limit // TRANSFER_GAS + _SPARE_CANDIDATES
-        )
+    def _candidates(self, base_fee: int, gas_limit: int) -> list[Transaction]:
+        """Return the best pending transactions for a block."""
+        return self.mempool.candidates(base_fee, limit=gas_limit // TRANSFER_GAS + _SPARE_CANDIDATES)
 
     async def _import(
         self, rlp: bytes, system_calls: tuple[tuple[bytes, bytes], ...], make_head: bool | Extend | None

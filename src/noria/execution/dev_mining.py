@@ -21,7 +21,13 @@ _log = structlog.get_logger(__name__)
 
 
 def dev_attributes(
-    parent: Header, *, timestamp: int, gas_limit: int, fee_recipient: bytes = DEV_FEE_RECIPIENT
+    parent: Header,
+    *,
+    timestamp: int,
+    gas_limit: int,
+    fee_recipient: bytes = DEV_FEE_RECIPIENT,
+    prev_randao: bytes | None = None,
+    has_slot: bool = True,
 ) -> BlockAttributes:
     """Return the attributes of the child of ``parent`` on a development chain.
 
@@ -32,18 +38,24 @@ def dev_attributes(
     Parameters
     ----------
     timestamp
-        Block time in Unix seconds, later than the parent's.
+        Block time in Unix seconds.
     gas_limit
         Gas limit of the new block.
+    prev_randao
+        Replaces the derived value.
+    has_slot
+        Whether the block calls `Consensus`, which fails before the time of genesis.
     """
-    prev_randao = blake3(RANDAO_TAG + parent.prev_randao + (parent.number + 1).to_bytes(8, "big"))
+    prev_randao = prev_randao or blake3(
+        RANDAO_TAG + parent.prev_randao + (parent.number + 1).to_bytes(8, "big")
+    )
     return BlockAttributes(
         timestamp=timestamp,
         fee_recipient=fee_recipient,
         prev_randao=prev_randao,
         parent_beacon_block_root=blake3(parent.hash),
         gas_limit=gas_limit,
-        system_calls=block_start_calls(prev_randao),
+        system_calls=block_start_calls(prev_randao) if has_slot else (),
     )
 
 
@@ -101,7 +113,7 @@ class IntervalMining:
         if not 0 < period_seconds <= 86_400:
             raise ValueError(f"block time {period_seconds:g} s is not between 0 and 86400 s")
         self._produce = produce
-        self._period = period_seconds
+        self.period_seconds = period_seconds
 
     def wake(self) -> None:
         """Do nothing, because only the timer triggers blocks."""
@@ -109,7 +121,7 @@ class IntervalMining:
     async def run(self) -> None:
         """Mine blocks until cancelled."""
         loop = asyncio.get_running_loop()
-        due = loop.time() + self._period
+        due = loop.time() + self.period_seconds
         while True:
             await asyncio.sleep(due - loop.time())
             try:
@@ -117,4 +129,4 @@ class IntervalMining:
             except Exception as error:
                 _log.error("block_production_failed", error=str(error), kind=type(error).__name__)
             # After a long build, skip the missed periods instead of mining a burst of blocks.
-            due = max(due + self._period, loop.time())
+            due = max(due + self.period_seconds, loop.time())

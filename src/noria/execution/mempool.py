@@ -112,6 +112,11 @@ class Mempool:
         entry = self._by_hash.get(tx_hash)
         return entry is not None and entry.nonce == self._senders[entry.transaction.sender].nonce
 
+    def is_executable(self, tx_hash: bytes) -> bool:
+        """Return whether a transaction is in the pool and waits behind no gap."""
+        entry = self._by_hash.get(tx_hash)
+        return entry is not None and entry.nonce < self._senders[entry.transaction.sender].next
+
     def executable(self, sender: bytes, start: int | None = None) -> Iterator[Transaction]:
         """Iterate over a sender's executable transactions, optionally from a nonce on."""
         queue = self._senders.get(sender)

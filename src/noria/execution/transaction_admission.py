@@ -227,7 +227,8 @@ class TransactionAdmission:
 
     async def _run(self, count: int, function: Callable[..., T], *arguments: Any) -> T:
         """Call the engine for `count` transactions: directly up to `INLINE`, otherwise in a thread."""
-        if count <= INLINE:
+        # A fork may have to fetch the accounts.
+        if count <= INLINE and not self._chain.engine.is_fork:
             return function(*arguments)
         return await asyncio.get_running_loop().run_in_executor(self._executor, function, *arguments)
 

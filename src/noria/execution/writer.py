@@ -49,25 +49,6 @@ class StoredHeadChange:
     accounts: dict[bytes, tuple[int, int]] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class Built:
-    """The outcome of building a block.
-
-    Attributes
-    ----------
-    change
-        The head change; ``None`` if the block was empty and therefore not stored.
-    accounts
-        Nonce and balance (wei) of the senders of rejected transactions, if no block was stored.
-    rejected
-        (hash, kind, message) of each rejected candidate.
-    """
-
-    change: StoredHeadChange | None
-    accounts: dict[bytes, tuple[int, int]]
-    rejected: list[tuple[bytes, str, str]]
-
-
 class ChainWriter:
     """Changes the stored chain. Not thread-safe.
 
@@ -76,38 +57,6 @@ class ChainWriter:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-
-    def build(
-        self,
-        parent: Header,
-        attributes: BlockAttributes,
-        candidates: Sequence[Transaction],
-        others: Collection[bytes],
-        empty: bool,
-    ) -> Built:
-        """Build a child of the head from these candidates, store it and make it the head.
-
-        Parameters
-        ----------
-        others
-            Additional senders whose accounts the result must include.
-        empty
-            Whether to store the block even if it has no transactions.
-        """
-        block = self._engine.build(parent.hash, attributes, candidates, deadline_seconds=BUILD_SECONDS_MAX)
-        hashes = block.transaction_hashes
-        rejected = block.rejected
-        concerned = {*hashes, *(tx_hash for tx_hash, _, _ in rejected)}
-        senders = {transaction.sender for transaction in candidates if transaction.hash in concerned}
-        senders.update(others)
-        if not hashes and not empty:
-            return Built(None, self._accounts(parent.hash, senders), rejected)
-        self._engine.commit(block, make_head=True)
-        header = block.header
-        change = StoredHeadChange(
-            head=header, added=[(header, hashes)], accounts=self._accounts(header.hash, senders)
-        )
-        return Built(change, {}, rejected)
 
     def execute(
         self,
@@ -158,7 +107,7 @@ class ChainWriter:
         )
         refused = {tx_hash for tx_hash, _, _ in block.rejected}
         senders = {transaction.sender for transaction in candidates if transaction.hash in refused}
-        return block, self._accounts(parent.hash, senders)
+        return block, self.accounts(parent.hash, senders)
 
     def store(self, block: ExecutedBlock, senders: Collection[bytes]) -> StoredHeadChange | None:
         """Store a locally built block. It becomes the head if it extends the current head."""
@@ -209,7 +158,7 @@ class ChainWriter:
             removed=removed,
             added=blocks,
             reinstated=back,
-            accounts=self._accounts(head.hash, concerned),
+            accounts=self.accounts(head.hash, concerned),
         )
 
     def _removed(self, removed: Iterable[bytes]) -> list[Transaction]:
@@ -223,6 +172,7 @@ class ChainWriter:
             blocks.append(transactions)
         return [transaction for block in reversed(blocks) for transaction in block]
 
-    def _accounts(self, block_hash: bytes, senders: Collection[bytes]) -> dict[bytes, tuple[int, int]]:
+    def accounts(self, block_hash: bytes, senders: Collection[bytes]) -> dict[bytes, tuple[int, int]]:
+        """Return the nonce and balance (wei) of each sender after a block."""
         wanted = list(senders)
         return dict(zip(wanted, self._engine.nonces(block_hash, wanted), strict=True))

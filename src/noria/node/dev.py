@@ -11,20 +11,28 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+import msgspec
 import structlog
 
-from noria._core import Engine
+from noria._core import DevEngine, Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
 from noria.execution.dev_chain import DevChain
+from noria.execution.dev_contracts import well_known_contracts
 from noria.execution.forks import ENCLAVES, FORKS_AT_GENESIS, PARENT_GAS_LIMIT_MIN
 from noria.execution.hub_parameters import LOCAL_HUB, MAIN_HUB, HubParameters
 from noria.execution.mempool import MempoolLimits
 from noria.execution.oracle_parameters import LOCAL_ORACLE, MAIN_ORACLE
-from noria.execution.spec import ChainSpec, dev_spec
+from noria.execution.spec import DEV_BALANCE, MIN_GAS_LIMIT, ChainSpec, GenesisAccount, dev_spec
 from noria.node.data_dir import save_spec, saved_spec, store_path
 from noria.node.errors import ChainMismatch, InvalidConfiguration
+from noria.node.forking.forked_state import ForkedState
+from noria.node.forking.upstream import UpstreamNode
+from noria.primitives.hexes import format_data
 
 BLOCK_TIME_MAX_SECONDS: Final = 86_400
+_FORK_WITH_FOLDER: Final = (
+    "a fork cannot be stored: omit --data-dir, and save its changes with anvil_dumpState"
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -56,6 +64,13 @@ class DevConfig:
         Mempool limits. ``None`` selects the defaults for a development chain.
     hub
         The periods and limits of a new chain's children. A gas limit below 2**24 allows no children.
+    fork_url
+        The JSON-RPC URL of a node whose state the chain starts with. Chain id and gas limit then default to
+        that chain's. A fork has no `data_dir`.
+    fork_block_number
+        The block to fork; by default the newest.
+    fork_cache
+        Whether to keep the fetched state of `fork_block_number` on disk.
     """
 
     data_dir: Path | None = None
@@ -68,6 +83,9 @@ class DevConfig:
     simulated_enclaves: bool = False
     mempool: MempoolLimits | None = None
     hub: HubParameters = LOCAL_HUB
+    fork_url: str | None = field(default=None, repr=False)
+    fork_block_number: int | None = None
+    fork_cache: bool = True
 
     def __post_init__(self) -> None:
         """Raise `InvalidConfiguration` if a value is out of bounds."""
@@ -80,6 +98,10 @@ class DevConfig:
             raise InvalidConfiguration(
                 f"block time {period:g} s is out of bounds: more than 0, at most {BLOCK_TIME_MAX_SECONDS} s"
             )
+        if self.fork_url is None and self.fork_block_number is not None:
+            raise InvalidConfiguration("a block to fork needs the node that has it: add --fork-url")
+        if self.fork_url is not None and self.data_dir is not None:
+            raise InvalidConfiguration(_FORK_WITH_FOLDER)
 
 
 class DevNode:
@@ -96,6 +118,10 @@ class DevNode:
         The running chain, its specification and its folder. Available between `start` and `stop`.
     accounts
         The funded accounts and their publicly known keys.
+    fork
+        The forked state, if the chain has one.
+    logs_blocks
+        Whether the user wants a log line for each block.
 
     Examples
     --------
@@ -107,6 +133,11 @@ class DevNode:
     def __init__(self, config: DevConfig) -> None:
         self.config = config
         self.accounts: list[DevAccount] = dev_accounts(config.accounts, config.mnemonic)
+        self.fork: ForkedState | None = None
+        self.logs_blocks = True
+        self._fork_url = config.fork_url
+        self._resetting = asyncio.Lock()
+        self._store: Path | None = None
         self._chain: DevChain | None = None
         self._engine: Engine | None = None
         self._temporary: Path | None = None
@@ -142,6 +173,8 @@ class DevNode:
             If the stored specification is damaged, or a value for a new chain is out of bounds.
         StoreError
             If the store cannot be opened; `StoreLocked` if another process uses it.
+        UpstreamFailure
+            If the node to fork does not supply the block.
         """
         if self._chain is not None:
             raise RuntimeError("the node is already running")
@@ -156,8 +189,13 @@ class DevNode:
             self._temporary = Path(tempfile.mkdtemp(prefix="noria-dev-"))
         self._data_dir = self._temporary or self.config.data_dir
         assert self._data_dir is not None
-        spec = self._specification(self._data_dir)
-        self._engine = await asyncio.to_thread(self._open, self._data_dir, spec)
+        self._store = store_path(self._data_dir)
+        if self._fork_url is None:
+            spec = self._specification(self._data_dir)
+        else:
+            self.fork = await self._connect(self._fork_url, self.config.fork_block_number)
+            spec = self._new_specification(self.fork)
+        self._engine = await asyncio.to_thread(self._open, self._store, spec, self.fork)
         chain = DevChain(
             self._engine,
             spec,
@@ -178,6 +216,9 @@ class DevNode:
     async def stop(self) -> None:
         """Finish pending writes, close the store and remove the folder if it is temporary."""
         chain, self._chain = self._chain, None
+        fork, self.fork = self.fork, None
+        if fork is not None:
+            fork.close()
         if chain is not None:
             await chain.stop()
             _log.info("node_stopped", head=chain.head.number)
@@ -189,6 +230,66 @@ class DevNode:
             await asyncio.to_thread(shutil.rmtree, temporary, ignore_errors=True)
         self._data_dir = None
 
+    async def reset(self, *, fork: bool = False, url: str | None = None, number: int | None = None) -> None:
+        """Start the chain again: at its genesis, or as a fork. After a failure, the old chain goes on.
+
+        Parameters
+        ----------
+        fork
+            Whether to fork. Without any known URL or block number, this has no effect.
+        url, number
+            The node and its block; by default the last node and its newest block.
+
+        Raises
+        ------
+        InvalidConfiguration
+            If a block but no node is known, or if a stored chain would become a fork.
+        UpstreamFailure
+            If the node does not supply the block.
+        """
+        url = (url or self._fork_url) if fork else None
+        if url is None and number is not None:
+            raise InvalidConfiguration("a block to fork needs the node that has it: add jsonRpcUrl")
+        if url is not None and self._temporary is None:
+            raise InvalidConfiguration(_FORK_WITH_FOLDER)
+        # A request that times out must not leave the engine and the fork out of step.
+        await asyncio.shield(self._reset(url, number))
+
+    async def _reset(self, url: str | None, number: int | None) -> None:
+        async with self._resetting:
+            if url is None and self.fork is None:
+                await self.chain.reset()
+                return
+            store, fork = Path(tempfile.mkdtemp(prefix="store-", dir=self._temporary)), None
+            try:
+                fork = None if url is None else await self._connect(url, number)
+                spec = self._new_specification(fork)
+                await self.chain.reset((await asyncio.to_thread(self._open, store, spec, fork), spec))
+                assert self._store is not None
+                store, self._store, fork, self.fork = self._store, store, self.fork, fork
+                self._fork_url = url or self._fork_url
+            finally:
+                # These are now the old chain's, unless the reset has failed.
+                if fork is not None:
+                    fork.close()
+                await asyncio.to_thread(shutil.rmtree, store, ignore_errors=True)
+
+    async def set_fork_url(self, url: str) -> None:
+        """Fetch the forked state from another node, and use that node for later resets.
+
+        Raises
+        ------
+        UpstreamFailure
+            If the URL is invalid, or the node lacks the forked block.
+        """
+        node = UpstreamNode(url)
+        if self.fork is not None:
+            await asyncio.to_thread(self.fork.use, node)
+        self._fork_url = url
+
+    async def _connect(self, url: str, number: int | None) -> ForkedState:
+        return await asyncio.to_thread(ForkedState, UpstreamNode(url), number, cache=self.config.fork_cache)
+
     async def __aenter__(self) -> Self:
         """Start the node."""
         await self.start()
@@ -198,9 +299,26 @@ class DevNode:
         """Stop the node."""
         await self.stop()
 
-    def _open(self, data_dir: Path, spec: ChainSpec) -> Engine:
-        # A temporary store does not need to survive a power cut.
-        return Engine(str(store_path(data_dir)), spec.engine_json(), sync=self._temporary is None)
+    def _open(self, store: Path, spec: ChainSpec, fork: ForkedState | None) -> Engine:
+        if fork is None:
+            # A temporary store does not need to survive a power cut.
+            return Engine(str(store), spec.engine_json(), sync=self._temporary is None)
+        engine = Engine(str(store), fork.engine_json(spec), sync=False, upstream=fork)
+        try:
+            head = engine.genesis_hash
+            # On public chains, thieves have delegated these accounts to code that takes all their money.
+            edits = {
+                format_data(account.address): {"balance": hex(DEV_BALANCE), "code": "0x"}
+                for account in self.accounts
+            }
+            for address, code in well_known_contracts().items():
+                if not engine.code(head, address):
+                    edits[format_data(address)] = {"nonce": "0x1", "code": format_data(code)}
+            DevEngine(engine).edit_state(head, msgspec.json.encode(edits))
+        except BaseException:
+            engine.close()
+            raise
+        return engine
 
     def _specification(self, data_dir: Path) -> ChainSpec:
         existing = saved_spec(data_dir)
@@ -209,12 +327,18 @@ class DevNode:
         self._check_match(data_dir, existing)
         return existing
 
-    def _new_specification(self) -> ChainSpec:
+    def _new_specification(self, fork: ForkedState | None = None) -> ChainSpec:
         spec = dev_spec([account.address for account in self.accounts], int(time.time()))
         chain_id, gas_limit = self.config.chain_id, self.config.gas_limit
+        if fork is not None:
+            spec = dataclasses.replace(spec, timestamp=fork.block.timestamp)
+            chain_id = chain_id or fork.block.chain_id
+            gas_limit = gas_limit or max(fork.block.gas_limit, MIN_GAS_LIMIT)
+        contracts = {at: GenesisAccount(nonce=1, code=code) for at, code in well_known_contracts().items()}
         fits_proofs = gas_limit is None or gas_limit >= PARENT_GAS_LIMIT_MIN
         return dataclasses.replace(
             spec,
+            alloc={**spec.alloc, **contracts},
             chain_id=spec.chain_id if chain_id is None else chain_id,
             gas_limit=spec.gas_limit if gas_limit is None else gas_limit,
             forks=FORKS_AT_GENESIS if fits_proofs else ((ENCLAVES, 0),),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
     from noria.node.child import ChildNode
+    from noria.node.dev import DevNode
     from noria.node.view import NodeView
 
 
@@ -70,6 +71,8 @@ class Backend:
         The view of a full node, which enables ``noria_*``, ``/metrics`` and ``/health``.
     child
         The node of a child chain, for `noria.rpc.methods.child`.
+    dev_node
+        The development node that owns `chain`, which enables forking.
     """
 
     chain: ExecutionChain
@@ -78,3 +81,4 @@ class Backend:
     finality: FinalityTags | None = None
     consensus: NodeView | None = None
     child: ChildNode | None = None
+    dev_node: DevNode | None = None

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria._core import Engine, Header
+from noria.execution.dev_chain import DevChain
 from noria.execution.fetched_history import require_fetched
 from noria.rpc.backend import DevAccounts, FinalityTags, HeadIsFinal
 from noria.rpc.errors import RpcError, server_error
@@ -16,7 +20,9 @@ from noria.rpc.params import BlockRef
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
     from noria.node.child import ChildNode
+    from noria.node.dev import DevNode
     from noria.node.explorer.explorer import Explorer
+    from noria.node.forking.forked_state import ForkedState
     from noria.node.view import NodeView
     from noria.rpc.backend import Backend
     from noria.rpc.config import RpcConfig
@@ -26,6 +32,8 @@ if TYPE_CHECKING:
     from noria.rpc.subscriptions import Subscriptions
     from noria.rpc.workers import Workers
 
+T = TypeVar("T")
+
 
 @dataclass(slots=True)
 class DevState:
@@ -33,15 +41,29 @@ class DevState:
 
     Attributes
     ----------
-    snapshots
-        Maps each snapshot number to the head hash at that time, oldest first.
+    node
+        The node that owns the chain, if the server was given one.
+    impersonated
+        The impersonated addresses, in order.
+    impersonates_all
+        Whether every address is impersonated.
+    instance_id
+        Random bytes by which tools notice that the chain has started again.
     sending
         Held while ``eth_sendTransaction`` chooses a nonce and submits.
     """
 
-    snapshots: dict[int, bytes] = field(default_factory=dict)
-    last_snapshot: int = 0
+    node: DevNode | None = None
+    impersonated: dict[bytes, None] = field(default_factory=dict)
+    impersonates_all: bool = False
+    instance_id: bytes = field(default_factory=lambda: secrets.token_bytes(32))
     sending: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def reset(self) -> None:
+        """End all impersonations, and take a new instance id."""
+        self.impersonated.clear()
+        self.impersonates_all = False
+        self.instance_id = secrets.token_bytes(32)
 
 
 @dataclass(slots=True)
@@ -60,6 +82,7 @@ class Services:
     filters: Filters
     registry: Registry
     dev: DevState | None = None
+    dev_chain: DevChain | None = None
     consensus: NodeView | None = None
     explorer: Explorer | None = None
     child: ChildNode | None = None
@@ -77,6 +100,7 @@ class Services:
         registry: Registry,
     ) -> Services:
         """Combine a backend with the server components."""
+        chain, is_dev = backend.chain, backend.accounts is not None
         return cls(
             chain=backend.chain,
             engine=backend.chain.engine,
@@ -85,15 +109,41 @@ class Services:
             finality=backend.finality or backend.consensus or HeadIsFinal(backend.chain),
             config=config,
             workers=workers,
-            inline=InlineCalls(workers),
+            inline=InlineCalls(workers, lambda: is_dev and chain.engine.is_fork),
             feed=feed,
             filters=filters,
             registry=registry,
-            dev=None if backend.accounts is None else DevState(),
+            dev=DevState(backend.dev_node) if is_dev else None,
+            dev_chain=chain if is_dev and isinstance(chain, DevChain) else None,
             consensus=backend.consensus,
             explorer=None if backend.consensus is None else backend.consensus.explorer,
             child=backend.child,
         )
+
+    @property
+    def fork(self) -> ForkedState | None:
+        """The forked state, if the chain has one."""
+        return None if self.dev is None or self.dev.node is None else self.dev.node.fork
+
+    def has_pending(self, ref: BlockRef) -> bool:
+        """Return whether the reference means a development node's pending block, which `state` builds."""
+        return ref.tag == "pending" and self.dev_chain is not None
+
+    async def state(self, ref: BlockRef) -> bytes:
+        """Like `state_hash`, but return the handle of a development node's pending block."""
+        if self.dev_chain is not None and ref.tag == "pending":
+            return (await self.dev_chain.pending_block()).handle
+        return self.state_hash(ref)
+
+    def read_state(self, ref: BlockRef, read: Callable[[bytes], T]) -> T | Coroutine[Any, Any, T]:
+        """Call `read` with a block's hash: at once, or in a thread if the state must be built or fetched."""
+        if self.dev_chain is None or not (ref.tag == "pending" or self.engine.is_fork):
+            return read(self.state_hash(ref))
+
+        async def later() -> T:
+            return await self.workers.run(read, await self.state(ref))
+
+        return later()
 
     def block_hash(self, ref: BlockRef) -> bytes | None:
         """Resolve a block reference to a hash, or ``None`` if the block is unknown.
@@ -107,7 +157,6 @@ class Services:
         """
         tag = ref.tag
         if tag is not None:
-            # There is no pending block: transactions enter a block and are executed in one step.
             if tag in ("latest", "pending"):
                 return self.chain.head.hash
             if tag == "earliest":
@@ -145,6 +194,8 @@ class Services:
         """Resolve a block reference to a number. An explicit number is returned unchecked."""
         if ref.number is not None:
             return ref.number
+        if ref.tag == "earliest":
+            return 0
         return self.header(self.state_hash(ref)).number
 
     def header(self, block_hash: bytes) -> Header:
@@ -189,3 +240,8 @@ class Context:
     owner: str
     subscriptions: Subscriptions | None = None
     sees_own: bool = False
+
+    async def call(self, name: str, *arguments: Any) -> Any:
+        """Call the server's own method of this name with decoded arguments."""
+        result = self.node.registry.methods[name].handler(self, *arguments)
+        return await result if type(result) is CoroutineType else result

@@ -25,6 +25,10 @@ class CorkedTransport(asyncio.Transport):
             self._loop.call_soon(self._flush)
         self._held.append(data)
 
+    def is_flushed(self) -> bool:
+        """Return whether the underlying transport has all data, and takes more."""
+        return not self._held and not self._transport.is_closing()
+
     def _flush(self) -> None:
         if self._held:
             held, self._held = self._held, []

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from types import CoroutineType
 from typing import Any, Final
 
 import msgspec
@@ -14,15 +15,18 @@ from msgspec import Raw
 
 from noria._core import (
     HistoryRemoved,
+    InvalidBlock,
     InvalidRequest,
     InvalidTransaction,
     NoriaError,
     StoreError,
     UnknownBlock,
+    UpstreamFailure,
 )
 from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.rejections import RejectedTransaction
 from noria.market.access import ChainAccessError
+from noria.node.errors import NodeError
 from noria.primitives.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc import errors
 from noria.rpc.errors import RpcError
@@ -111,16 +115,40 @@ class Dispatcher:
         except _PARSE_FAILURES as error:
             return failure(errors.parse_error(_parse_reason(error)))
         if isinstance(parsed, RpcRequest):
-            return await self._single(self._prepare(parsed), context)
+            return await self._single(self._prepare(parsed, context), context)
         if not parsed:
             return failure(errors.invalid_request("empty batch"))
         if len(parsed) > self.max_batch:
             return self._batch_too_large(parsed)
         return await self._batch(parsed, context)
 
+    def answer_now(self, body: bytes, context: Any) -> bytes | None:
+        """Answer a valid single request that need not wait, or return ``None`` and leave it to `answer`.
+
+        The body must be too short to exceed the limits of `noria.primitives.json_limits`.
+        """
+        try:
+            request = _one.decode(body)
+        except (msgspec.MsgspecError, *_PARSE_FAILURES):
+            return None
+        known = self.registry.methods.get(request.method)
+        if known is None or known.is_async:
+            return None
+        call = self._prepare(request, context)
+        if isinstance(call, _Refused) or call.id is None:
+            return None
+        try:
+            result = call.method.handler(context, *call.arguments)
+        except Exception as error:
+            result = rpc_error(error, known.name)
+        if type(result) is CoroutineType:
+            result.close()
+            return None
+        return self._encode(call, result)
+
     # -- one request
 
-    def _prepare(self, request: RpcRequest) -> _Call | _Refused:
+    def _prepare(self, request: RpcRequest, context: Any) -> _Call | _Refused:
         text = bytes(request.id)
         request_id = request.id if text else None
         if text and not _valid_id(text):
@@ -135,22 +163,24 @@ class Dispatcher:
         if method is None:
             return _Refused(request_id, errors.method_not_found(request.method))
         try:
-            return _Call(request_id, method, method.bind(request.params))
+            arguments = method.bind(request.params)
         except RpcError as error:
             return _Refused(request_id, error)
         except RecursionError:
             return _Refused(request_id, errors.invalid_params("arguments are nested too deeply"))
+        if method.route is not None and (routed := method.route(context, method, request.params, arguments)):
+            method, arguments = routed
+        return _Call(request_id, method, arguments)
 
     async def _single(self, call: _Call | _Refused, context: Any) -> bytes | None:
         if isinstance(call, _Refused):
             return None if call.id is None else failure(call.error, call.id)
         method = call.method
         try:
-            if method.is_async:
+            result = method.handler(context, *call.arguments)
+            if type(result) is CoroutineType:
                 async with asyncio.timeout(self.request_seconds):
-                    result = await method.handler(context, *call.arguments)
-            else:
-                result = method.handler(context, *call.arguments)
+                    result = await result
         except Exception as error:
             result = rpc_error(error, method.name)
         return self._encode(call, result)
@@ -171,7 +201,7 @@ class Dispatcher:
     # -- batches
 
     async def _batch(self, items: Sequence[Raw], context: Any) -> bytes | None:
-        calls = [self._prepare_item(item) for item in items]
+        calls = [self._prepare_item(item, context) for item in items]
         answers: list[bytes] = []
         size, index = 0, 0
         yield_at = time.monotonic() + _TURN_SECONDS
@@ -197,9 +227,9 @@ class Dispatcher:
             return self._fail_remaining(calls, answers, errors.timed_out())
         return b"[" + b",".join(answers) + b"]" if answers else None
 
-    def _prepare_item(self, item: Raw) -> _Call | _Refused:
+    def _prepare_item(self, item: Raw, context: Any) -> _Call | _Refused:
         try:
-            return self._prepare(_one.decode(item))
+            return self._prepare(_one.decode(item), context)
         except msgspec.ValidationError:
             error, request_id = _explain(bytes(item))
             return _Refused(request_id, error)
@@ -299,9 +329,9 @@ def rpc_error(error: Exception, method: str) -> RpcError:
             return errors.timed_out()
         case RejectedTransaction():
             return errors.server_error(error.message)
-        case InvalidTransaction():
+        case InvalidTransaction() | InvalidBlock():
             return errors.server_error(str(error.args[-1]))
-        case InvalidTimestamp() | ChainAccessError():
+        case InvalidTimestamp() | ChainAccessError() | UpstreamFailure() | NodeError():
             return errors.server_error(str(error))
         case ChainStopped():
             return errors.server_error("the node is shutting down")
@@ -322,7 +352,14 @@ def rpc_error(error: Exception, method: str) -> RpcError:
 def _engine_request_error(message: str, method: str) -> RpcError:
     """Convert the engine's parse error for a call object or overrides to an RPC error."""
     options = method == "debug_traceCall"
-    for what, index in (("call object", 0), ("state override", 2), ("block override", 2 if options else 3)):
+    positions = {
+        "call object": 0,
+        "simulation": 0,
+        "state override": 0 if method == "eth_simulateV1" else 2,
+        "block override": 2 if options else 3,
+        "tracer configuration": 2 if options else 1,
+    }
+    for what, index in positions.items():
         if message.startswith(what):
             return errors.invalid_params(f"invalid argument {index}: {message}")
     return errors.server_error(message)

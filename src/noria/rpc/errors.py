@@ -16,6 +16,7 @@ TIMED_OUT: Final = -32002
 RESPONSE_TOO_LARGE: Final = -32003
 LIMIT_EXCEEDED: Final = -32005
 EXECUTION_REVERTED: Final = 3
+NOT_MINED: Final = 4
 HISTORY_REMOVED: Final = 4444
 
 
@@ -82,6 +83,12 @@ def timed_out() -> RpcError:
 def response_too_large() -> RpcError:
     """Return the error for a response above `noria.rpc.RpcConfig.max_response_bytes` (-32003)."""
     return RpcError(RESPONSE_TOO_LARGE, "response too large")
+
+
+def not_mined(tx_hash: str, seconds: float) -> RpcError:
+    """Return the error for a transaction that still waits in the mempool (4, EIP-7966)."""
+    message = f"the transaction was added to the transaction pool but wasn't processed in {seconds:g}s"
+    return RpcError(NOT_MINED, message, tx_hash)
 
 
 def reverted(output: bytes) -> RpcError:

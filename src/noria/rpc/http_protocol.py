@@ -1,4 +1,4 @@
-"""uvicorn's HTTP protocol, extended with limits on request headers."""
+"""uvicorn's HTTP protocol, extended with limits on request headers and a short cut for repeated ones."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from noria.rpc.corked import CorkedTransport
+from noria.rpc.repeated_head import REQUEST_BYTES_MAX, RepeatedHead
 
 _TOO_LARGE: Final = (
     b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
@@ -45,13 +46,49 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._heads_in_data = 0
         self._request_bytes = 0
         self._head_since: float | None = None
+        self._in_request = False
+        self._last_request: tuple[bytes, Any] | None = None
+        self._repeated: RepeatedHead | None = None
+        self._answered_at = 0.0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Start the time limit for the first request's headers."""
-        super().connection_made(CorkedTransport(transport, self.loop))
+        self._write_now = transport.write
+        self._corked = CorkedTransport(transport, self.loop)
+        super().connection_made(self._corked)
         self._head_since = self.loop.time()
 
     def data_received(self, data: bytes) -> None:
+        """Answer a repeated head at once, or else parse the data."""
+        is_idle = not self._in_request and (self.cycle is None or self.cycle.response_complete)
+        if is_idle and self._respond_now(data):
+            return
+        self._parse(data)
+        if is_idle and self._heads_in_data == 1 and len(data) <= REQUEST_BYTES_MAX:
+            self._last_request = data, self.cycle and self.cycle.scope
+
+    def _respond_now(self, data: bytes) -> bool:
+        if self._last_request is not None:
+            (first, scope), self._last_request = self._last_request, None
+            self._repeated = (scope and RepeatedHead.of(first, scope)) or self._repeated
+        if self._repeated is None or self.flow.write_paused or not self._corked.is_flushed():
+            return False
+        response = self._repeated.respond(data)
+        if response is None:
+            return False
+        self._write_now(response)
+        self._answered_at = self.loop.time()
+        return True
+
+    def timeout_keep_alive_handler(self) -> None:
+        """Close an idle connection. The short cut only notes the time, because renewing a timer is slow."""
+        left = self._answered_at + self.timeout_keep_alive - self.loop.time()
+        if left > 0:
+            self.timeout_keep_alive_task = self.loop.call_later(left, self.timeout_keep_alive_handler)
+        else:
+            super().timeout_keep_alive_handler()
+
+    def _parse(self, data: bytes) -> None:
         """Feed the parser, and close the connection if the request exceeds a size limit."""
         was_in_head = self._in_head
         self._heads_in_data = 0
@@ -71,6 +108,11 @@ class BoundedHttpProtocol(HttpToolsProtocol):
                 self.transport.write(_TOO_LARGE)
                 self.transport.close()
 
+    def on_message_begin(self) -> None:
+        """Note that the following data belongs to this request."""
+        self._in_request = True
+        super().on_message_begin()
+
     def on_headers_complete(self) -> None:
         """Start the request."""
         self._in_head = False
@@ -82,7 +124,7 @@ class BoundedHttpProtocol(HttpToolsProtocol):
 
     def on_message_complete(self) -> None:
         """Finish the body and expect the next request's headers."""
-        self._in_head = True
+        self._in_head, self._in_request = True, False
         super().on_message_complete()
 
     def is_stuck(self, limit_seconds: float) -> bool:

@@ -25,27 +25,37 @@ _KINDS_KEPT: Final = 4_096
 
 
 class InlineCalls:
-    """Runs each engine call inline or in a thread, based on earlier calls of its kind."""
+    """Runs each engine call inline or in a thread, based on earlier calls of its kind.
 
-    __slots__ = ("_open_from", "_quick", "_workers")
+    While `may_block` returns true, as on a fork, a kind's past says nothing and every call uses a thread.
+    """
 
-    def __init__(self, workers: Workers) -> None:
+    __slots__ = ("_may_block", "_open_from", "_quick", "_workers")
+
+    def __init__(self, workers: Workers, may_block: Callable[[], bool] = bool) -> None:
+        self._may_block = may_block
         self._workers = workers
         self._quick: dict[Hashable, None] = {}
         self._open_from = 0.0
 
     def may_run(self, kind: Hashable) -> bool:
         """Return whether a call of this kind runs on the loop now."""
-        return kind in self._quick and time.monotonic() >= self._open_from
+        return kind in self._quick and time.monotonic() >= self._open_from and not self._may_block()
+
+    def run_now(self, kind: Hashable, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call ``function`` on the loop, if `may_run` has allowed it."""
+        began, processor = time.monotonic(), time.thread_time()
+        try:
+            return function(*args, **kwargs)
+        finally:
+            # CPU time cannot exceed wall time, and reading it costs a system call.
+            if (wall := time.monotonic() - began) > QUICK_SECONDS:
+                self._ran_inline(kind, wall, time.thread_time() - processor)
 
     async def run(self, kind: Hashable, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call ``function``. ``kind`` is a key that groups calls of similar duration."""
         if self.may_run(kind):
-            began, processor = time.monotonic(), time.thread_time()
-            try:
-                return function(*args, **kwargs)
-            finally:
-                self._ran_inline(kind, time.monotonic() - began, time.thread_time() - processor)
+            return self.run_now(kind, function, *args, **kwargs)
 
         def timed() -> tuple[R, float]:
             processor = time.thread_time()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -14,7 +14,8 @@ from noria.execution.fetched_history import require_fetched
 from noria.execution.hub_history import hub_logs_json
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.rpc.errors import invalid_params, limit_exceeded, server_error
-from noria.rpc.params import LATEST, LogFilter
+from noria.rpc.fork_history import old_logs
+from noria.rpc.params import LATEST, BlockRef, LogFilter
 
 if TYPE_CHECKING:
     from noria.rpc.context import Services
@@ -41,9 +42,13 @@ async def query_logs(node: Services, criteria: LogFilter) -> Raw:
         -32000 for an unknown block.
     """
     topics = list(criteria.topics)
-    limit = node.config.max_logs
+    limit, fork = node.config.max_logs, node.fork
     if criteria.block_hash is not None:
-        if (header := node.engine.header(criteria.block_hash)) is None:
+        header = node.engine.header(criteria.block_hash)
+        if fork is not None and (header is None or header.number == fork.block.number):
+            found = await old_logs(node, criteria, {"blockHash": "0x" + criteria.block_hash.hex()})
+            return Raw(_encoder.encode(found))
+        if header is None:
             raise server_error("unknown block")
         require_fetched(node.engine, header.number, header.number)
         read = node.engine.logs_json
@@ -61,6 +66,14 @@ async def query_logs(node: Services, criteria: LogFilter) -> Raw:
     last = min(last, head)
     if first > last:
         return Raw(b"[]")
+    if fork is not None and first <= fork.block.number:
+        base = fork.block.number
+        found = await old_logs(node, criteria, {"fromBlock": hex(first), "toBlock": hex(min(last, base))})
+        if last > base:
+            found += _raw_list.decode(
+                await query_logs(node, replace(criteria, first=BlockRef(number=base + 1)))
+            )
+        return Raw(_encoder.encode(found))
     if last - first >= node.config.max_log_blocks:
         raise limit_exceeded(
             f"block range too large: {last - first + 1} blocks, at most {node.config.max_log_blocks}; "

@@ -104,13 +104,21 @@ def storage_slot(text: str) -> bytes:
 
 
 def hex_or_decimal(value: str | int) -> int:
-    """Read a 64-bit count given as JSON number, decimal string or quantity."""
+    """Read a 64-bit count in any form that `amount` reads."""
+    count = amount(value)
+    if count > MAX_UINT64:
+        raise ParamError("invalid hex or decimal integer")
+    return count
+
+
+def amount(value: str | int) -> int:
+    """Read a 256-bit number given as JSON number, decimal string or hexadecimal string with any zeros."""
     if isinstance(value, str):
         if value[:2] in ("0x", "0X"):
-            value = _hex_int(value[2:]) if 2 < len(value) <= 18 else -1
+            value = _hex_int(value[2:]) if 2 < len(value) <= 66 else -1
         else:
-            value = int(value) if value.isascii() and value.isdigit() and len(value) <= 20 else -1
-    if not 0 <= value <= MAX_UINT64:
+            value = int(value) if value.isascii() and value.isdigit() and len(value) <= 78 else -1
+    if not 0 <= value <= MAX_UINT256:
         raise ParamError("invalid hex or decimal integer")
     return value
 
@@ -140,6 +148,7 @@ class BlockRef:
 
 LATEST: Final = BlockRef(tag="latest")
 _TAGS: Final = {tag: BlockRef(tag=tag) for tag in ("latest", "earliest", "pending", "safe", "finalized")}
+PENDING: Final = _TAGS["pending"]
 
 
 class BlockIdentifier(msgspec.Struct, frozen=True):
@@ -258,6 +267,15 @@ def _slots(values: list[str]) -> list[bytes]:
     return [storage_slot(value) for value in values]
 
 
+def _slots_by_account(requests: dict[str, list[str]]) -> dict[bytes, list[bytes]]:
+    count = sum(map(len, requests.values()))
+    if not count:
+        raise ParamError("empty request")
+    if max(count, len(requests)) > MAX_PROOF_SLOTS:
+        raise ParamError(f"too many slots: at most {MAX_PROOF_SLOTS}")
+    return {address(account): _slots(slots) for account, slots in requests.items()}
+
+
 def _percentiles(values: list[float]) -> list[float]:
     if len(values) > 100:
         raise ParamError(f"over the query limit 100: {len(values)} reward percentiles")
@@ -295,7 +313,7 @@ _BLOCK_OBJECT: Final[Schema] = {
         "requireCanonical": BOOLEAN,
     },
 }
-_COUNT: Final[Schema] = {"oneOf": [QUANTITY, {"type": "integer", "minimum": 0}, TEXT]}
+COUNT: Final[Schema] = {"oneOf": [QUANTITY, {"type": "integer", "minimum": 0}, TEXT]}
 
 
 def an_object(title: str) -> Schema:
@@ -329,9 +347,13 @@ AddressArg = Annotated[bytes, Codec(str, address, ADDRESS)]
 HashArg = Annotated[bytes, Codec(str, hash32, HASH)]
 DataArg = Annotated[bytes, Codec(str, data, DATA)]
 QuantityArg = Annotated[int, Codec(str, quantity, QUANTITY)]
-CountArg = Annotated[int, Codec(str | int, hex_or_decimal, _COUNT)]
+CountArg = Annotated[int, Codec(str | int, hex_or_decimal, COUNT)]
+AmountArg = Annotated[int, Codec(str | int, amount, COUNT)]
 SlotArg = Annotated[bytes, Codec(str, storage_slot, hex_schema("storage slot", "^0x[0-9a-f]{1,64}$"))]
 SlotsArg = Annotated[list[bytes], Codec(list[str], _slots, array_of(HASH))]
+AccountSlotsArg = Annotated[
+    dict[bytes, list[bytes]], Codec(dict[str, list[str]], _slots_by_account, an_object("Slots by address"))
+]
 BlockArg = Annotated[
     BlockRef, Codec(str | BlockIdentifier, block_ref, {"oneOf": [QUANTITY, _TAG, HASH, _BLOCK_OBJECT]})
 ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import msgspec
@@ -16,7 +16,12 @@ from noria.rpc.params import Codec, Schema
 _NULL = Raw(b"null")
 
 Handler = Callable[..., Any]
-"""``(context, *arguments) -> result | Awaitable[result]``; a `msgspec.Raw` result is sent as it is."""
+"""``(context, *arguments) -> result | coroutine``; a `msgspec.Raw` result is sent as it is.
+
+A plain function that returns a coroutine or a large result must have no effects: it may be called again.
+"""
+Route = Callable[[Any, "Method", Raw, tuple[Any, ...]], tuple["Method", tuple[Any, ...]] | None]
+"""``(context, method, params, arguments) -> the method and arguments to use instead``, if any."""
 BatchHandler = Callable[[Any, Sequence[tuple[Any, ...]]], Awaitable[Sequence[Any]]]
 """``(context, arguments of each call) -> a result or `RpcError` for each``."""
 
@@ -45,6 +50,7 @@ class Method:
     _decoder: msgspec.json.Decoder[Any]
     _required: int
     _steps: tuple[tuple[Callable[[Any], Any] | None, bool, Any], ...]
+    route: Route | None = None
 
     def bind(self, params: Raw) -> tuple[Any, ...]:
         """Decode the arguments of one call.
@@ -109,9 +115,9 @@ class Registry:
     methods: dict[str, Method] = field(default_factory=dict)
 
     def method(
-        self, name: str, result: Schema, *, batch: BatchHandler | None = None
+        self, name: str, result: Schema, *, batch: BatchHandler | None = None, also: Sequence[str] = ()
     ) -> Callable[[Handler], Handler]:
-        """Register the decorated function as ``name``.
+        """Register the decorated function as ``name``, and under the names in ``also``.
 
         Its first parameter is the context, and the others have types from `noria.rpc.params`. The first line
         of its docstring becomes the summary in ``rpc_discover``. The optional ``batch`` handler answers
@@ -119,9 +125,8 @@ class Registry:
         """
 
         def register(handler: Handler) -> Handler:
-            if name in self.methods:
-                raise ValueError(f"method {name} is registered twice")
-            self.methods[name] = _method(name, handler, result, batch)
+            method = _method(name, handler, result, batch)
+            self.include(Registry({each: replace(method, name=each) for each in (name, *also)}))
             return handler
 
         return register

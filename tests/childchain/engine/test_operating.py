@@ -25,6 +25,7 @@ from tests.childchain.engine.harness import (
     word,
 )
 from tests.childchain.engine.invented import InventedState, path
+from tests.traces import call_trace
 
 MIRROR, LARGE, ENDLESS = (address(name) for name in ("mirror", "large", "endless"))
 CROWD = [address(number) for number in range(200)]
@@ -48,7 +49,7 @@ def test_traces_and_calls_see_the_deposits_before_them_and_block_hashes(chain):
     block = chain.build([forced(second), one, forced(first), two, forced(second), four], [third])
     assert left_out(chain.engine.replay_child(block.header.hash)) == ["nonce-too-high", *[None] * 5]
     for index, balance in enumerate([1, 3, 7]):
-        trace = json.loads(chain.engine.trace_transaction_json(block.header.hash, index, b"{}"))
+        trace = call_trace(chain.engine, block.header.hash, index)
         assert trace["output"] == "0x" + (word(balance) + chain.engine.genesis_hash).hex()
     request = json.dumps({"to": "0x" + MIRROR.hex()}).encode()
     result = chain.engine.call(block.header.hash, request, gas_cap=50_000)

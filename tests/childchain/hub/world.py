@@ -22,6 +22,7 @@ from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import NOR, ZERO_ADDRESS
 from tests.childchain.parent import KEYS, parent_spec
+from tests.traces import call_trace
 
 OPERATOR, ALICE, WATCHER, STRANGER = KEYS[:4]
 RECIPIENT = b"\x42" * 20
@@ -101,7 +102,7 @@ class World(ExitStack):
         raw = sign_transaction(key, chain_id=self.chain_id, nonce=nonce, **fields)
         block = self.mine(1, [decode_transaction(raw)]).hash
         if json.loads(self.engine.receipt_json(block, 0))["status"] != "0x1":
-            trace = json.loads(self.engine.trace_transaction_json(block, 0, b'{"onlyTopCall":true}'))
+            trace = call_trace(self.engine, block, 0, onlyTopCall=True)
             raise CallReverted(revert_reason(parse_data(trace.get("output", "0x"))) or trace["error"])
         events = [decode_event(log) for log in logs(self.engine, [block])]
         assert None not in events

@@ -21,6 +21,7 @@ from noria.primitives.types import NOR, ZERO_HASH
 from tests.childchain.hub import world as main_chain
 from tests.childchain.parent import KEYS
 from tests.oracle.chain import MINERS, SIGNERS, with_miners
+from tests.traces import call_trace
 
 ALICE, OWNER, STRANGER = KEYS[:3]
 PARAMETERS = replace(MAIN_ORACLE, term_epochs=225, ask_blocks=5)
@@ -67,7 +68,7 @@ class World(main_chain.World):
         block = self.mine(1, [decode_transaction(raw)]).hash
         self.receipt = json.loads(self.engine.receipt_json(block, 0))
         if self.receipt["status"] != "0x1":
-            trace = json.loads(self.engine.trace_transaction_json(block, 0, b'{"onlyTopCall":true}'))
+            trace = call_trace(self.engine, block, 0, onlyTopCall=True)
             raise CallReverted(revert_reason(parse_data(trace.get("output", "0x"))) or trace["error"])
         logs = main_chain.logs(self.engine, [block])
         events = [decode_event(log) for log in logs if log.address in (ORACLE_HUB, REPORTER_REGISTRY)]

@@ -178,7 +178,7 @@ pub(super) fn open_machine<S: StateSource>(
 }
 
 /// Credits a deposit. As in EIP-4895, an amount of zero creates no account.
-pub(super) fn credit<S: StateSource>(state: &mut Overlay<S>, deposit: &Entry) -> Result<(), StoreError> {
+pub(crate) fn credit<S: StateSource>(state: &mut Overlay<S>, deposit: &Entry) -> Result<(), StoreError> {
     if deposit.value.is_zero() {
         return Ok(());
     }

@@ -15,7 +15,6 @@ use super::{genesis, proof};
 use crate::engine::{Engine, Sealed, known_parent, sealed, to_json, with_state};
 use crate::errors::{BlockError, RequestError, TransactionError};
 use crate::evm::Machine;
-use crate::machine::run_transaction;
 use crate::snapshot::Snapshot;
 use crate::transaction::SignedTransaction;
 
@@ -98,28 +97,21 @@ impl Engine {
         Ok(for_gas.max(result.meter.needed as u64).max(raw.len() as u64 + MIN_EXTRA_ROOM))
     }
 
-    /// The EVM of a stored block just before the transaction that follows `earlier`.
-    pub(crate) fn child_machine_after(
+    /// The EVM at the start of a stored block, and for each transaction the deposits that precede it.
+    pub(crate) fn open_child_block(
         &self,
         reader: Snapshot,
         parent: &Sealed,
         block: &Sealed,
-        earlier: &[SignedTransaction],
-    ) -> Result<Machine<Snapshot>, RequestError> {
+    ) -> Result<(Machine<Snapshot>, Vec<Vec<Entry>>), RequestError> {
         let Record { entries, forced, .. } = record(&reader, block.hash)?;
-        let mut machine = rules::open_machine(self.spec(), reader, parent.parent(), &block.header, &entries)?;
+        let machine = rules::open_machine(self.spec(), reader, parent.parent(), &block.header, &entries)?;
         let mut start = 0;
-        for index in 0..=earlier.len() {
-            let end = forced.get(index).copied().unwrap_or(entries.len());
-            for deposit in entries.iter().take(end).skip(start).filter(|entry| entry.kind == DEPOSIT) {
-                rules::credit(machine.state(), deposit)?;
-            }
-            start = end;
-            if let Some(tx) = earlier.get(index) {
-                run_transaction(&mut machine, tx.env())?;
-            }
-        }
-        Ok(machine)
+        let deposits_until = |end: usize| {
+            let taken = entries.iter().take(end).skip(std::mem::replace(&mut start, end));
+            taken.filter(|entry| entry.kind == DEPOSIT).cloned().collect()
+        };
+        Ok((machine, forced.iter().copied().chain([entries.len()]).map(deposits_until).collect()))
     }
 
     fn replay(&self, hash: B256) -> Result<Replay, RequestError> {

@@ -2,20 +2,48 @@
 
 from __future__ import annotations
 
-from noria.rpc.methods import debug, dev, eth, eth_filters, eth_state, explorer, identity, net_web3, noria
+from noria.rpc.fork_history import route_history
+from noria.rpc.methods import (
+    debug,
+    dev,
+    eth,
+    eth_fill,
+    eth_filters,
+    eth_node,
+    eth_send,
+    eth_simulate,
+    eth_state,
+    explorer,
+    identity,
+    net_web3,
+    noria,
+    txpool,
+)
 from noria.rpc.registry import Registry
 
 
 def registry_for(*, development: bool, consensus: bool = False) -> Registry:
     """Return the methods of a node.
 
-    ``development`` adds unlocked accounts, mining and snapshots; ``consensus`` adds the ``noria_*`` methods.
+    ``development`` adds the methods that control a chain; ``consensus`` adds the ``noria_*`` methods.
     """
     registry = Registry()
-    for module in (eth, eth_state, eth_filters, net_web3, debug):
+    for module in (
+        eth,
+        eth_fill,
+        eth_filters,
+        eth_node,
+        eth_send,
+        eth_simulate,
+        eth_state,
+        net_web3,
+        debug,
+        txpool,
+    ):
         registry.include(module.registry)
     if development:
         registry.include(dev.registry)
+        route_history(registry)
     registry.include(noria.registry if consensus else identity.registry)
     if consensus:
         registry.include(explorer.registry)

@@ -118,7 +118,7 @@ async def send_raw_transaction(context: Context, transaction: DataArg) -> str:
 
 
 @registry.method("eth_getTransactionCount", QUANTITY)
-async def get_transaction_count(context: Context, address: AddressArg, block: BlockArg) -> str:
+async def get_transaction_count(context: Context, address: AddressArg, block: BlockArg = LATEST) -> str:
     """Return an account's next nonce; ``pending`` counts its transactions in the operator's mempool."""
     if block.tag == "pending" and (upstream := _child(context).upstream) is not None:
         return hex(await _from_operator(upstream.rpc.nonce(Address(address))))
@@ -127,19 +127,23 @@ async def get_transaction_count(context: Context, address: AddressArg, block: Bl
 
 @registry.method("eth_estimateGas", QUANTITY)
 async def estimate_gas(
-    context: Context, transaction: CallArg, block: BlockArg = LATEST, state_overrides: OverridesArg = None
+    context: Context,
+    transaction: CallArg,
+    block: BlockArg = LATEST,
+    state_overrides: OverridesArg = None,
+    block_overrides: OverridesArg = None,
 ) -> str:
     """Return the lowest gas limit with which a transaction succeeds on the state of a block."""
-    assert transaction is not None
+    arguments = transaction, block, state_overrides, block_overrides
     try:
-        return hex(await eth_state.lowest_gas_limit(context, transaction, block, state_overrides))
+        return str(await eth_state.estimate_gas(context, *arguments))
     except RpcError as error:
         # An idle child's time stands still, so a wallet would never send the call that opens a time lock.
         operator = _child(context).operator
         is_current = error.code == EXECUTION_REVERTED and block.tag in ("latest", "pending")
         if not (is_current and operator and await operator.sequencer.refresh()):
             raise
-    return hex(await eth_state.lowest_gas_limit(context, transaction, block, state_overrides))
+    return str(await eth_state.estimate_gas(context, *arguments))
 
 
 # ---------------------------------------------------------------- fees

@@ -1,64 +1,61 @@
-"""``debug_*``: call traces and raw encodings."""
+"""``debug_*``: traces and raw encodings."""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw
 
+from noria._core import Tracer
 from noria.rpc.context import Context
-from noria.rpc.errors import RpcError, invalid_params, server_error
+from noria.rpc.errors import invalid_params, server_error
 from noria.rpc.methods.eth import get_raw_transaction_by_hash
 from noria.rpc.params import (
     DATA,
     LATEST,
     BlockArg,
+    BlockRef,
     CallArg,
     HashArg,
     JsonArg,
+    Schema,
     an_object,
+    array_of,
     nullable,
 )
 from noria.rpc.registry import Registry
 
 registry: Final = Registry()
 
-_TRACE: Final = an_object("Call frame")
+TRACERS: Final = ("callTracer", "flatCallTracer", "prestateTracer", "4byteTracer", "noopTracer")
+_TRACE: Final[Schema] = {"title": "Trace", "type": ["object", "array"]}
+_BLOCK_TRACES: Final = array_of(an_object("Transaction trace"))
+_EMPTY_TRACE: Final = Raw(b'{"failed":false,"gas":0,"returnValue":"0x","structLogs":[]}')
 _LONG_LIST: Final = 0xF7
 """The first byte of a long RLP list, less the size of the length that follows."""
 
 
-class _TracerConfig(msgspec.Struct, frozen=True):
-    onlyTopCall: bool = False
-    withLog: bool = False
-
-
 class _TraceOptions(msgspec.Struct, frozen=True):
     tracer: str | None = None
-    tracerConfig: _TracerConfig | None = None
+    tracerConfig: dict[str, Raw] | None = None
     stateOverrides: Raw = Raw(b"null")
     blockOverrides: Raw = Raw(b"null")
 
 
-def _options(text: bytes, index: int) -> _TraceOptions:
+def _tracer(context: Context, text: bytes, index: int) -> tuple[Tracer, _TraceOptions]:
     try:
         options = msgspec.json.decode(text, type=_TraceOptions | None) or _TraceOptions()
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise invalid_params(f"invalid argument {index}: {error}") from None
-    if options.tracer != "callTracer":
-        named = "the default struct logger" if options.tracer is None else f'tracer "{options.tracer[:64]}"'
-        raise unsupported_tracer(named)
-    return options
-
-
-def unsupported_tracer(named: str) -> RpcError:
-    """Return the error for a tracer that this node does not have (-32000)."""
-    return server_error(f'{named} is not supported; set "tracer" to "callTracer"')
-
-
-def _config(options: _TraceOptions) -> bytes:
-    return msgspec.json.encode(options.tracerConfig or _TracerConfig())
+    if options.tracer and options.tracer not in TRACERS:
+        raise server_error(
+            f'tracer "{options.tracer[:40]}" is not supported; omit "tracer" for the opcode logger, or use '
+            + ", ".join(TRACERS)
+        )
+    node = context.node
+    given = b"{}" if text == b"null" else text
+    return Tracer(node.engine, given, max_bytes=node.config.max_response_bytes), options
 
 
 def _overrides(value: Raw) -> bytes | None:
@@ -68,34 +65,60 @@ def _overrides(value: Raw) -> bytes | None:
 
 @registry.method("debug_traceTransaction", _TRACE)
 async def trace_transaction(context: Context, transaction_hash: HashArg, options: JsonArg = b"null") -> Raw:
-    """Execute a mined transaction again and return its call frames (``callTracer``)."""
-    chosen = _options(options, 1)
+    """Execute a mined transaction again with a tracer, by default the opcode logger."""
+    tracer, _ = _tracer(context, options, 1)
     node = context.node
     location = node.engine.transaction_location(transaction_hash)
     if location is None:
+        # titanoboa asks for this hash to learn whether a node can trace, and anvil answers.
+        if node.dev is not None and not any(transaction_hash):
+            return _EMPTY_TRACE
         raise server_error("transaction not found")
-    trace = node.engine.trace_transaction_json
-    return Raw(await node.workers.run(trace, location[0], location[2], _config(chosen)))
+    ((_, trace),) = await node.workers.run(tracer.block, location[0], location[2])
+    return Raw(trace)
+
+
+@registry.method("debug_traceBlockByNumber", _BLOCK_TRACES)
+async def trace_block(context: Context, block: BlockArg, options: JsonArg = b"null") -> list[dict[str, Any]]:
+    """Execute a block again, and return the trace of each transaction."""
+    tracer, _ = _tracer(context, options, 1)
+    traces = await context.node.workers.run(tracer.block, context.node.state_hash(block))
+    return [{"txHash": "0x" + tx_hash.hex(), "result": Raw(trace)} for tx_hash, trace in traces]
+
+
+@registry.method("debug_traceBlockByHash", _BLOCK_TRACES)
+async def trace_block_by_hash(context: Context, block_hash: HashArg, options: JsonArg = b"null") -> Any:
+    """Execute a block again, and return the trace of each transaction."""
+    return await trace_block(context, BlockRef(hash=block_hash), options)
 
 
 @registry.method("debug_traceCall", _TRACE)
 async def trace_call(
     context: Context, transaction: CallArg, block: BlockArg = LATEST, options: JsonArg = b"null"
 ) -> Raw:
-    """Execute a call on the state of a block and return its call frames (``callTracer``)."""
-    chosen = _options(options, 2)
+    """Execute a call on the state of a block with a tracer, by default the opcode logger."""
+    tracer, chosen = _tracer(context, options, 2)
     node = context.node
     assert transaction is not None
-    frames = await node.workers.run(
-        node.engine.trace_call_json,
-        node.state_hash(block),
+    trace = await node.workers.run(
+        tracer.call,
+        await node.state(block),
         transaction,
-        _config(chosen),
         gas_cap=node.config.call_gas_cap,
         state_overrides=_overrides(chosen.stateOverrides),
         block_overrides=_overrides(chosen.blockOverrides),
     )
-    return Raw(frames)
+    return Raw(trace)
+
+
+@registry.method("debug_getRawReceipts", array_of(DATA))
+async def get_raw_receipts(context: Context, block: BlockArg) -> list[str]:
+    """Return a block's receipts in their consensus encoding."""
+    node = context.node
+    found = await node.workers.run(node.engine.raw_receipts, node.state_hash(block))
+    if found is None:
+        raise server_error("block not found")
+    return ["0x" + receipt.hex() for receipt in found]
 
 
 @registry.method("debug_getRawTransaction", nullable(DATA))

@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 from msgspec import Raw
 
-from noria._core import Header
+from noria._core import ExecutedBlock, Header
 from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, suggested_tip
 from noria.rpc.context import Context
-from noria.rpc.dispatch import rpc_error
 from noria.rpc.params import (
     BOOLEAN,
     DATA,
-    HASH,
     QUANTITY,
     BlockArg,
     BlockNumberArg,
+    BlockRef,
     BoolArg,
     CountArg,
-    DataArg,
     HashArg,
     PercentilesArg,
     QuantityArg,
@@ -75,7 +73,13 @@ def syncing(context: Context) -> bool | dict[str, str]:
 @registry.method("eth_gasPrice", QUANTITY)
 async def gas_price(context: Context) -> str:
     """Return a suggested gas price in wei for a legacy transaction in the next block."""
-    return hex(context.node.chain.head.next_base_fee() + await current_tip(context))
+    return hex(context.node.chain.next_base_fee + await current_tip(context))
+
+
+@registry.method("eth_baseFee", QUANTITY)
+def base_fee(context: Context) -> str:
+    """Return the base fee of the next block in wei per gas."""
+    return hex(context.node.chain.next_base_fee)
 
 
 @registry.method("eth_maxPriorityFeePerGas", QUANTITY)
@@ -106,9 +110,10 @@ async def fee_history(
     kind = ("fee history", count, len(reward_percentiles))
     history = await node.inline.run(kind, node.engine.fee_history, newest.hash, count, reward_percentiles)
     headers = [header for header, _ in history]
+    next_fee = node.chain.next_base_fee if newest.hash == node.chain.head.hash else newest.next_base_fee()
     answer: dict[str, Any] = {
         "oldestBlock": hex(headers[0].number),
-        "baseFeePerGas": [hex(header.base_fee_per_gas) for header in headers] + [hex(newest.next_base_fee())],
+        "baseFeePerGas": [hex(header.base_fee_per_gas) for header in headers] + [hex(next_fee)],
         "gasUsedRatio": [_ratio(header) for header in headers],
         "baseFeePerBlobGas": [_BLOB_BASE_FEE] * (len(headers) + 1),
         "blobGasUsedRatio": [0.0] * len(headers),
@@ -148,7 +153,14 @@ async def get_block_by_hash(context: Context, block_hash: HashArg, hydrated: Boo
 @registry.method("eth_getBlockByNumber", _BLOCK)
 async def get_block_by_number(context: Context, block: BlockNumberArg, hydrated: BoolArg) -> Raw | None:
     """Return a block by its number or tag, with transaction hashes or whole transactions."""
+    if (pending := await _pending(context, block)) is not None:
+        return Raw(await context.node.workers.run(pending.to_json, hydrated))
     return await _block(context, context.node.block_hash(block), hydrated)
+
+
+async def _pending(context: Context, block: BlockRef) -> ExecutedBlock | None:
+    chain = context.node.dev_chain
+    return (await chain.pending_block()).block if chain is not None and block.tag == "pending" else None
 
 
 async def _block(context: Context, block_hash: bytes | None, hydrated: bool) -> Raw | None:
@@ -169,8 +181,10 @@ def transaction_count_by_hash(context: Context, block_hash: HashArg) -> str | No
 
 
 @registry.method("eth_getBlockTransactionCountByNumber", nullable(QUANTITY))
-def transaction_count_by_number(context: Context, block: BlockNumberArg) -> str | None:
+async def transaction_count_by_number(context: Context, block: BlockNumberArg) -> str | None:
     """Return the number of transactions in a block."""
+    if (pending := await _pending(context, block)) is not None:
+        return hex(len(pending.transaction_hashes))
     return _count(context, context.node.block_hash(block))
 
 
@@ -272,33 +286,3 @@ def get_transaction_receipt(context: Context, transaction_hash: HashArg) -> Raw 
     engine = context.node.engine
     location = engine.transaction_location(transaction_hash)
     return None if location is None else _raw(engine.receipt_json(location[0], location[2]))
-
-
-async def _send_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Sequence[Any]:
-    outcomes = await context.node.chain.submit([arguments[0] for arguments in calls])
-    return [
-        rpc_error(outcome, "eth_sendRawTransaction")
-        if isinstance(outcome, Exception)
-        else "0x" + outcome.hex()
-        for outcome in outcomes
-    ]
-
-
-@registry.method("eth_sendRawTransaction", HASH, batch=_send_batch)
-async def send_raw_transaction(context: Context, transaction: DataArg) -> str:
-    """Submit a signed transaction in its network encoding and return its hash."""
-    return await submit_one(context, transaction)
-
-
-async def submit_one(context: Context, raw: bytes) -> str:
-    """Submit one signed transaction and return its hash as hex.
-
-    Raises
-    ------
-    RpcError
-        -32000 with the mempool's message if it rejects the transaction.
-    """
-    (outcome,) = await context.node.chain.submit([raw])
-    if isinstance(outcome, Exception):
-        raise outcome
-    return "0x" + outcome.hex()

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Callable, Coroutine, Hashable, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Raw
@@ -17,7 +18,9 @@ from noria.rpc.params import (
     DATA,
     HASH,
     LATEST,
+    PENDING,
     QUANTITY,
+    AccountSlotsArg,
     AddressArg,
     BlockArg,
     BlockRef,
@@ -31,43 +34,70 @@ from noria.rpc.registry import Registry
 
 registry: Final = Registry()
 
+T = TypeVar("T")
+_Text = str | Coroutine[Any, Any, str]
+
 
 @registry.method("eth_getBalance", QUANTITY)
-def get_balance(context: Context, address: AddressArg, block: BlockArg) -> str:
+def get_balance(context: Context, address: AddressArg, block: BlockArg = LATEST) -> _Text:
     """Return an account's balance in wei."""
     node = context.node
-    return hex(node.engine.account(node.state_hash(block), address).balance)
+    return node.read_state(block, lambda at: hex(node.engine.account(at, address).balance))
 
 
 @registry.method("eth_getTransactionCount", QUANTITY)
-def get_transaction_count(context: Context, address: AddressArg, block: BlockArg) -> str:
+def get_transaction_count(context: Context, address: AddressArg, block: BlockArg = LATEST) -> _Text:
     """Return an account's next nonce; ``pending`` counts its transactions in the mempool."""
     node = context.node
-    nonce = node.engine.account(node.state_hash(block), address).nonce
-    if block.tag == "pending":
-        nonce = node.chain.mempool.pending_nonce(address, nonce)
-    return hex(nonce)
+    if block.tag != "pending":
+        return node.read_state(block, lambda at: hex(node.engine.account(at, address).nonce))
+    pool = node.chain.mempool
+
+    def pending() -> str:
+        return hex(pool.pending_nonce(address, node.engine.account(node.chain.head.hash, address).nonce))
+
+    async def after_fetching() -> str:
+        await node.workers.run(node.engine.account, node.chain.head.hash, address)
+        return pending()
+
+    return after_fetching() if node.engine.is_fork else pending()
 
 
 @registry.method("eth_getCode", DATA)
-def get_code(context: Context, address: AddressArg, block: BlockArg) -> str:
+def get_code(context: Context, address: AddressArg, block: BlockArg = LATEST) -> _Text:
     """Return an account's code."""
     node = context.node
-    return "0x" + node.engine.code(node.state_hash(block), address).hex()
+    return node.read_state(block, lambda at: "0x" + node.engine.code(at, address).hex())
 
 
 @registry.method("eth_getStorageAt", HASH)
-def get_storage_at(context: Context, address: AddressArg, slot: SlotArg, block: BlockArg) -> str:
+def get_storage_at(context: Context, address: AddressArg, slot: SlotArg, block: BlockArg = LATEST) -> _Text:
     """Return the 32 bytes of a storage slot."""
     node = context.node
-    return "0x" + node.engine.storage(node.state_hash(block), address, slot).hex().rjust(64, "0")
+    return node.read_state(block, lambda at: "0x" + node.engine.storage(at, address, slot).hex())
+
+
+@registry.method("eth_getStorageValues", an_object("Values by address"))
+async def get_storage_values(
+    context: Context, requests: AccountSlotsArg, block: BlockArg = LATEST
+) -> dict[str, list[str]]:
+    """Return the values of storage slots of several accounts."""
+    node = context.node
+
+    def read(at: bytes) -> dict[str, list[str]]:
+        return {
+            "0x" + address.hex(): ["0x" + node.engine.storage(at, address, slot).hex() for slot in slots]
+            for address, slots in requests.items()
+        }
+
+    return await node.workers.run(read, await node.state(block))
 
 
 @registry.method("eth_getProof", an_object("Account proof"))
-async def get_proof(context: Context, address: AddressArg, slots: SlotsArg, block: BlockArg) -> Raw:
+async def get_proof(context: Context, address: AddressArg, slots: SlotsArg, block: BlockArg = LATEST) -> Raw:
     """Return Merkle proofs of an account and of some of its storage slots."""
     node = context.node
-    return Raw(await node.workers.run(node.engine.proof_json, node.state_hash(block), address, slots))
+    return Raw(await node.workers.run(node.engine.proof_json, await node.state(block), address, slots))
 
 
 # ---------------------------------------------------------------- read-only executions
@@ -126,7 +156,7 @@ async def _call_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Seq
     for index, (request, block, state_overrides, block_overrides) in enumerate(calls):
         try:
             if block is not last:
-                block_hash, last = node.state_hash(block), block
+                block_hash, last = await node.state(block), block
         except Exception as error:
             answers[index] = rpc_error(error, "eth_call")
             continue
@@ -140,31 +170,48 @@ async def _call_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Seq
 
 
 @registry.method("eth_call", DATA, batch=_call_batch)
-async def call(
+def call(
     context: Context,
     transaction: CallArg,
     block: BlockArg = LATEST,
     state_overrides: OverridesArg = None,
     block_overrides: OverridesArg = None,
-) -> str:
+) -> _Text:
     """Execute a call on the state of a block without changing it and return its output."""
     node = context.node
     assert transaction is not None
-    block_hash = node.state_hash(block)
-    cap = node.config.call_gas_cap
     kind = _kind(transaction) if state_overrides is None and block_overrides is None else None
-    if kind is not None:
-        result = await node.inline.run(kind, node.engine.call, block_hash, transaction, gas_cap=cap)
-    else:
-        result = await node.workers.run(
-            node.engine.call,
-            block_hash,
-            transaction,
-            gas_cap=cap,
-            state_overrides=state_overrides,
-            block_overrides=block_overrides,
-        )
-    return _answer(result)
+    if kind is not None and node.inline.may_run(kind) and not node.has_pending(block):
+        at, cap = node.state_hash(block), node.config.call_gas_cap
+        return _answer(node.inline.run_now(kind, node.engine.call, at, transaction, gas_cap=cap))
+
+    async def later() -> str:
+        overrides = state_overrides, block_overrides
+        return _answer(await _execute(context, kind, node.engine.call, transaction, block, *overrides))
+
+    return later()
+
+
+async def _execute(
+    context: Context,
+    kind: Hashable | None,
+    function: Callable[..., T],
+    transaction: bytes,
+    block: BlockRef,
+    state_overrides: bytes | None,
+    block_overrides: bytes | None,
+) -> T:
+    """Run one of the engine's executions. Without a `kind` its cost is unknown, so it uses a thread."""
+    node = context.node
+    run = partial(
+        function,
+        await node.state(block),
+        transaction,
+        gas_cap=node.config.call_gas_cap,
+        state_overrides=state_overrides,
+        block_overrides=block_overrides,
+    )
+    return await (node.workers.run(run) if kind is None else node.inline.run(kind, run))
 
 
 class _Target(msgspec.Struct, frozen=True):
@@ -187,49 +234,32 @@ def _kind(transaction: bytes) -> str | None:
 
 @registry.method("eth_estimateGas", QUANTITY)
 async def estimate_gas(
-    context: Context, transaction: CallArg, block: BlockArg = LATEST, state_overrides: OverridesArg = None
+    context: Context,
+    transaction: CallArg,
+    block: BlockArg = PENDING,
+    state_overrides: OverridesArg = None,
+    block_overrides: OverridesArg = None,
 ) -> str:
     """Return the lowest gas limit with which a transaction succeeds on the state of a block."""
     assert transaction is not None
-    return hex(await lowest_gas_limit(context, transaction, block, state_overrides))
-
-
-async def lowest_gas_limit(
-    context: Context, transaction: bytes, block: BlockRef = LATEST, state_overrides: bytes | None = None
-) -> int:
-    """Return the lowest gas limit with which a transaction succeeds.
-
-    Raises
-    ------
-    RpcError
-        3 if it reverts at every limit, -32000 if it fails otherwise.
-    """
-    node = context.node
-    cap = node.config.call_gas_cap
-    block_hash = node.state_hash(block)
-    kind = _kind(transaction) if state_overrides is None else None
-    if kind is not None:
-        estimate = node.engine.estimate_gas
-        gas, result = await node.inline.run(
-            ("estimate", kind), estimate, block_hash, transaction, gas_cap=cap
-        )
-    else:
-        gas, result = await node.workers.run(
-            node.engine.estimate_gas, block_hash, transaction, gas_cap=cap, state_overrides=state_overrides
-        )
+    target = _kind(transaction) if state_overrides is None and block_overrides is None else None
+    kind = None if target is None else ("estimate", target)
+    estimate = context.node.engine.estimate_gas
+    gas, result = await _execute(
+        context, kind, estimate, transaction, block, state_overrides, block_overrides
+    )
     if result.status == "success":
-        return gas
+        return hex(gas)
     if result.status == "halt" and result.error.startswith("out of gas"):
-        raise server_error(f"gas required exceeds allowance ({result.gas_used or cap})")
+        raise server_error(f"gas required exceeds allowance ({result.gas_used})")
     raise failed_execution(result)
 
 
 @registry.method("eth_createAccessList", an_object("Access list result"))
-async def create_access_list(context: Context, transaction: CallArg, block: BlockArg = LATEST) -> Raw:
+async def create_access_list(
+    context: Context, transaction: CallArg, block: BlockArg = LATEST, state_overrides: OverridesArg = None
+) -> Raw:
     """Return the accounts and slots that a transaction touches, and its gas with that access list."""
-    node = context.node
     assert transaction is not None
-    cap = node.config.call_gas_cap
-    return Raw(
-        await node.workers.run(node.engine.access_list_json, node.state_hash(block), transaction, gas_cap=cap)
-    )
+    create = context.node.engine.access_list_json
+    return Raw(await _execute(context, None, create, transaction, block, state_overrides, None))

@@ -1,0 +1,1 @@
+"""Forking another chain's state into a development chain."""

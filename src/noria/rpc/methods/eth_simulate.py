@@ -1,0 +1,44 @@
+"""``eth_simulateV1``, which has error codes of its own."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Raw
+
+from noria._core import InvalidTransaction
+from noria.rpc.context import Context
+from noria.rpc.errors import INVALID_PARAMS, SERVER_ERROR, RpcError
+from noria.rpc.params import LATEST, BlockArg, OverridesArg, an_object, array_of
+from noria.rpc.registry import Registry
+
+registry: Final = Registry()
+
+_CODES: Final = {
+    "nonce-too-low": -38010,
+    "nonce-too-high": -38011,
+    "fee-too-low": -38012,
+    "intrinsic-gas": -38013,
+    "insufficient-funds": -38014,
+    "block-gas": -38015,
+    "block-number": -38020,
+    "block-time": -38021,
+    "init-code-size": -38025,
+    "limit": -38026,
+    "tip-above-fee": INVALID_PARAMS,
+    "encoding": INVALID_PARAMS,
+}
+"""The specification's codes, by the kind of the engine's refusal."""
+
+
+@registry.method("eth_simulateV1", array_of(an_object("Simulated block")))
+async def simulate(context: Context, payload: OverridesArg, block: BlockArg = LATEST) -> Raw:
+    """Execute calls in up to 256 blocks on top of a block, with overrides and without storing anything."""
+    node = context.node
+    assert payload is not None
+    base, cap = await node.state(block), node.config.call_gas_cap
+    try:
+        return Raw(await node.workers.run(node.engine.simulate_json, base, payload, gas_cap=cap))
+    except InvalidTransaction as error:
+        kind, message = error.args
+        raise RpcError(_CODES.get(kind, SERVER_ERROR), message) from None

@@ -1,0 +1,259 @@
+"""A fork of a second node. Both share one event loop, so a fetch on that loop would never end."""
+
+import asyncio
+import json
+import random
+
+import pytest
+
+from noria._core import UpstreamFailure
+from noria.execution.dev_contracts import MULTICALL3
+from noria.execution.spec import DEV_BALANCE
+from noria.node.dev import DevConfig, DevNode
+from noria.node.errors import InvalidConfiguration
+from noria.node.forking.upstream import UpstreamNode
+from tests.cases import CASES
+from tests.rpc import evm
+from tests.rpc.conftest import hexed, serving
+
+STORE, WHALE, OTHER = ("0x" + digit * 40 for digit in "a79")
+STORE_CODE = "0x36602014600f576020355f355500005b5f35545f5260205ff3"
+"""With one word of input it returns that slot. With two, it stores the second in the slot of the first."""
+BLOCK_HASH = {OTHER: {"code": "0x5f35405f5260205ff3"}}
+
+
+def words(*values):
+    return hexed(b"".join(map(evm.word, values)))
+
+
+async def slot(rpc, number, block="latest"):
+    called = await rpc("eth_call", {"to": STORE, "data": words(number)}, block)
+    assert called == await rpc("eth_getStorageAt", STORE, hex(number), block)
+    return int(called, 16)
+
+
+@pytest.fixture(autouse=True)
+def cache(tmp_path, monkeypatch):
+    monkeypatch.setenv("NORIA_CACHE", str(tmp_path / "cache"))
+    return tmp_path / "cache" / "forks"
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """The methods that forks have sent upstream."""
+    methods, original = [], UpstreamNode._post
+
+    def recorded(self, request):
+        methods.extend(one["method"] for one in (request if isinstance(request, list) else [request]))
+        return original(self, request)
+
+    monkeypatch.setattr(UpstreamNode, "_post", recorded)
+    return methods
+
+
+@pytest.fixture
+async def origin(rpc):
+    """A chain whose blocks 1 to 3 store 11, 12 and 13 in the slots 1, 2 and 3."""
+    await rpc("anvil_setCode", STORE, STORE_CODE)
+    await rpc("anvil_setBalance", WHALE, 10**24)
+    for number in (1, 2, 3):
+        await rpc("eth_sendTransaction", {"to": STORE, "data": words(number, 10 + number)})
+    return rpc
+
+
+@pytest.fixture
+async def fork(origin, http):
+    async with DevNode(DevConfig(fork_url=origin.url)) as node, serving(node, http) as rpc:
+        yield rpc
+
+
+async def test_a_fork_starts_as_its_origin_and_then_goes_its_own_way(origin, fork, alice):
+    for call in (
+        ("eth_chainId",),
+        ("eth_getBlockByNumber", "latest", True),
+        ("eth_getCode", STORE),
+        ("eth_getTransactionCount", alice),
+    ):
+        assert await fork(*call) == await origin(*call)
+    assert int(await fork("eth_getBalance", alice), 16) == DEV_BALANCE
+    assert await fork("eth_getCode", hexed(MULTICALL3)) != await origin("eth_getCode", hexed(MULTICALL3))
+    forked = origin.chain.head
+    await origin("eth_sendTransaction", {"to": STORE, "data": words(2, 99)})
+    await fork("anvil_impersonateAccount", WHALE)
+    receipt = await fork(
+        "eth_sendTransactionSync", {"from": WHALE, "to": STORE, "data": words(1, 0), "value": "0x5"}
+    )
+    assert (receipt["status"], receipt["blockNumber"], fork.chain.head.parent_hash) == (
+        "0x1",
+        "0x4",
+        forked.hash,
+    )
+    assert [await slot(fork, number) for number in (1, 2, 3)] == [0, 12, 13]
+    assert [await slot(origin, number) for number in (1, 2, 3)] == [11, 99, 13]
+    assert 0 < fork.chain.head.timestamp - forked.timestamp < 60
+    trace = await fork("debug_traceTransaction", receipt["transactionHash"], {"tracer": "prestateTracer"})
+    assert trace[STORE]["storage"] == {words(1): words(11)}
+
+
+@pytest.mark.parametrize("seed", range(2 * CASES))
+async def test_any_changes_give_the_same_accounts_as_on_a_copy_of_the_origin(origin, fork, seed):
+    source = random.Random(seed)
+    await origin("evm_mine")
+    nodes, snapshots = (origin, fork), []
+    for _ in range(40):
+        number, value = source.randrange(5), source.randrange(2)
+        action = source.choice(["send", "edit", "empty", "snapshot", "revert"])
+        if action == "snapshot":
+            snapshots.append([await node("evm_snapshot") for node in nodes])
+        elif action == "revert" and snapshots:
+            assert [
+                await node("evm_revert", one) for node, one in zip(nodes, snapshots.pop(), strict=True)
+            ] == [True] * 2
+        for node in nodes:
+            if action == "send":
+                await node("eth_sendTransaction", {"to": STORE, "data": words(number, value)})
+            elif action == "edit":
+                await node("anvil_setStorageAt", STORE, hex(number), hex(value))
+            elif action == "empty":
+                # A touch deletes an empty account.
+                await node("anvil_setBalance", WHALE, value)
+                await node("eth_sendTransaction", {"to": WHALE})
+        assert await slot(fork, number) == await slot(origin, number)
+        assert await fork("eth_getBalance", WHALE) == await origin("eth_getBalance", WHALE)
+
+
+async def test_replaced_storage_hides_the_origins_in_later_simulated_blocks(fork):
+    replaced = {"stateOverrides": {STORE: {"state": {words(1): words(5)}}}}
+    calls = {"calls": [{"to": STORE, "data": words(number)} for number in (1, 2)]}
+    _, block = await fork("eth_simulateV1", {"blockStateCalls": [replaced, calls]})
+    assert [int(call["returnData"], 16) for call in block["calls"]] == [5, 0]
+
+
+async def test_history_comes_from_the_origin_up_to_the_fork(origin, http, dev_keys):
+    logger = await origin.deploy(dev_keys[0], evm.LOGGER)
+    old = await origin("eth_sendTransactionSync", {"to": logger, "data": words(1, 1)})
+    later = await origin("eth_sendTransactionSync", {"to": logger, "data": words(2, 2)})
+    async with (
+        DevNode(DevConfig(fork_url=origin.url, fork_block_number=5)) as node,
+        serving(node, http) as fork,
+    ):
+        own = await fork("eth_sendTransactionSync", {"to": logger, "data": words(3, 3)})
+        for call in (
+            ("eth_getBlockByNumber", "earliest", False),
+            ("eth_getBlockByHash", old["blockHash"], True),
+            ("eth_getBlockReceipts", "0x5"),
+            ("eth_getTransactionReceipt", old["transactionHash"]),
+            ("debug_traceTransaction", old["transactionHash"]),
+            ("eth_getProof", STORE, ["0x1"], "0x5"),
+            ("eth_getLogs", {"blockHash": old["blockHash"]}),
+        ):
+            assert await fork(*call) == await origin(*call) is not None
+        assert [await slot(fork, 2, block) for block in ("0x1", "0x2", "0x5", "0x6")] == [0, 12, 12, 12]
+        assert await fork("eth_getTransactionReceipt", later["transactionHash"]) is None
+        assert await fork("eth_getBlockByHash", later["blockHash"], False) is None
+        assert (
+            await fork("eth_getLogs", {"fromBlock": "earliest", "address": logger})
+            == old["logs"] + own["logs"]
+        )
+        assert await fork("eth_getLogs", {"fromBlock": "0x0", "topics": [words(3)]}) == own["logs"]
+        for number in (2, 5):
+            found = await fork("eth_call", {"to": OTHER, "data": words(number)}, "latest", BLOCK_HASH)
+            assert found == hexed(origin.chain.engine.canonical_hash(number))
+        assert (await fork("eth_feeHistory", 10, "latest", [50]))["oldestBlock"] == "0x5"
+        assert "no proofs" in (await fork.failure("eth_getProof", STORE, [])).message
+        assert (await fork.failure("anvil_rollback", 2)).code == -32602
+
+
+async def test_each_part_is_fetched_once_and_new_contracts_cost_no_slots(fork, asked, dev_keys):
+    await slot(fork, 1)
+    keeper = await fork.deploy(dev_keys[0], evm.KEEPER)
+    await fork("eth_sendTransaction", {"to": keeper, "data": words(1)})
+    asked.clear()
+    await slot(fork, 1)
+    assert await fork("eth_getStorageAt", keeper, "0x77") == words(0)
+    assert asked == []
+
+
+@pytest.mark.parametrize(
+    ("number", "uses_cache", "is_cached"), [(3, True, True), (3, False, False), (None, True, False)]
+)
+async def test_the_disk_cache_of_a_given_block(origin, http, asked, cache, number, uses_cache, is_cached):
+    for _ in range(2):
+        asked.clear()
+        config = DevConfig(fork_url=origin.url, fork_block_number=number, fork_cache=uses_cache)
+        async with DevNode(config) as node, serving(node, http) as fork:
+            assert await slot(fork, 2) == 12
+    assert ({"eth_getStorageAt", "eth_getCode"}.isdisjoint(asked), cache.exists()) == (is_cached, is_cached)
+
+
+async def test_two_forks_share_a_cache_and_survive_a_damaged_one(origin, http, cache):
+    async def read():
+        async with (
+            DevNode(DevConfig(fork_url=origin.url, fork_block_number=2)) as node,
+            serving(node, http) as fork,
+        ):
+            return [await slot(fork, number) for number in (1, 2, 3)]
+
+    assert await asyncio.gather(read(), read()) == [[11, 12, 0]] * 2
+    (file,) = cache.glob("*.sqlite")
+    file.write_bytes(b"rubbish" * 1_000)
+    assert await read() == [11, 12, 0]
+
+
+async def test_resets_between_forks_and_a_plain_chain(origin, http):
+    async with DevNode(DevConfig()) as node, serving(node, http) as rpc:
+        await rpc("anvil_reset", {"forking": {"jsonRpcUrl": origin.url + "/?key=secret", "blockNumber": 2}})
+        assert (await rpc("eth_blockNumber"), await slot(rpc, 2), await slot(rpc, 3)) == ("0x2", 12, 0)
+        assert (await rpc("hardhat_metadata"))["forkedNetwork"]["forkBlockNumber"] == 2
+        assert "secret" not in json.dumps(await rpc("anvil_nodeInfo"))
+        await rpc("eth_sendTransaction", {"to": STORE, "data": words(2, 7)})
+        failure = await rpc.failure("anvil_reset", {"forking": {"blockNumber": 99}})
+        assert ("has no block 99" in failure.message, await slot(rpc, 2)) == (True, 7)
+        await rpc("hardhat_reset", {"forking": {}})
+        assert (await rpc("eth_blockNumber"), await slot(rpc, 2), await slot(rpc, 3)) == ("0x3", 12, 13)
+        await rpc("hardhat_reset")
+        assert (await rpc("eth_blockNumber"), await rpc("eth_getCode", STORE)) == ("0x0", "0x")
+        assert (await rpc("eth_sendTransactionSync", {"to": OTHER}))["status"] == "0x1"
+        assert len([path for path in node.data_dir.iterdir() if path.is_dir()]) == 1
+
+
+async def test_a_dump_of_a_fork_loads_into_another(origin, fork, http):
+    await fork("eth_sendTransaction", {"to": STORE, "data": words(1, 0)})
+    dump = await fork("anvil_dumpState")
+    async with DevNode(DevConfig(fork_url=origin.url)) as node, serving(node, http) as second:
+        await second("anvil_loadState", dump)
+        assert (await second("eth_blockNumber"), await slot(second, 1), await slot(second, 2)) == (
+            "0x4",
+            0,
+            12,
+        )
+
+
+async def test_a_lost_origin_is_named_and_can_be_replaced(origin, serve, http):
+    async with DevNode(DevConfig()) as node, serving(node, http) as fork:
+        async with serve() as doomed:
+            url = doomed.http_url
+            await fork("anvil_reset", {"forking": {"jsonRpcUrl": url}})
+            assert await slot(fork, 1) == 11
+        node.fork.node._wait_seconds = 0.05
+        assert await slot(fork, 1) == 11
+        failure = await fork.failure("eth_call", {"to": STORE, "data": words(2)})
+        assert (failure.code, failure.message.startswith(f"the forked node {url} gave no answer")) == (
+            -32000,
+            True,
+        )
+        await fork("anvil_setRpcUrl", origin.url)
+        assert await slot(fork, 2) == 12
+
+
+async def test_refusals_at_the_start(origin, tmp_path):
+    with pytest.raises(UpstreamFailure, match="has no block 4"):
+        await DevNode(DevConfig(fork_url=origin.url, fork_block_number=4)).start()
+    with pytest.raises(InvalidConfiguration, match="omit --data-dir"):
+        DevConfig(fork_url=origin.url, data_dir=tmp_path)
+    with pytest.raises(InvalidConfiguration, match="add --fork-url"):
+        DevConfig(fork_block_number=1)
+    origin.chain.engine.enable_pruning()
+    origin.chain.engine.prune(3, 1, 10_000)
+    with pytest.raises(UpstreamFailure, match="no state of block 1; fork a newer block or an archive node"):
+        await DevNode(DevConfig(fork_url=origin.url, fork_block_number=1)).start()
