@@ -81,12 +81,11 @@ def noria_program() -> Path:
 
 @contextmanager
 def run_anvil(options: Sequence[str] = ()) -> Iterator[Node]:
-    """Run anvil with our chain id while the context is open."""
+    """Run anvil, by default with our chain id, while the context is open."""
     command = [
         str(anvil_program()),
         "--quiet",
-        "--chain-id",
-        str(CHAIN_ID),
+        *(() if "--chain-id" in options else ("--chain-id", str(CHAIN_ID))),
         # By default, anvil writes old states to the home directory and leaves them there if killed.
         "--cache-path",
         "states",

@@ -1,0 +1,104 @@
+"""Hardhat, viem and Foundry, unchanged. Running on anvil too shows that the tests expect its behaviour."""
+
+import json
+
+import pytest
+
+from benchmarks.client import result
+from benchmarks.peers import ROOT, PeerMissing, run_anvil, run_noria
+from benchmarks.tools import CHAIN_OPTIONS, Project
+from noria.execution.dev_contracts import MULTICALL3, well_known_contracts
+
+pytestmark = pytest.mark.conformance
+
+OTHER = "0x" + "99" * 20
+ANVIL_FAILS = {
+    "the receipt exists when sending returns": "it answers before it has mined",
+    "multicall": "it has no Multicall3",
+    "rollback": "it refuses viem's hexadecimal number",
+    "setChainId": "it refuses viem's hexadecimal number",
+    "setPrevRandao": "it lacks the method",
+    "dropTransaction": "it returns no boolean",
+}
+"""The tests that anvil may fail, with the reasons."""
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    try:
+        return Project.create(tmp_path_factory.mktemp("project"))
+    except PeerMissing as missing:
+        pytest.skip(str(missing))
+
+
+@pytest.fixture(params=[run_noria, run_anvil], ids=["noria", "anvil"])
+def node(request, tmp_path, monkeypatch):
+    for variable in ("NORIA_CACHE", "HOME"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    with request.param(CHAIN_OPTIONS) as running:
+        yield running
+
+
+def check(report, node, count):
+    excused = ANVIL_FAILS.keys() if node.name == "anvil" else set()
+    assert set(report.failed) <= excused, report.text
+    assert len(report.passed) + len(report.failed) == count, report.text
+
+
+@pytest.mark.parametrize("mode", ["anvil", "hardhat"])
+def test_viem(project, node, mode):
+    if (node.name, mode) == ("anvil", "hardhat"):
+        pytest.skip("anvil has only some of its methods under Hardhat's names")
+    with run_noria(CHAIN_OPTIONS) as origin:
+        for _ in range(3):
+            result(origin, "eth_sendTransaction", {"to": OTHER, "value": "0x1"})
+        report = project.test("viem.js", node.url, VIEM_MODE=mode, ORIGIN_URL=origin.url)
+    check(report, node, 18)
+
+
+def test_hardhats_helpers(project, node):
+    check(project.test("test/helpers.js", node.url), node, 11)
+
+
+def test_hardhats_test_runner(project):
+    with run_noria() as node:
+        assert "11 passing" in project.run("hardhat", "test", "nodejs", RPC_URL=node.url)
+
+
+def test_ignition(project, node):
+    command = ("hardhat", "ignition", "deploy", "ignition/modules/Both.js", "--network", "dev")
+    project.run(*command, "--deployment-id", node.name, RPC_URL=node.url)
+    deployed = json.loads(
+        (project.folder / f"ignition/deployments/{node.name}/deployed_addresses.json").read_text()
+    )
+    call = ("call", deployed["Both#Token"], "balanceOf(address)(uint256)", deployed["Both#Vault"])
+    assert project.run("cast", *call, ETH_RPC_URL=node.url).strip() == "7"
+
+
+def test_foundry(project, node, dev_keys):
+    def cast(*words):
+        return project.run("cast", *words, ETH_RPC_URL=node.url).strip()
+
+    key = ("--private-key", dev_keys[0].private_key.hex())
+    project.run("forge", "script", "script/Deploy.s.sol", "--rpc-url", node.url, "--broadcast", *key)
+    sent = json.loads((project.folder / "broadcast/Deploy.s.sol/31337/run-latest.json").read_text())[
+        "transactions"
+    ]
+    assert [one["transactionType"] for one in sent] == ["CREATE2", "CREATE", "CALL"]
+    vault, token = sent[0]["contractAddress"], sent[1]["contractAddress"]
+    assert "1 passed" in project.run("forge", "test", "--fork-url", node.url, TOKEN=token, VAULT=vault)
+    assert "Transaction successfully executed" in cast("run", sent[2]["hash"])
+
+    cast("rpc", "anvil_impersonateAccount", vault)
+    cast("rpc", "anvil_setBalance", vault, str(10**18))
+    cast("send", token, "transfer(address,uint256)", OTHER, "2", "--unlocked", "--from", vault)
+    receipt = json.loads(
+        cast("send", token, "transfer(address,uint256)", OTHER, "3", "--sync", "--json", *key)
+    )
+    assert (receipt["status"], cast("call", token, "balanceOf(address)(uint256)", OTHER)) == ("0x1", "5")
+    assert json.loads(cast("tx-pool", "status")) == {"pending": "0x0", "queued": "0x0"}
+
+
+def test_multicall_matches_its_source(project):
+    built = project.run("node", str(ROOT / "contracts/development/build.mjs"))
+    assert bytes.fromhex(built) == well_known_contracts()[MULTICALL3]
