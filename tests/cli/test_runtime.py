@@ -1,6 +1,7 @@
 """``noria runtime``: listing, and installation and verification errors."""
 
 import json
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,17 @@ def test_the_list_shows_each_runtime(nowhere: dict[str, str]) -> None:
     ]
     assert "  packages: numpy==2." in done.stdout
     assert rows[0]["program_id"] == f"0x{pinned('python').program_id.hex()}"
+
+
+def test_a_machine_without_the_wheel_has_the_licence_texts(nowhere: dict[str, str]) -> None:
+    listing = noria("runtime", "list", environment=nowhere).stdout
+    for row in json.loads(noria("runtime", "list", "--json", environment=nowhere).stdout):
+        assert f"  licence texts: {row['licence_texts']}\n" in listing
+        with tarfile.open(row["licence_texts"]) as archive:
+            texts = {entry.name: archive.extractfile(entry).read() for entry in archive}
+        assert b"PYTHON SOFTWARE FOUNDATION LICENSE" in texts["LICENSES/cpython.txt"]
+        assert b"NumPy Developers" in texts["LICENSES/numpy.txt"]
+        assert b"Apache License" in texts["LICENSES/LICENSE"]
 
 
 def test_a_damaged_runtime_is_reported(nowhere: dict[str, str]) -> None:

@@ -32,7 +32,7 @@ def list_runtimes(
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
     """List the runtimes, their sources and their installation state."""
-    from noria.work.runtimes import NAMES, RuntimeDamaged, RuntimeMissing, installed, pinned
+    from noria.work.runtimes import NAMES, RuntimeDamaged, RuntimeMissing, installed, licences_path, pinned
 
     rows: list[dict[str, Any]] = []
     for name in NAMES:
@@ -52,6 +52,7 @@ def list_runtimes(
                 "summary": pin.summary,
                 "packages": pin.packages,
                 "licence": pin.licence,
+                "licence_texts": str(licences_path(pin)),
                 "path": path,
             }
         )
@@ -62,7 +63,7 @@ def list_runtimes(
         return
     for row in rows:
         print(f"{row['name']}: {row['state']}")
-        for key in ("summary", "program_id", "source", "licence", "path"):
+        for key in ("summary", "program_id", "source", "licence", "licence_texts", "path"):
             if row[key]:
                 print(f"  {key.replace('_', ' ')}: {row[key]}")
         if packages := ", ".join(f"{package}=={version}" for package, version in row["packages"].items()):

@@ -18,6 +18,7 @@ from noria.work.runtimes.errors import (
     UnknownRuntime,
     WrongPackage,
 )
+from noria.work.runtimes.licences import licences_path
 from noria.work.runtimes.local import Runtime, ensure_installed, install, install_or_warn, installed, rebuild
 from noria.work.runtimes.progress import Progress, stderr_progress
 
@@ -42,6 +43,7 @@ __all__ = [
     "install",
     "install_or_warn",
     "installed",
+    "licences_path",
     "pinned",
     "rebuild",
     "stderr_progress",

@@ -1,4 +1,4 @@
-"""Update a runtime's pinned ids after a change to its sources.
+"""Update a runtime's pinned ids and licence texts after a change to its sources.
 
 ``python -m noria.work.runtimes.pin NAME [WHEEL]``
 
@@ -17,17 +17,19 @@ from pathlib import Path
 from noria.work.folders import runtimes_folder
 from noria.work.ids import program_id
 from noria.work.runtimes.catalogue import guest_hash, pinned
+from noria.work.runtimes.licences import licences_path, pack_licences
 from noria.work.runtimes.local import fetch_and_build, locked, store
 from noria.work.runtimes.progress import stderr_progress
 
 
 def main() -> None:
-    """Take the snapshot, store it in the user's cache, and write its ids to the runtime's TOML file."""
+    """Take the snapshot, store it in the user's cache, and write its ids and licence texts to the package."""
     name = sys.argv[1]
     wheel = Path(sys.argv[2]) if len(sys.argv) > 2 else None
     with tempfile.TemporaryDirectory() as temporary, stderr_progress() as progress:
         data = fetch_and_build(pinned(name), Path(temporary), progress, wheel)
         pin = replace(pinned(name), program_id=program_id(data))
+        licences_path(pin).write_bytes(pack_licences(wheel or Path(temporary) / pin.wheel))
         with locked(pin, runtimes_folder(), progress):
             store(pin, runtimes_folder(), data)
     path = Path(str(files(__package__).joinpath(f"{name}.toml")))
