@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.conformance.emulation import run, toolchain_or_skip
+
 CRATES = Path(__file__).parents[2] / "crates"
 BOOT_LAYOUT = """SECTIONS {
     . = 0x7c00;
@@ -28,12 +30,6 @@ panic: action=fatal
 pytestmark = pytest.mark.conformance
 
 
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
-
-
 @pytest.mark.parametrize("tests", ["sandbox/tests/gemm", "inference/tests/engine"])
 @pytest.mark.parametrize(
     ("architecture", "processor", "kernel"),
@@ -42,22 +38,17 @@ def run(*command: str | Path) -> str:
 def test_an_emulated_processor_gives_the_same_bits(
     architecture: str, processor: str, kernel: str, tests: str, tmp_path: Path
 ) -> None:
-    is_foreign = architecture != platform.machine()
-    target, emulator = f"{architecture}-unknown-linux-gnu", f"qemu-{architecture}"
-    linker = f"{architecture}-linux-gnu-gcc" if is_foreign else "cc"
-    if missing := [tool for tool in ("rustc", linker, emulator) if not shutil.which(tool)]:
-        pytest.skip(f"not installed: {', '.join(missing)}")
-    if not Path(run("rustc", "--print=target-libdir", f"--target={target}")).is_dir():
-        pytest.skip(f"no Rust library: run `rustup target add {target}`")
+    toolchain = toolchain_or_skip(architecture, processor)
     program = tmp_path / "standalone"
     # Static linking would replace the multiply-add routines that the extension uses with the C library's.
-    rustc = ["rustc", "--edition=2024", f"--target={target}", f"-Clinker={linker}", "-Dwarnings"]
+    rustc = ["rustc", "--edition=2024", "-Dwarnings"]
+    rustc += [f"--target={toolchain.target}", f"-Clinker={toolchain.linker}"]
     if tests.startswith("inference"):
         library = tmp_path / "libnoria_inference.rlib"
         run(*rustc, "-Copt-level=3", "--crate-type=lib", "-o", library, CRATES / "inference/src/lib.rs")
         rustc.append(f"--extern=noria_inference={library}")
     run(*rustc, "-Copt-level=2", "-o", program, CRATES / tests / "standalone.rs")
-    assert run(emulator, "-cpu", processor, "-L", f"/usr/{architecture}-linux-gnu", program) == kernel
+    assert run(*toolchain.emulator, program) == kernel
 
 
 def test_the_avx512_kernel_gives_the_same_bits_under_bochs(tmp_path: Path) -> None:

@@ -21,4 +21,4 @@ def test_all_estimators_predict_as_they_do_natively(science):
 
 def test_an_engine_without_processor_features_has_the_recorded_output_and_fuel(science, tmp_path):
     program = Sandbox(tmp_path, "baseline").load(science.path.read_bytes())
-    assert {group: measure(program, group) for group in GROUPS} == recorded(program)
+    assert {group: measure(program, group) for group in GROUPS} == recorded(program.id)

@@ -48,21 +48,30 @@ GROUPS = {
 }
 
 
-def measure(program, group):
-    """Return the hash of a group's output and its fuel."""
+def call_of(group):
+    """Return the call that computes a group."""
     # Text, unlike a captured function, gives the same input on every version of Python.
     results = f"[np.asarray(result).tobytes() for result in ({GROUPS[group]})]"
-    call = capture(eval).call((f"exec({SETUP!r}) or {results}", {}))
+    return capture(eval).call((f"exec({SETUP!r}) or {results}", {}))
+
+
+def measurement(output, fuel):
+    return {"output": hashlib.sha256(output).hexdigest(), "fuel": fuel}
+
+
+def measure(program, group):
+    """Return the hash of a group's output and its fuel."""
+    call = call_of(group)
     outcome = program.run(call.archive, FUEL_LIMIT)
     assert outcome.status == 0, outcome.log.decode()
     assert all(decode_result(outcome.output, call.classes))
-    return {"output": hashlib.sha256(outcome.output).hexdigest(), "fuel": outcome.fuel}
+    return measurement(outcome.output, outcome.fuel)
 
 
-def recorded(program):
+def recorded(program_id):
     """Return the recorded measurements by group."""
     record = json.loads(RECORD.read_text())
-    assert record["program"] == program.id.hex(), f"the runtime has changed; run: python -m {__name__}"
+    assert record["program"] == program_id.hex(), f"the runtime has changed; run: python -m {__name__}"
     return record["groups"]
 
 

@@ -8,7 +8,7 @@ from tests.science.units import run
 
 @pytest.mark.parametrize("group", GROUPS)
 def test_a_computation_has_the_recorded_output_and_fuel(program, group):
-    assert measure(program, group) == recorded(program)[group]
+    assert measure(program, group) == recorded(program.id)[group]
 
 
 def clocks_around_products(size):
