@@ -149,8 +149,8 @@ def test_only_the_exact_head_with_the_right_length_matches():
     source, matches = random.Random(0), 0
     for _ in range(5_000):
         data = mutated(source, good)
-        if (response := repeated.respond(data)) is not None:
+        if (found := repeated.body(data)) is not None:
             matches += 1
             assert (data[: len(head) + 4], len(data)) == (head + b"\r\n\r\n", len(good))
-            assert response.endswith(data[-len(body) :])
+            assert found == data[-len(body) :]
     assert matches

@@ -15,7 +15,7 @@ from noria.execution.fetched_history import require_fetched
 from noria.rpc.backend import DevAccounts, FinalityTags, HeadIsFinal
 from noria.rpc.errors import RpcError, server_error
 from noria.rpc.inline import InlineCalls
-from noria.rpc.params import BlockRef
+from noria.rpc.params import LATEST, BlockRef
 
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain
@@ -125,10 +125,6 @@ class Services:
         """The forked state, if the chain has one."""
         return None if self.dev is None or self.dev.node is None else self.dev.node.fork
 
-    def has_pending(self, ref: BlockRef) -> bool:
-        """Return whether the reference means a development node's pending block, which `state` builds."""
-        return ref.tag == "pending" and self.dev_chain is not None
-
     async def state(self, ref: BlockRef) -> bytes:
         """Like `state_hash`, but return the handle of a development node's pending block."""
         if self.dev_chain is not None and ref.tag == "pending":
@@ -185,6 +181,8 @@ class Services:
         RpcError
             -32000 if there is no such block.
         """
+        if ref is LATEST:
+            return self.chain.head.hash
         found = self.block_hash(ref)
         if found is None:
             raise unknown_block(ref)

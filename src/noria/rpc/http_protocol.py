@@ -11,7 +11,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from noria.rpc.corked import CorkedTransport
-from noria.rpc.repeated_head import REQUEST_BYTES_MAX, RepeatedHead
+from noria.rpc.repeated_head import REQUEST_BYTES_MAX, RepeatedHead, Turn
 
 _TOO_LARGE: Final = (
     b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
@@ -37,6 +37,7 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         *,
         max_head_bytes: int,
         max_body_bytes: int,
+        turn: Turn,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
         self._max_head_bytes = max_head_bytes
@@ -49,6 +50,8 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._in_request = False
         self._last_request: tuple[bytes, Any] | None = None
         self._repeated: RepeatedHead | None = None
+        self._turn = turn
+        self._held: tuple[bytes, bytes] | None = None
         self._answered_at = 0.0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -59,26 +62,37 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._head_since = self.loop.time()
 
     def data_received(self, data: bytes) -> None:
-        """Answer a repeated head at once, or else parse the data."""
+        """Hold a request with a repeated head for the end of this turn, or else parse the data."""
+        if self._held is not None:
+            held, self._held = self._held[0], None
+            self._parse(held)
         is_idle = not self._in_request and (self.cycle is None or self.cycle.response_complete)
-        if is_idle and self._respond_now(data):
+        if is_idle and self._last_request is not None:
+            self._repeated = RepeatedHead.of(*self._last_request) or self._repeated
+            self._last_request = None
+        if is_idle and self._repeated is not None and (body := self._repeated.body(data)) is not None:
+            self._held = data, body
+            self._turn.join(self)
             return
         self._parse(data)
-        if is_idle and self._heads_in_data == 1 and len(data) <= REQUEST_BYTES_MAX:
-            self._last_request = data, self.cycle and self.cycle.scope
+        if is_idle and self._heads_in_data == 1 and len(data) <= REQUEST_BYTES_MAX and self.cycle is not None:
+            self._last_request = data, self.cycle.scope
 
-    def _respond_now(self, data: bytes) -> bool:
-        if self._last_request is not None:
-            (first, scope), self._last_request = self._last_request, None
-            self._repeated = (scope and RepeatedHead.of(first, scope)) or self._repeated
-        if self._repeated is None or self.flow.write_paused or not self._corked.is_flushed():
-            return False
-        response = self._repeated.respond(data)
+    def respond(self) -> bytes | None:
+        """Return the response to the held request, or pass that request to the application."""
+        if self._held is None or self._repeated is None or self.parser is None:
+            return None
+        (data, body), self._held = self._held, None
+        may_write = not self.flow.write_paused and self._corked.is_flushed()
+        response = self._repeated.respond(body) if may_write else None
         if response is None:
-            return False
+            self._parse(data)
+        return response
+
+    def send(self, response: bytes, now: float) -> None:
+        """Write the result of `respond`."""
         self._write_now(response)
-        self._answered_at = self.loop.time()
-        return True
+        self._answered_at = now
 
     def timeout_keep_alive_handler(self) -> None:
         """Close an idle connection. The short cut only notes the time, because renewing a timer is slow."""
@@ -135,9 +149,12 @@ class BoundedHttpProtocol(HttpToolsProtocol):
 
 
 def bounded(max_head_bytes: int, max_body_bytes: int) -> Callable[..., asyncio.Protocol]:
-    """Return a protocol factory for uvicorn."""
+    """Return a protocol factory for uvicorn, in the running event loop."""
+    turn = Turn(asyncio.get_running_loop())
 
     def protocol(**arguments: Any) -> asyncio.Protocol:
-        return BoundedHttpProtocol(**arguments, max_head_bytes=max_head_bytes, max_body_bytes=max_body_bytes)
+        return BoundedHttpProtocol(
+            **arguments, max_head_bytes=max_head_bytes, max_body_bytes=max_body_bytes, turn=turn
+        )
 
     return protocol

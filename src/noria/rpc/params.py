@@ -147,8 +147,10 @@ class BlockRef:
 
 
 LATEST: Final = BlockRef(tag="latest")
-_TAGS: Final = {tag: BlockRef(tag=tag) for tag in ("latest", "earliest", "pending", "safe", "finalized")}
-PENDING: Final = _TAGS["pending"]
+PENDING: Final = BlockRef(tag="pending")
+_TAGS: Final = {"latest": LATEST, "pending": PENDING} | {
+    tag: BlockRef(tag=tag) for tag in ("earliest", "safe", "finalized")
+}
 
 
 class BlockIdentifier(msgspec.Struct, frozen=True):

@@ -181,7 +181,7 @@ def call(
     node = context.node
     assert transaction is not None
     kind = _kind(transaction) if state_overrides is None and block_overrides is None else None
-    if kind is not None and node.inline.may_run(kind) and not node.has_pending(block):
+    if kind is not None and block is not PENDING and node.inline.may_run(kind):
         at, cap = node.state_hash(block), node.config.call_gas_cap
         return _answer(node.inline.run_now(kind, node.engine.call, at, transaction, gas_cap=cap))
 
