@@ -21,7 +21,7 @@ from benchmarks.report import Table, publish
 from benchmarks.tools import CHAIN_OPTIONS, Project
 
 TESTS: Final = 100
-BLOCKS: Final = 10_000
+BLOCKS: Final = 1_000
 
 
 def suite_seconds(project: Project, file: str, node: Node) -> float:

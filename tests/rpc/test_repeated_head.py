@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from noria.rpc.app import RpcApp
+from noria.rpc.methods import net_web3
 from noria.rpc.repeated_head import RepeatedHead
 from tests.rpc import evm
 from tests.rpc.conftest import WAIT_SECONDS, hexed
@@ -65,12 +66,13 @@ def parsed(monkeypatch):
         (request("eth_chainId"), True),
         (request("eth_getBalance", OTHER, id="a long id"), True),
         (request("eth_getBalance", OTHER, "0x99"), True),
-        (request("eth_getBalance", OTHER, "pending"), False),
+        (request("eth_getBalance", OTHER, "pending"), True),
         (request("eth_getBalance", "0x12"), False),
-        (request("eth_gasPrice"), False),
+        (request("eth_gasPrice"), True),
+        (request("rpc_discover"), False),
         (request("web3_sha3", "0x" + "00" * 5_000), False),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 async def test_both_ways_give_the_same_bytes(server, parsed, data, is_short_cut):
     async with connected(server) as send:
@@ -84,7 +86,7 @@ async def test_calls_take_the_short_cut_and_see_changes(server, rpc, parsed):
         await send(request("anvil_setCode", OTHER, hexed(evm.ECHO)))
         for _ in range(20):
             assert (await send(call)).endswith(b'"result":"0x12"}')
-        assert len(parsed) < 15
+        assert len(parsed) == 1
         await send(request("anvil_setCode", OTHER, hexed(evm.REVERTER)))
         assert b"execution reverted" in await send(call)
 
@@ -95,6 +97,27 @@ async def test_a_method_with_effects_runs_once(server, chain):
             await send(request("evm_snapshot"))
             await send(request("evm_mine"))
     assert (chain.snapshot_count, chain.head.number) == (3, 3)
+
+
+async def test_a_large_answer_is_computed_once(server, monkeypatch):
+    calls = []
+    monkeypatch.setattr(net_web3, "describe", lambda *_: calls.append(1) or "x" * 300_000)
+    async with connected(server) as send:
+        assert len({await send(request("rpc_discover")) for _ in range(3)}) == 1
+    assert len(calls) == 3
+
+
+async def test_a_waiting_request_is_answered_before_the_server_stops(server, chain, dev_keys):
+    chain.set_mining()
+    async with connected(server) as send, chain.events.subscribe_pending() as arrivals:
+        await send(request("eth_chainId"))
+        send.writer.write(request("eth_sendRawTransactionSync", hexed(evm.signed(dev_keys[0], 0))))
+        await arrivals.get()
+        stopping = asyncio.ensure_future(server.stop())
+        await chain.mine()
+        assert b'"status":"0x1"' in await send.response()
+        assert await send.reader.read() == b""
+        await stopping
 
 
 async def test_another_head_is_checked_again(serve):

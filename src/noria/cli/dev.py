@@ -23,6 +23,8 @@ TRANSACTIONS_SHOWN: Final = 16
 """Most transactions logged per block. For a larger block the log gives only the count."""
 MESSAGE_BYTES_MAX: Final = 128 << 20
 """Limit for requests and responses. Opcode traces and dumps exceed a full node's."""
+REQUEST_SECONDS: Final = 120.0
+"""Long enough to mine the most blocks that one request may ask for."""
 EXAMPLES: Final = examples(
     "noria dev",
     "noria dev --port 0 --block-time 2",
@@ -139,6 +141,7 @@ def dev(
             port=port,
             cors_origins=tuple(cors_origin or ()),
             allowed_hosts=tuple(allowed_host or ()),
+            request_seconds=REQUEST_SECONDS,
             max_body_bytes=MESSAGE_BYTES_MAX,
             max_response_bytes=MESSAGE_BYTES_MAX,
         )

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -22,6 +23,13 @@ from noria.execution.writer import StoredHeadChange
 BLOCKS_AT_ONCE_MAX: Final = 100_000
 """Most blocks of one request. Each is executed and stored, and takes about 10 kB."""
 _BLOCKS_PER_WRITE: Final = 256
+_SMALL_GAS: Final = 2_000_000
+"""A block with at most this gas takes a few milliseconds at most, and usually less than a thread hop."""
+_SMALL_COUNT: Final = 16
+"""Most transactions of a small block, and most blocks of a small revert."""
+
+T = TypeVar("T")
+_Write = Callable[..., Coroutine[Any, Any, Any]]
 
 Edits = Mapping[str, Mapping[str, Any]]
 """Changes of accounts by hexadecimal address, in the format of geth's state overrides."""
@@ -54,6 +62,8 @@ class DevChain(ExecutionChain):
         Whether to mine a block as soon as transactions are pending.
     block_time_seconds
         Mine at this interval instead. With ``None`` and no automine, only `mine` produces blocks.
+    is_durable
+        Whether the engine's commits wait for the disk. If not, small writes run on the event loop.
 
     Attributes
     ----------
@@ -73,11 +83,13 @@ class DevChain(ExecutionChain):
         block_time_seconds: float | None = None,
         clock: Callable[[], float] = time.time,
         expiry_period_seconds: float = 60.0,
+        is_durable: bool = True,
     ) -> None:
         super().__init__(
             engine, spec, limits=limits, clock=clock, expiry_period_seconds=expiry_period_seconds
         )
         self.production_error: Exception | None = None
+        self._is_durable = is_durable
         self._snapshots: dict[int, _Snapshot] = {}
         self._last_snapshot = 0
         self._pending: tuple[object, PendingBlock] | None = None
@@ -97,6 +109,21 @@ class DevChain(ExecutionChain):
         """Start the background tasks, including block production."""
         await super().start()
         self._produce()
+
+    async def _change(self, is_small: bool, work: Callable[[_Write], Coroutine[Any, Any, T]]) -> T:
+        """Run a change exclusively. `work` gets the function with which it must call the engine.
+
+        A small change that waits for neither disk nor network runs at once on the event loop. It never
+        suspends, so it needs no lock.
+        """
+        if not is_small or self._is_durable or self._lock.locked() or self.engine.is_fork:
+            return await self._exclusive(work(self._write))
+        self._check_running()
+        return await work(_write_here)
+
+    def _has_small_block(self) -> bool:
+        pool = self.mempool
+        return len(pool) <= _SMALL_COUNT and sum(tx.gas_limit for tx in pool) <= _SMALL_GAS
 
     # ------------------------------------------------------------ mining
 
@@ -164,7 +191,7 @@ class DevChain(ExecutionChain):
         StoreError
             If storing the block fails. The chain is then unchanged.
         """
-        header, _ = await self._exclusive(self._mine(timestamp, empty=True))
+        header, _ = await self._change(self._has_small_block(), partial(self._mine, timestamp, True))
         return header
 
     async def mine_blocks(self, count: int, interval: int | None = None) -> None:
@@ -172,19 +199,20 @@ class DevChain(ExecutionChain):
         if count and interval:
             checked_timestamp(max(self.now, self.head.timestamp) + count * interval, 0)
         while count > 0:
-            count -= await self._exclusive(self._mine_some(min(count, _BLOCKS_PER_WRITE), interval))
+            mine_some = partial(self._mine_some, min(count, _BLOCKS_PER_WRITE), interval)
+            count -= await self._change(count == 1 and self._has_small_block(), mine_some)
 
-    async def _mine_some(self, most: int, interval: int | None) -> int:
+    async def _mine_some(self, most: int, interval: int | None, write: _Write) -> int:
         parent = self.pool_head
         first = self.clock.next_timestamp(parent.timestamp, jump=interval)
         if most == 1 or len(self.mempool) > self.mempool.gapped:
-            await self._mine(None if interval is None else first, empty=True)
+            await self._mine(None if interval is None else first, True, write)
             return 1
         usual = 1 if self.clock.interval is None else self.clock.interval
         step = usual if interval is None else interval or self.clock.interval or 0
         times = [checked_timestamp(first + step * index, 0) for index in range(most)]
         settings = self._settings
-        change = await self._write(self._dev.mine_empty, parent, times, settings)
+        change = await write(self._dev.mine_empty, parent, times, settings)
         self.clock.record_block(first, requested=False)
         self._mined(change, settings, requested=bool(interval))
         return most
@@ -193,10 +221,10 @@ class DevChain(ExecutionChain):
         """Mine the pending transactions. Return False if there were candidates but no progress."""
         if len(self.mempool) == self.mempool.gapped:
             return True
-        _, progress = await self._exclusive(self._mine(None, empty=False))
+        _, progress = await self._change(self._has_small_block(), partial(self._mine, None, False))
         return progress
 
-    async def _mine(self, timestamp: int | None, *, empty: bool) -> tuple[Header, bool]:
+    async def _mine(self, timestamp: int | None, empty: bool, write: _Write) -> tuple[Header, bool]:
         parent, settings = self.pool_head, self._settings
         at = self.clock.next_timestamp(parent.timestamp, timestamp)
         candidates = self._candidates(self.next_base_fee, settings.gas_limit)
@@ -205,7 +233,7 @@ class DevChain(ExecutionChain):
         # EIP-7702 authorisations can raise the nonce of an account that sent no transaction.
         others = self.mempool.senders() if any(tx.type == 4 for tx in candidates) else []
         try:
-            built = await self._write(self._dev.mine, parent, at, settings, candidates, others, empty)
+            built = await write(self._dev.mine, parent, at, settings, candidates, others, empty)
         except Exception as error:
             self.production_error = error
             self._waiters.failed(error)
@@ -259,7 +287,8 @@ class DevChain(ExecutionChain):
         state = self._dev.engine.state_version(parent.hash)
         key = (parent.hash, state, at, settings, self.engine.chain_id, candidates)
         if self._pending is None or self._pending[0] != key:
-            block = await self.read(self._dev.draft, parent, at, settings, candidates)
+            draft = partial(self._dev.draft, parent, at, settings, candidates)
+            block = draft() if self._has_small_block() and not self.engine.is_fork else await self.read(draft)
             self._pending = key, PendingBlock(block, self._dev.engine.hold(block))
         return self._pending[1]
 
@@ -315,18 +344,18 @@ class DevChain(ExecutionChain):
             If the edits are malformed.
         """
 
-        def write(head: bytes, senders: list[bytes]) -> dict[bytes, tuple[int, int]]:
+        def store(head: bytes, senders: list[bytes]) -> dict[bytes, tuple[int, int]]:
             self._dev.engine.edit_state(head, msgspec.json.encode(edits(head) if callable(edits) else edits))
             return self._writer.accounts(head, senders)
 
-        async def change() -> None:
-            accounts = await self._write(write, self.pool_head.hash, self.mempool.senders())
+        async def change(write: _Write) -> None:
+            accounts = await write(store, self.pool_head.hash, self.mempool.senders())
             self._admission.forget_accounts()
             self._refresh(accounts)
             self._notify_departed()
             self._wake()
 
-        await self._exclusive(change())
+        await self._change(not callable(edits) and len(edits) == 1, change)
 
     async def accounts_json(self, head: Header) -> bytes:
         """Return all accounts after a block, by address. This executes the chain's blocks again."""
@@ -354,18 +383,20 @@ class DevChain(ExecutionChain):
 
     async def restore(self, number: int) -> bool:
         """Return to a snapshot, and discard it and all later ones. Return whether it exists."""
-        return await self._exclusive(self._restore(number))
+        known = self._snapshots.get(number)
+        is_small = known is None or self.head.number - known.head.number <= _SMALL_COUNT
+        return await self._change(is_small, partial(self._restore, number))
 
-    async def _restore(self, number: int) -> bool:
+    async def _restore(self, number: int, write: _Write) -> bool:
         snapshot = self._snapshots.get(number)
         if snapshot is None:
             return False
 
-        def write(senders: list[bytes]) -> StoredHeadChange:
+        def store(senders: list[bytes]) -> StoredHeadChange:
             self._dev.engine.restore_state(snapshot.head.hash, snapshot.state)
             return self._writer.set_head(snapshot.head.hash, senders)
 
-        change = await self._write(write, self.mempool.senders())
+        change = await write(store, self.mempool.senders())
         while self._snapshots.popitem()[0] != number:
             pass
         self.clock, self.settings = snapshot.clock(), snapshot.settings
@@ -416,3 +447,7 @@ class DevChain(ExecutionChain):
             self.set_chain_id(self.spec.chain_id)
 
         await self._exclusive(change())
+
+
+async def _write_here(function: Callable[..., T], *arguments: Any) -> T:
+    return function(*arguments)

@@ -202,6 +202,7 @@ class DevNode:
             limits=self.config.mempool,
             automine=self.config.automine,
             block_time_seconds=self.config.block_time_seconds,
+            is_durable=self._temporary is None,
         )
         await chain.start()
         self._chain = chain

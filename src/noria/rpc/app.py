@@ -16,7 +16,7 @@ from noria.rpc.dispatch import Dispatcher, failure
 from noria.rpc.origins import header
 from noria.rpc.page_files import requested_file
 from noria.rpc.registry import Registry
-from noria.rpc.repeated_head import offer
+from noria.rpc.repeated_head import REQUEST_BYTES_MAX, given_answer, offer
 from noria.rpc.websocket import WebSocketSession
 
 if TYPE_CHECKING:
@@ -109,18 +109,13 @@ class RpcApp:
         if body is None:
             return
         context = self._clients.context(scope)
-        offer(scope, partial(self._answer_now, context))
-        answer = await self._dispatcher.answer(body, context) or b""
+        if self._config.max_body_bytes >= REQUEST_BYTES_MAX:
+            offer(scope, partial(self._dispatcher.answer_now, context))
+        answer = given_answer(scope) or await self._dispatcher.answer(body, context) or b""
         if len(answer) > _PIECE_BYTES:
             await self._respond_in_pieces(send, answer)
         else:
             await _respond(send, 200, answer)
-
-    def _answer_now(self, context: object, body: bytes) -> bytes | None:
-        if len(body) > self._config.max_body_bytes:
-            return None
-        answer = self._dispatcher.answer_now(body, context)
-        return None if answer is None or len(answer) > _PIECE_BYTES else answer
 
     async def _serve_monitoring(self, scope: Scope, send: Send) -> bool:
         """Serve ``/health`` and ``/metrics``; return whether the request was for one of them."""

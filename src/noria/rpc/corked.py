@@ -26,8 +26,8 @@ class CorkedTransport(asyncio.Transport):
         self._held.append(data)
 
     def is_flushed(self) -> bool:
-        """Return whether the underlying transport has all data, and takes more."""
-        return not self._held and not self._transport.is_closing()
+        """Return whether the underlying transport has all data."""
+        return not self._held
 
     def _flush(self) -> None:
         if self._held:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any, Final
@@ -122,8 +122,8 @@ class Dispatcher:
             return self._batch_too_large(parsed)
         return await self._batch(parsed, context)
 
-    def answer_now(self, body: bytes, context: Any) -> bytes | None:
-        """Answer a valid single request that need not wait, or return ``None`` and leave it to `answer`.
+    def answer_now(self, context: Any, body: bytes) -> bytes | Coroutine[Any, Any, bytes] | None:
+        """Answer a valid single request, at once if it need not wait. Leave any other to `answer`.
 
         The body must be too short to exceed the limits of `noria.primitives.json_limits`.
         """
@@ -131,20 +131,10 @@ class Dispatcher:
             request = _one.decode(body)
         except (msgspec.MsgspecError, *_PARSE_FAILURES):
             return None
-        known = self.registry.methods.get(request.method)
-        if known is None or known.is_async:
-            return None
         call = self._prepare(request, context)
         if isinstance(call, _Refused) or call.id is None:
             return None
-        try:
-            result = call.method.handler(context, *call.arguments)
-        except Exception as error:
-            result = rpc_error(error, known.name)
-        if type(result) is CoroutineType:
-            result.close()
-            return None
-        return self._encode(call, result)
+        return self._begin(call, context)
 
     # -- one request
 
@@ -175,19 +165,27 @@ class Dispatcher:
     async def _single(self, call: _Call | _Refused, context: Any) -> bytes | None:
         if isinstance(call, _Refused):
             return None if call.id is None else failure(call.error, call.id)
-        method = call.method
+        answer = self._begin(call, context)
+        return (answer if isinstance(answer, bytes) else await answer) or None
+
+    def _begin(self, call: _Call, context: Any) -> bytes | Coroutine[Any, Any, bytes]:
         try:
-            result = method.handler(context, *call.arguments)
-            if type(result) is CoroutineType:
-                async with asyncio.timeout(self.request_seconds):
-                    result = await result
+            result = call.method.handler(context, *call.arguments)
         except Exception as error:
-            result = rpc_error(error, method.name)
+            result = rpc_error(error, call.method.name)
+        return self._finish(call, result) if type(result) is CoroutineType else self._encode(call, result)
+
+    async def _finish(self, call: _Call, running: Coroutine[Any, Any, Any]) -> bytes:
+        try:
+            async with asyncio.timeout(self.request_seconds):
+                result = await running
+        except Exception as error:
+            result = rpc_error(error, call.method.name)
         return self._encode(call, result)
 
-    def _encode(self, call: _Call, result: Any) -> bytes | None:
+    def _encode(self, call: _Call, result: Any) -> bytes:
         if call.id is None:
-            return None
+            return b""
         if isinstance(result, RpcError):
             return failure(result, call.id)
         try:
@@ -248,7 +246,7 @@ class Dispatcher:
             raise
         except Exception as error:
             results = [rpc_error(error, first.method.name)] * len(together)
-        return [self._encode(call, result) for call, result in zip(together, results, strict=True)]
+        return [self._encode(call, result) or None for call, result in zip(together, results, strict=True)]
 
     def _fail_remaining(
         self, calls: Sequence[_Call | _Refused], done: list[bytes], error: RpcError

@@ -81,7 +81,7 @@ def _route(
     fork = context.node.fork
     if fork is None:
         return None
-    routed = replace(method, handler=_answer, is_async=True, batch=None)
+    routed = replace(method, handler=_answer, batch=None)
     return routed, (fork, method.name, params, arguments)
 
 

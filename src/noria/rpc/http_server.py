@@ -13,7 +13,8 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from noria.rpc.config import RpcConfig
-from noria.rpc.http_protocol import BoundedHttpProtocol, bounded
+from noria.rpc.http_protocol import BoundedHttpProtocol
+from noria.rpc.short_cut import protocols
 
 _BACKLOG: Final = 1_024
 
@@ -99,7 +100,7 @@ class HttpServer:
         return uvicorn.Config(
             self._app,
             interface="asgi3",
-            http=bounded(config.max_header_bytes, config.max_body_bytes),  # type: ignore[arg-type] # any factory of protocols will do
+            http=protocols(config.max_header_bytes, config.max_body_bytes),  # type: ignore[arg-type] # any factory of protocols will do
             ws="websockets-sansio",
             ws_max_size=config.max_websocket_message_bytes,
             # Compression would let a small message grow in memory, and costs more than it saves.

@@ -16,10 +16,7 @@ from noria.rpc.params import Codec, Schema
 _NULL = Raw(b"null")
 
 Handler = Callable[..., Any]
-"""``(context, *arguments) -> result | coroutine``; a `msgspec.Raw` result is sent as it is.
-
-A plain function that returns a coroutine or a large result must have no effects: it may be called again.
-"""
+"""``(context, *arguments) -> result | coroutine``; a `msgspec.Raw` result is sent as it is."""
 Route = Callable[[Any, "Method", Raw, tuple[Any, ...]], tuple["Method", tuple[Any, ...]] | None]
 """``(context, method, params, arguments) -> the method and arguments to use instead``, if any."""
 BatchHandler = Callable[[Any, Sequence[tuple[Any, ...]]], Awaitable[Sequence[Any]]]
@@ -42,7 +39,6 @@ class Method:
 
     name: str
     handler: Handler
-    is_async: bool
     params: tuple[Param, ...]
     result: Schema
     summary: str
@@ -154,7 +150,6 @@ def _method(name: str, handler: Handler, result: Schema, batch: BatchHandler | N
     return Method(
         name=name,
         handler=handler,
-        is_async=inspect.iscoroutinefunction(handler),
         params=params,
         result=result,
         summary=(inspect.getdoc(handler) or "").partition("\n")[0],
