@@ -22,7 +22,7 @@ from noria.cli.inputs.reading import (
     TextOption,
     parse_input_format,
 )
-from noria.cli.node_access import NodeOption, amount_option
+from noria.cli.node_access import MaxPriceOption, NodeOption, amount_option
 
 if TYPE_CHECKING:
     from noria.cli.run_map import MapRunner
@@ -126,14 +126,7 @@ def run(
             show_default="ask; yes on a local network",
         ),
     ] = None,
-    max_price: Annotated[
-        str | None,
-        typer.Option(
-            help="Highest acceptable price per fuel.",
-            metavar="AMOUNT",
-            show_default="8 times the floor price",
-        ),
-    ] = None,
+    max_price: MaxPriceOption = None,
     miners: Annotated[
         int | None,
         typer.Option(

@@ -28,6 +28,15 @@ NodeOption = Annotated[
 ]
 RPC_DEFAULT: Final = "the saved network, else this machine's node"
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+MaxPriceOption = Annotated[
+    str | None,
+    typer.Option(
+        "--max-price",
+        help="Highest acceptable price per fuel.",
+        metavar="AMOUNT",
+        show_default="8 times the floor price",
+    ),
+]
 
 
 @asynccontextmanager

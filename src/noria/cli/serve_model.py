@@ -10,7 +10,7 @@ import typer
 
 from noria.cli.errors import BadArgument
 from noria.cli.help import examples
-from noria.cli.node_access import NodeOption, address_option, amount_option
+from noria.cli.node_access import MaxPriceOption, NodeOption, address_option, amount_option
 from noria.client.inference.settings import MAX_TOKENS, CheckerKind, CheckMode, GatewaySettings
 
 EXAMPLES: Final = examples(
@@ -54,14 +54,7 @@ def serve_model(
         list[str] | None,
         typer.Option(help="Hire this miner instead of drawing. May be repeated.", metavar="ADDRESS"),
     ] = None,
-    max_price: Annotated[
-        str | None,
-        typer.Option(
-            help="Highest acceptable price per fuel.",
-            metavar="AMOUNT",
-            show_default="8 times the floor price",
-        ),
-    ] = None,
+    max_price: MaxPriceOption = None,
     node: NodeOption = None,
 ) -> None:
     """Serve a language model with OpenAI's interface. Miners compute the answers.
