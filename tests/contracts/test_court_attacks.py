@@ -27,16 +27,38 @@ def test_no_jury_runs_an_input_that_an_enclave_would_decrypt(court, parts):
         assert court.case(court.ask(similar))
 
 
-@pytest.mark.parametrize("cases", [3, pytest.param(1_000, marks=pytest.mark.soak)])
+CASES_AT_ONCE = 8
+"""A case alone waits for 60 empty blocks. This many overlap, and each transaction still meets its phase."""
+
+
+def decide_together(court, numbers):
+    """Run overlapping cases in which one juror answers falsely, and return their units."""
+    juries = {court.ask(b"%d" % number): {} for number in numbers}
+    for unit, answers in juries.items():
+        answers |= {juror: FALSE if juror == 3 else TRUE for juror in court.draw(unit)}
+        for juror, answer in answers.items():
+            court.seal(unit, juror, answer)
+    for unit, answers in juries.items():
+        court.grow_to(court.case(unit).last_seal_block)
+        for juror, answer in answers.items():
+            court.reveal(unit, juror, answer)
+    return list(juries)
+
+
+@pytest.mark.parametrize(
+    "cases", [8, pytest.param(1_000, marks=[pytest.mark.soak, pytest.mark.timeout(1800)])]
+)
 def test_false_cases_cost_only_the_asker(court, cases):
     job = court.hire(0, NOR)
     before = [court.network.balance(address(each)) for each in (0, REQUESTER)]
-    for number in range(1, cases + 1):
-        unit = court.ask(b"%d" % number)
-        court.vote(unit, dict.fromkeys(court.draw(unit), TRUE) | {3: FALSE})
-        with refused("is correct"):
-            court.convict(job, 0, unit, TRUE)
-        court.send(0, calls.claim_call([number]))
+    for first in range(1, cases + 1, CASES_AT_ONCE):
+        numbers = range(first, first + CASES_AT_ONCE)
+        for unit in decide_together(court, numbers):
+            court.grow_to(court.case(unit).last_reveal_block + 1)
+            with refused("is correct"):
+                court.convict(job, 0, unit, TRUE)
+        court.send(0, calls.claim_call(numbers))
+    assert court.read(views.read_case_count) == cases
     assert court.network.miner(0)["bond"] == BOND
     assert court.network.balance(address(0)) > before[0]
     assert court.network.balance(address(REQUESTER)) < before[1] - cases * NOR // 4
