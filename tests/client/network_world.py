@@ -14,6 +14,7 @@ from noria.client.chain_setup import Connected
 from noria.client.job_handle import JobHandle
 from noria.client.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
+from noria.market.requester.cover import Cover
 from noria.market.requester.local_execution import PoolExecution
 from noria.network.peers import PeerId
 from noria.primitives.types import NOR, Address, Hash32, Wei
@@ -90,6 +91,7 @@ class World:
         self.chain = FakeChain(self.miners, money=money, everybody=self.miners)
         self.access = WorldAccess({"program": program.id} if is_pinned else {})
         self.royalty_wei = 0
+        self.court: Cover | None = None
         self.domain = DOMAIN
 
     async def transport(self) -> WorldNetwork:
@@ -102,8 +104,8 @@ class World:
     async def floor_price(self) -> int:
         return PRICE
 
-    async def cover(self) -> None:
-        return None
+    async def cover(self) -> Cover | None:
+        return self.court
 
     async def royalty(self, program: ProgramId) -> int:
         return self.royalty_wei

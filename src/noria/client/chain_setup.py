@@ -259,7 +259,9 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         max_price = PRICE_FACTOR * usual_price
     deadline = settings.deadline_seconds
     audit = settings.choice.audit
-    cover = await connected.cover() if audit and program.is_pinned else None
+    # Only a check yields evidence, and jurors can run only pinned programs on readable inputs.
+    is_checked = audit > 0 or settings.choice.replicas > 1 or settings.choice.sample > 0
+    cover = await connected.cover() if is_checked and program.is_pinned and settings.rule is None else None
     share = first_share(settings.budget, settings.miners, unit_price)
     plan = JobPlan(
         program=program.id,

@@ -30,7 +30,14 @@ from noria.client.chain_setup import (
 from noria.client.executor_settings import JobThreadSettings
 from noria.client.job_loop import JobLoop
 from noria.client.job_recovery import close_orphaned_jobs
-from noria.client.job_warnings import BudgetRunsOut, JobWaits, MachineTrouble, NetworkTrouble, NotCovered
+from noria.client.job_warnings import (
+    BudgetExceedsCover,
+    BudgetRunsOut,
+    JobWaits,
+    MachineTrouble,
+    NetworkTrouble,
+    NotCovered,
+)
 from noria.client.network_access import watch_finality
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.runtime_download import download_program, obtain_runtime
@@ -274,6 +281,8 @@ class JobThread:
             if config.audit and config.cover is None:
                 cause = "has no court" if self.program.is_pinned else "does not pin the program"
                 self._warn(f"this chain {cause}, so a liar loses no bond: two replicas are safer", NotCovered)
+            if warning := config.budget_warning(settings.budget):
+                self._warn(warning, BudgetExceedsCover)
             if settings.rule is not None and self.job_key is not None:
                 search = EnclaveSearch(EnclaveVerifier(connected.access), self._transport, self._warn_network)
                 banned = self._journal.bans(connected.access.genesis_root)
@@ -395,6 +404,8 @@ class JobThread:
         runner = self._runner
         if runner is None:
             raise JobError("the job is not open yet: submit the first call, then try again")
+        if warning := runner.config.budget_warning(runner.budget.total + amount):
+            warnings.warn(warning, BudgetExceedsCover, stacklevel=3)
         self._threads.ask(runner.top_up(amount), TOP_UP_SECONDS)
 
     # ------------------------------------------------------------ closing

@@ -27,3 +27,7 @@ class ResultsCorrected(UserWarning):
 
 class NotCovered(UserWarning):
     """The court cannot punish a lie in this job, so audits find liars but do not deter them."""
+
+
+class BudgetExceedsCover(UserWarning):
+    """A job pays no miner more than the court can refund, so it may run out of miners before its budget."""

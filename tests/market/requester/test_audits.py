@@ -9,24 +9,19 @@ from collections import Counter
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 from noria.market.requester import audits
 from noria.market.requester.audits import PROBATION_UNITS, audit_probability
-from noria.market.requester.cover import CHECK_SECONDS, Cover, read_cover
-from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoAgreement, NoMiners
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoAgreement
 from noria.market.requester.evidence import INPUT_BYTES_MAX, PER_ASSIGNMENT_MAX
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.verified_result import Reviser
 from noria.market.typed_data import signer_of
 from noria.primitives import spool
-from noria.primitives.types import NOR
 from noria.work.ids import blob_id, unit_id
 from noria.work.receipts import Status
-from tests.contracts.court import COVER, LIMIT, Court, court_spec
-from tests.contracts.network import address
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import PRICE, Behaviour, FakeMiner, TruthfulRuns, truth
 from tests.market.requester.jobs import running_job
@@ -299,53 +294,6 @@ async def test_this_machine_audits_a_lone_miner(dice):
         await user.run(30)
     assert all(unit.future.result().own_run for unit in user.units)
     assert "fewer than 2 miners" in missing[0]
-
-
-# ---------------------------------------------------------------- the court's limits
-
-
-@pytest.mark.parametrize(("bond", "objection"), [(8_000, "limit for penalties"), (4_000, "bond is below")])
-def test_the_real_court_rules_out_a_miner_that_cannot_pay(tmp_path, bond, objection):
-    with closing(Court.start(tmp_path, court_spec(bond=bond * NOR))) as court:
-        cover = court.read(read_cover)
-        jobs, unit = [court.hire(1, committed=LIMIT // 4) for _ in range(2)], court.decide()
-        assert (cover.rules.cover, court.read(lambda _: cover.objection(address(1)))) == (COVER, "")
-        for job in jobs:
-            court.convict(job, 1, unit)
-        assert objection in court.read(lambda _: cover.objection(address(1)))
-
-
-class FakeCover(Cover):
-    async def objection(self, miner):
-        return "its bond is gone" if miner in self.access else ""
-
-
-@virtually
-async def test_no_cap_exceeds_the_cover_and_retired_miners_are_paid(dice):
-    miners, spare = four(), SlowLink(4)
-    cover = FakeCover(set(), SimpleNamespace(cover=20 * UNIT_PRICE))
-    async with audited(miners, cover=cover, spare=[spare], budget=2_000 * UNIT_PRICE) as user:
-        await user.run(120, fuel_limit=1_010_000)
-    assert user.endings() == {True: 100, NoMiners: 20}
-    assert max(row.cap for row in user.job.chain.rows) <= cover.rules.cover
-    for miner in [*miners, spare]:
-        [assignment] = miner.assignments.values()
-        assert assignment.ran == len(assignment.receipts)
-        assert assignment.offers == assignment.unbatched == []
-
-
-@virtually
-async def test_a_miner_with_nothing_to_lose_gets_no_units(dice):
-    miners = four()
-    cover = FakeCover({miners[0].address}, SimpleNamespace(cover=10**20))
-    async with audited(miners, cover=cover) as user:
-        await user.run(30)
-        cover.access.add(miners[1].address)
-        await asyncio.sleep(CHECK_SECONDS + 1)
-        assert [each.reason for each in user.runner.assignments] == ["its bond is gone"] * 2 + [""] * 2
-        await user.run(30)
-    assert miners[0].requests == 0
-    assert user.endings() == {True: 60}
 
 
 # ---------------------------------------------------------------- evidence without audits

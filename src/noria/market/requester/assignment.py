@@ -22,6 +22,7 @@ from noria.market import messages
 from noria.market.messages import Allow, Collect, Collected, Failure, Order, Ordered, Result
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.claim_checks import Claimant, InvalidClaim, check_result
+from noria.market.requester.cover import COVER_REACHED
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.receipt_ledger import ReceiptLedger
 from noria.market.requester.relay_limits import RELAYED_UNITS_MAX
@@ -173,6 +174,11 @@ class AssignmentState:
         return self.is_usable and is_recent and self._running + self._queued > 0
 
     @property
+    def is_awaited(self) -> bool:
+        """Whether the scheduler waits for a commitment or a result from the miner."""
+        return any(each.waits_since is not None and not each.is_dropped for each in self._replicas.values())
+
+    @property
     def is_cancelling(self) -> bool:
         """Whether cancellations are unconfirmed."""
         return bool(self._to_cancel)
@@ -199,6 +205,8 @@ class AssignmentState:
         if self.retirement or (self.budget.allowed >= self.budget.cap > 0 and self._held):
             return 0
         room = self._limit() - len(self._replicas)
+        if (covered := self.budget.units_within_cover()) is not None:
+            room = min(room, covered - len(self._replicas))
         if self.is_relayed:
             # Skip units that wait for another miner, or two relayed miners could wait for each other.
             busy = sum(each.commitment is None or each.reveal_requested for each in self._replicas.values())
@@ -246,8 +254,7 @@ class AssignmentState:
         """Queue a replica for the miner."""
         self._replicas[replica.number] = self._to_order[replica.number] = replica
         self._highest_number = max(self._highest_number, replica.number)
-        if self.budget.cover is not None and self.due() + replica.state.need * self.price > self.budget.cover:
-            self.retirement = "it has earned as much as the court can refund"
+        self.budget.unit_fuel = min(replica.state.fuel_limit, self.terms.rules.weight.fuel_limit_max)
         self._wake_sender()
 
     def reveal(self, replica: Replica) -> None:
@@ -272,6 +279,10 @@ class AssignmentState:
             self.budget.verify(replica.claim.signed.receipt.fuel)
             self._receipts.verified(replica.claim.signed.receipt.index)
             self.refresh_voucher()
+
+    def retire(self, reason: str) -> None:
+        """Give the miner no further units. The first reason stays."""
+        self.retirement = self.retirement or reason
 
     def flush(self) -> None:
         """Ask the miner to offer a batch of its remaining receipts."""
@@ -554,6 +565,7 @@ class AssignmentState:
         self._needed = int(answer.needed)
         if self._needed > self.budget.received and self.price:
             self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
+            self._shed_beyond_cover()
         if self._raise_total() or len(self._to_acknowledge) >= messages.UNITS_MAX:
             self._wake_poller()
         for offer in answer.offers:
@@ -649,6 +661,21 @@ class AssignmentState:
         """Poll at once if the miner is waiting for a voucher that it can have now."""
         if self._needed > self._sent_total and self._raise_total():
             self._wake_poller()
+
+    def _shed_beyond_cover(self) -> None:
+        """Move all units to other miners if the next result would take the total above the cover.
+
+        The miner does not say which unit that is, and it releases no other result first.
+        """
+        cover = self.budget.cover
+        # A pending cancellation may settle the demand, and the scheduler handles a spent budget.
+        if cover is None or self._needed <= cover or self._to_cancel or not self._events.is_covered():
+            return
+        if self._needed - self.budget.received <= cover:
+            self.retire(COVER_REACHED)
+        for replica in list(self._replicas.values()):
+            self.cancel(replica)
+            self._events.on_failed(replica, "cover", "a miner would earn more than the court can refund")
 
     def _target_total(self) -> int:
         """Return the total that the miner should be able to charge, ignoring the cap."""

@@ -7,6 +7,7 @@ Amounts are in wei and totals are cumulative. `AssignmentBudget` sizes the payme
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from math import ceil
 from typing import Final
 
 from noria.primitives.amounts import format_amount
@@ -59,7 +60,9 @@ class AssignmentBudget:
     raising
         Amount of a pending raise of the cap.
     cover
-        Most that the court refunds; None if the job does not rely on it.
+        Most that the court refunds, and so the highest cap; None if the job does not rely on the court.
+    unit_fuel
+        Fuel limit of the latest unit, up to the highest limit that the court accepts.
     """
 
     price: int
@@ -72,6 +75,7 @@ class AssignmentBudget:
     is_banned: bool = False
     raising: int = 0
     cover: int | None = None
+    unit_fuel: int = 0
 
     def receive(self, fuel: int) -> Wei:
         """Count a received receipt and return its price."""
@@ -89,6 +93,17 @@ class AssignmentBudget:
     def expected_fuel(self) -> float | None:
         """Mean fuel of the verified units; None before the first."""
         return self.fuel / self.units if self.units else None
+
+    def units_within_cover(self) -> int | None:
+        """Return how many more results the cover pays for; None if it sets no limit.
+
+        Each counts with its whole fuel limit, so that the miner is paid for every unit that it starts. Only
+        units that are too long for the court count with their mean fuel.
+        """
+        if self.cover is None:
+            return None
+        unit_price = self.price * max(self.unit_fuel, ceil(self.expected_fuel or 0))
+        return max(0, self.cover - self.received) // unit_price if unit_price else None
 
     def target_total(
         self,
@@ -219,10 +234,8 @@ class JobBudget:
         ahead = max(0, self.available - missing) // (AHEAD_PART * (others + 1))
         if ahead < AHEAD_UNITS * in_flight:
             ahead = 0
-        if budget.cover is not None:
-            # Ordered work is always paid, even if it burns more than was expected.
-            ahead = max(0, min(ahead, budget.cover - budget.cap - missing))
-        return min(missing + ahead, self.available)
+        amount = min(missing + ahead, self.available)
+        return amount if budget.cover is None else max(0, min(amount, budget.cover - budget.cap))
 
     def begin_raise(self, k: int, amount: int) -> None:
         """Record a pending raise.

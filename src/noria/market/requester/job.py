@@ -230,6 +230,11 @@ class JobRunner:
         return None if self.opened is None else self.opened.number
 
     @property
+    def config(self) -> JobConfig:
+        """The job's terms, key and verification rules."""
+        return self._config
+
+    @property
     def row(self) -> int | None:
         """The job's row in the journal."""
         return self._writer.row
@@ -416,11 +421,12 @@ class JobRunner:
         connection = Connection(self._transport, config.protocol, self._clock)
         self._connections.append(connection)
         session = AssignmentSession(assignment, connection, lambda: self._chain.contact(row.miner))
-        if config.cover is None:
-            self._tasks.spawn(session.run())
-        else:
-            budget.cover = config.cover.rules.cover
+        budget.cover = None if config.cover is None else config.cover.rules.cover
+        if config.cover is not None and config.audit:
+            # Only audits rely on the penalty to deter lies.
             self._tasks.spawn(config.cover.guard(assignment, lambda: self._tasks.spawn(session.run())))
+        else:
+            self._tasks.spawn(session.run())
 
     # ------------------------------------------------------------ stall detection
 

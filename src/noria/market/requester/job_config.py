@@ -42,7 +42,7 @@ class JobConfig:
     audit
         Lowest share of the units that a second miner checks; 0 for a job without audits.
     cover
-        The court's limits, if the job has audits and the court can refund it.
+        The court's limits, if the job checks its results and the court can refund it.
     """
 
     plan: JobPlan
@@ -63,6 +63,10 @@ class JobConfig:
     def replicas(self) -> int:
         """Number of miners that run every unit. On chain, a job with audits has two, and so earns weight."""
         return 1 if self.audit else self.plan.replicas
+
+    def budget_warning(self, budget: int) -> str:
+        """See `Cover.budget_warning`."""
+        return "" if self.cover is None else self.cover.budget_warning(self.plan, budget)
 
     @property
     def protection(self) -> str:

@@ -10,6 +10,7 @@ from noria.market.access import CallReverted, ChainAccessError, InsufficientFund
 from noria.market.contracts import ASSIGNMENTS_MAX
 from noria.market.requester.assignment import AssignmentState
 from noria.market.requester.budget import JobBudget
+from noria.market.requester.cover import COVER_REACHED
 from noria.market.requester.errors import NoMiners, NotFunded, first_of
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.scheduler import Scheduler
@@ -62,6 +63,7 @@ class Rebalancer:
         self._raise_at = 0.0
         self._extend_at = 0.0
         self._is_extending = False
+        self._drawn = 0
 
     def tick(self, job: int) -> None:
         """Raise caps and replace miners as needed. Call this periodically with the current job number."""
@@ -114,22 +116,28 @@ class Rebalancer:
     def _retire_miners(self) -> None:
         """End retired assignments once they have no units and their last batch is approved."""
         for assignment in self._assignments:
+            if assignment.budget.units_within_cover() == 0:
+                assignment.retire(COVER_REACHED)
             if assignment.retirement and not assignment.is_over and not assignment.view().ordered:
                 if assignment.is_settled:
                     assignment.close(assignment.retirement)
                 else:
                     assignment.flush()
-        if self._plan.named or len(self._assignments) >= ASSIGNMENTS_MAX:
+        if self._plan.named or len(self._assignments) >= ASSIGNMENTS_MAX or self._budget.available <= 0:
             self._fail_if_uncovered()
 
     def _fail_if_uncovered(self) -> None:
+        """Fail the remaining units if retirements have left too few miners. No other can be drawn."""
+        scheduler = self._scheduler
         reasons = {each.retirement for each in self._assignments if each.retirement}
-        is_over = all(each.is_over for each in self._assignments)
-        if reasons and is_over and not self._scheduler.is_running_locally:
-            self._scheduler.fail_all(
+        left = [each for each in self._assignments if not each.is_over]
+        if not reasons or len(left) >= scheduler.miners_needed or len(self._assignments) < self._drawn:
+            return
+        if not scheduler.is_running_locally and not any(each.is_awaited for each in left):
+            scheduler.fail_all(
                 NoMiners(
-                    f"no miner is left whose work the court covers ({first_of(reasons)}): run the remaining "
-                    "calls in a new job, or use two replicas"
+                    f"too few miners are left whose work the court covers ({first_of(reasons)}): run the "
+                    "remaining calls in a new job"
                 )
             )
 
@@ -152,8 +160,11 @@ class Rebalancer:
             self._spawn(self._extend(job, share))
 
     async def _extend(self, job: int, share: int) -> None:
+        count = len(self._assignments)
         try:
             await self._chain.extend(job, share)
+            # The new assignment appears only when the job next reads the chain.
+            self._drawn = count + 1
             self._budget.free -= share
             self._extend_at = self._clock() + 1.0
         except ChainAccessError as error:

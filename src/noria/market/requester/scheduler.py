@@ -120,6 +120,11 @@ class Scheduler:
         return self._table.wants_assignment
 
     @property
+    def miners_needed(self) -> int:
+        """Fewest miners with which units can finish. Local runs can replace all but one."""
+        return self.miners_min if self._local_runs is None else 1
+
+    @property
     def waiting(self) -> int:
         """Number of units not yet sent to a miner."""
         return len(self._table.backlog)
