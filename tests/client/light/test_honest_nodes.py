@@ -23,6 +23,8 @@ from tests.client.light.world import PLAN, SESSION, USER, in_world, jobs
 
 @in_world()
 async def test_it_answers_like_a_node(world, monkeypatch):
+    # The first decoding fixes the message's limit for the whole process, so it must precede the patch.
+    m.decode_answer(m.encode_message(m.Headers([], bytes(32), 0, 0)), m.Headers)
     for module in (m, tracker):
         monkeypatch.setattr(module, "PAGE_HEADERS", 2)
     await world.blocks(4)
