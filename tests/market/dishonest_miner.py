@@ -10,6 +10,7 @@ import dataclasses
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from noria.cli.main import main
@@ -62,9 +63,9 @@ def late(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def hundredth(outcome: Outcome) -> Outcome:
-    """Falsify only the integers that end in 03."""
-    return plausible(outcome) if int(decode_result(outcome.output)) % 100 == 3 else outcome
+def one_in(period: int, outcome: Outcome) -> Outcome:
+    """Falsify only the integers that are 3 modulo `period`."""
+    return plausible(outcome) if int(decode_result(outcome.output)) % period == 3 else outcome
 
 
 OUTCOMES: dict[str, Callable[[Outcome], Outcome]] = {
@@ -72,7 +73,8 @@ OUTCOMES: dict[str, Callable[[Outcome], Outcome]] = {
     "plausible": plausible,
     "fuel": fuel,
     "late": late,
-    "hundredth": hundredth,
+    "twentieth": partial(one_in, 20),
+    "hundredth": partial(one_in, 100),
 }
 
 
