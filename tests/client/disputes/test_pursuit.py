@@ -151,6 +151,18 @@ def test_a_refund_beyond_the_limit_of_penalties_follows_in_the_next_period(world
     assert world.gain - FIXED // 2 == COVER
 
 
+@pytest.mark.parametrize("excess", [0, 7 * NOR])
+def test_a_charge_beyond_the_cover_is_named_before_and_after_the_case(world, excess):
+    world.accuse()
+    world.court.commit(world.job, LIAR, COVER + excess - CHARGED)
+    [offer], [outcome] = world.pursue(consents=0), world.pursue()
+    assert outcome.is_finished
+    assert "refund of 400 NOR" in told(offer)
+    assert f"got back 400 NOR of the {400 + excess // NOR} NOR" in told(outcome)
+    words = f"at most 400 NOR per miner and job, so you cannot get back the other {excess // NOR} NOR"
+    assert [words in told(offer), words in told(outcome)] == [bool(excess)] * 2
+
+
 def test_a_result_that_others_have_used_up_needs_a_new_case(world):
     court, unit = world.court, world.accuse()
     court.decide(sender=STRANGER)

@@ -97,6 +97,7 @@ def _offer(dispute: Dispute, stakes: Stakes) -> list[str]:
         f"for ever, and needs a deposit of {short_amount(dispute.deposit)} outside the job's budget.",
         f"If the miner is convicted, you get a refund of {short_amount(stakes.refund)}, the deposit "
         f"and a reward of {short_amount(rules.fixed // 2)}.",
+        *_beyond_cover(stakes),
         f"The court can take {short_amount(stakes.available)} of its bond.",
         "If the miner is right, you pay the jury. If the jury finds no result, you lose the deposit.",
     ]
@@ -110,6 +111,15 @@ def _offer(dispute: Dispute, stakes: Stakes) -> list[str]:
     if evidence.program == pinned(SCIENCE).program_id:
         lines.append(f"Warning: jurors answer only if they have compiled {SCIENCE} for both engines.")
     return lines
+
+
+def _beyond_cover(stakes: Stakes) -> list[str]:
+    if stakes.committed <= stakes.refund:
+        return []
+    return [
+        f"The court refunds at most {short_amount(stakes.refund)} per miner and job, so you cannot get back "
+        f"the other {short_amount(stakes.committed - stakes.refund)} that this miner charged."
+    ]
 
 
 def _outcome(dispute: Dispute, stakes: Stakes, case: Case) -> list[str]:
@@ -129,6 +139,7 @@ def _outcome(dispute: Dispute, stakes: Stakes, case: Case) -> list[str]:
             f"The court convicted the miner. Your wallet got back {short_amount(conviction.refunded)} of the "
             f"{short_amount(stakes.committed)} that it charged."
         )
+        lines += _beyond_cover(stakes)
     else:
         lines.append("The court convicted the miner. It has charged you nothing, so no refund is due.")
     if is_own:
