@@ -34,16 +34,12 @@ def test_only_checked_jobs_with_a_court_are_limited(monkeypatch, tmp_path, setti
         with executor(budget="10 NOR", **settings) as made:
             assert made.submit(abs, -1).result() == 1
     assert (max(row.cap for row in network.chain.rows) <= COVER) == is_covered
-    assert any(each.category is BudgetExceedsCover for each in warned) == is_covered
+    assert not any(each.category is BudgetExceedsCover for each in warned)
 
 
-def test_a_top_up_warns_before_it_pays(monkeypatch, tmp_path):
-    with world(monkeypatch, tmp_path) as network, warnings.catch_warnings():
-        warnings.simplefilter("error")
-        network.court = cover_of(COVER)
-        with executor(budget=2 * COVER - 1) as made:
-            assert made.submit(abs, -1).result() == 1
-            made.top_up(1)
-            with pytest.raises(BudgetExceedsCover, match=r"at most 0\.01 NOR per miner.*at least 3 miners"):
-                made.top_up(1)
-    assert network.chain.calls.count("top_up") == 1
+def test_calls_dearer_than_the_cover_finish_with_one_warning(monkeypatch, tmp_path):
+    with world(monkeypatch, tmp_path) as network:
+        network.court = cover_of(1)
+        with pytest.warns(BudgetExceedsCover, match="not protected") as warned, executor() as made:
+            assert [made.submit(abs, -n).result() for n in range(3)] == [0, 1, 2]
+    assert [each.category for each in warned] == [BudgetExceedsCover]

@@ -11,7 +11,6 @@ from noria.client.job_warnings import BudgetExceedsCover
 from noria.client.rpc_access import RpcAccess
 from noria.market.contracts import read_assignments
 from noria.market.requester.cover import read_cover
-from noria.market.requester.errors import NoMiners
 from noria.primitives.types import NOR
 from tests.client.runtime import python_runtime
 from tests.client.tasks import spin
@@ -33,7 +32,7 @@ async def assignments(node, job):
         return await read_assignments(access, job)
 
 
-def test_each_miner_of_the_network_earns_up_to_the_cover_and_is_paid(tmp_path, monkeypatch):
+def test_a_job_hires_every_miner_and_then_finishes_beyond_the_cover(tmp_path, monkeypatch):
     python_runtime()
     monkeypatch.setattr(Connected, "cover", small_cover)
     with network_of(tmp_path / "net", 4, units=1) as network, market_of(network, tmp_path) as market:
@@ -43,9 +42,10 @@ def test_each_miner_of_the_network_earns_up_to_the_cover_and_is_paid(tmp_path, m
         settings = {"node": node.rpc_url, "wallet": user.wallet, "progress": False}
         with pytest.warns(UserWarning) as warned, Executor(NOR, miners=2, **settings) as executor:  # noqa: PT030
             futures = [executor.submit(spin, TURNS) for _ in range(CALLS)]
-        assert BudgetExceedsCover in {each.category for each in warned}
-        assert {type(each.exception() or each.result()) for each in futures} == {int, NoMiners}
+        assert [each.category for each in warned].count(BudgetExceedsCover) == 1
+        assert {type(each.result()) for each in futures} == {int}
         all_end(market, [executor.job.id])
         rows = asyncio.run(assignments(node, executor.job.id))
         print([(row.committed, row.cap) for row in rows], executor.job.view().done)
-        assert [COVER // 2 < row.committed <= row.cap <= COVER for row in rows] == [True] * 4
+        assert [row.committed > COVER // 2 for row in rows] == [True] * 4
+        assert sum(row.committed for row in rows) == int(executor.job.view().spent) > 4 * COVER

@@ -281,8 +281,6 @@ class JobThread:
             if config.audit and config.cover is None:
                 cause = "has no court" if self.program.is_pinned else "does not pin the program"
                 self._warn(f"this chain {cause}, so a liar loses no bond: two replicas are safer", NotCovered)
-            if warning := config.budget_warning(settings.budget):
-                self._warn(warning, BudgetExceedsCover)
             if settings.rule is not None and self.job_key is not None:
                 search = EnclaveSearch(EnclaveVerifier(connected.access), self._transport, self._warn_network)
                 banned = self._journal.bans(connected.access.genesis_root)
@@ -295,6 +293,7 @@ class JobThread:
                 journal=self._journal,
                 estimates=self.estimates,
                 warn_budget=lambda message: self._warn(message, BudgetRunsOut),
+                warn_cover=lambda message: self._warn(message, BudgetExceedsCover),
                 warn_machine=lambda message: self._warn(message, MachineTrouble),
                 warn_waiting=self._warn_waiting,
                 warn_miners=self._warn_network,
@@ -404,8 +403,6 @@ class JobThread:
         runner = self._runner
         if runner is None:
             raise JobError("the job is not open yet: submit the first call, then try again")
-        if warning := runner.config.budget_warning(runner.budget.total + amount):
-            warnings.warn(warning, BudgetExceedsCover, stacklevel=3)
         self._threads.ask(runner.top_up(amount), TOP_UP_SECONDS)
 
     # ------------------------------------------------------------ closing

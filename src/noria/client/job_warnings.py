@@ -30,4 +30,4 @@ class NotCovered(UserWarning):
 
 
 class BudgetExceedsCover(UserWarning):
-    """A job pays no miner more than the court can refund, so it may run out of miners before its budget."""
+    """A job is about to pay a miner more than the court can refund."""

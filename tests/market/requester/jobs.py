@@ -89,15 +89,17 @@ async def running_job(
     warned: list[str] | None = None,
     audit: float = 0.0,
     cover: Cover | None = None,
+    uncovered: list[str] | None = None,
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
     count = drawn or len(miners)
     chain = FakeChain(miners, spare=list(spare or []), everybody=[*miners, *(spare or [])])
+    share = first_share(budget, count, UNIT_FUEL_MAX * PRICE)
     plan = JobPlan(
         program=ProgramId(PROGRAM),
         details=b"",
         budget=Wei(budget),
-        share=Wei(first_share(budget, count, UNIT_FUEL_MAX * PRICE)),
+        share=Wei(share if cover is None else min(share, cover.rules.cover)),
         max_price=PRICE,
         miners=count,
         replicas=replicas,
@@ -124,6 +126,7 @@ async def running_job(
         journal=journal,
         estimates=estimates,
         clock=asyncio.get_running_loop().time,
+        warn_cover=(uncovered if uncovered is not None else []).append,
         warn_machine=(warned if warned is not None else []).append,
         warn_miners=(missing if missing is not None else []).append,
         warn_waiting=(told if told is not None else []).append,

@@ -1,20 +1,22 @@
-"""Checked jobs stay within what the court can refund, in virtual time."""
+"""Checked jobs stay within what the court can refund for as long as they can, in virtual time."""
 
 import asyncio
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
 import pytest
 
-from noria.market.contracts import ASSIGNMENTS_MAX
-from noria.market.requester.cover import CHECK_SECONDS, COVER_REACHED, Cover, read_cover
-from noria.market.requester.errors import BudgetSpent, NoMachine, NoMiners
+from noria.market.access import ChainAccessError
+from noria.market.requester import rebalancing
+from noria.market.requester.cover import CHECK_SECONDS, Cover, read_cover
+from noria.market.requester.errors import BudgetSpent, NoMiners
+from noria.primitives.amounts import short_amount
 from noria.primitives.types import NOR
 from tests.contracts.court import COVER, LIMIT, Court, court_spec
 from tests.contracts.network import address
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import HEAVY_FUEL, PRICE, Behaviour, TruthfulRuns, truth
-from tests.market.requester.test_audits import SlowLink, audited, four, virtually
+from tests.market.requester.test_audits import SlowLink, audited, four, lying, virtually
 
 FUEL = truth(bytes(8), 10**9).fuel
 UNIT_PRICE = FUEL * PRICE
@@ -53,131 +55,169 @@ async def run(user, count, prefix=b"", **settings):
     return [error for unit in units if (error := unit.future.exception())]
 
 
-def check_paid_within(user, cover):
-    """Check that no cap exceeds the cover, and that miners hold approvals for all their receipts."""
-    assert max(row.cap for row in user.job.chain.rows) <= cover.rules.cover
-    for miner in user.job.chain.everybody:
+@asynccontextmanager
+async def covered(miners, cover, **settings):
+    """Run a job to its end. Check that it warns once, before a cap exceeds the cover, and pays all work."""
+    warned = []
+    settings = {"audit": 0, "budget": 2_000 * UNIT_PRICE, **settings}
+    async with audited(miners, cover=cover_of(cover), uncovered=warned, **settings) as user:
+        chain, raise_cap, unannounced = user.job.chain, user.job.chain.raise_cap, []
+
+        async def checked_raise(number, k, amount):
+            if chain.rows[k].cap + amount > cover and not warned:
+                unannounced.append(k)
+            await raise_cap(number, k, amount)
+
+        chain.raise_cap, user.warned = checked_raise, warned
+        yield user
+        await user.runner.close()
+    assert not unannounced
+    assert len(warned) == (max(row.cap for row in chain.rows) > cover)
+    for miner in chain.everybody:
         for assignment in miner.assignments.values():
-            assert assignment.earned <= cover.rules.cover
-            assert assignment.offers == assignment.unbatched == []
+            assert miner.behaviour.lie or assignment.offers == assignment.unbatched == []
 
 
+def earned(user):
+    return [each.budget.received for each in user.runner.assignments]
+
+
+@pytest.mark.parametrize(("spare", "is_beyond"), [(12, False), (0, True)])
 @pytest.mark.parametrize("policy", POLICIES)
 @virtually
-async def test_a_job_above_the_cover_spreads_over_more_miners(monkeypatch, policy):
+async def test_a_large_job_prefers_more_miners_but_needs_none(monkeypatch, policy, spare, is_beyond):
     Dice(monkeypatch, 20)
-    cover = cover_of(20 * UNIT_PRICE)
-    settings = {"cover": cover, "spare": spares(12), "budget": 2_000 * UNIT_PRICE, **POLICIES[policy]}
-    async with audited(four(), **settings) as user:
+    async with covered(four(), 20 * UNIT_PRICE, spare=spares(spare), **POLICIES[policy]) as user:
         await run(user, 100, fuel_limit=FUEL)
-        await user.runner.close()
     assert user.endings() == {True: 100}
-    assert user.runner.budget.spent > 4 * cover.rules.cover
-    check_paid_within(user, cover)
+    assert bool(user.warned) == is_beyond
 
 
-@pytest.mark.parametrize(("wei", "done"), [(0, 20), (-1, 19), (UNIT_PRICE - 1, 20)])
+@pytest.mark.parametrize(("wei", "count", "warnings"), [(0, 20, 0), (-1, 20, 1), (UNIT_PRICE - 1, 21, 1)])
 @virtually
-async def test_miners_earn_up_to_the_cover_and_further_calls_fail_by_name(wei, done):
-    cover = cover_of(20 * UNIT_PRICE + wei)
-    async with audited(four()[:2], audit=0, cover=cover, budget=2_000 * UNIT_PRICE) as user:
-        errors = await run(user, 21, fuel_limit=FUEL)
-    assert user.endings() == {True: done, NoMiners: 21 - done}
-    assert all(COVER_REACHED in str(error) and "in a new job" in str(error) for error in errors)
-    assert [each.budget.received for each in user.runner.assignments] == [done * UNIT_PRICE] * 2
-    check_paid_within(user, cover)
+async def test_the_warning_starts_one_wei_beyond_the_cover(wei, count, warnings):
+    async with covered(four()[:2], 20 * UNIT_PRICE + wei) as user:
+        await run(user, count, fuel_limit=FUEL)
+    assert user.endings() == {True: count}
+    assert earned(user) == [count * UNIT_PRICE] * 2
+    assert len(user.warned) == warnings
 
 
 @virtually
-async def test_a_budget_that_ends_with_the_cover_does_not_stall():
-    cover = cover_of(20 * UNIT_PRICE)
-    async with audited(four()[:2], audit=0, cover=cover, budget=40 * UNIT_PRICE, spare=spares(2)) as user:
+async def test_a_job_continues_beyond_the_cover_up_to_its_budget():
+    async with covered(four()[:2], 20 * UNIT_PRICE, budget=100 * UNIT_PRICE) as user:
+        await run(user, 51, fuel_limit=FUEL)
+    assert user.endings() == {True: 50, BudgetSpent: 1}
+    [warning] = user.warned
+    assert f"at most {short_amount(20 * UNIT_PRICE)} per miner" in warning
+    assert f"up to {short_amount(60 * UNIT_PRICE)} of its budget" in warning
+
+
+@virtually
+async def test_a_budget_that_ends_with_the_cover_is_spent_and_a_top_up_draws_miners():
+    async with covered(four()[:2], 20 * UNIT_PRICE, budget=40 * UNIT_PRICE, spare=spares(2)) as user:
         await run(user, 21, fuel_limit=FUEL)
-    assert user.endings() == {True: 20, NoMiners: 1}
+        await user.runner.top_up(20 * UNIT_PRICE)
+        await run(user, 5, fuel_limit=FUEL)
+    assert user.endings() == {True: 25, BudgetSpent: 1}
+    assert not user.warned
 
 
 @virtually
-async def test_a_slow_miner_finishes_its_last_unit_after_the_others_have_retired(dice):
-    cover, miners = cover_of(5 * UNIT_PRICE), four()[:2]
-    miners[1].behaviour.delay_seconds = 2
-    async with audited(miners, cover=cover, budget=2_000 * UNIT_PRICE) as user:
-        await run(user, 11, fuel_limit=FUEL)
-    assert user.endings() == {True: 10, NoMiners: 1}
+async def test_a_job_with_its_most_assignments_continues(monkeypatch):
+    monkeypatch.setattr(rebalancing, "ASSIGNMENTS_MAX", 4)
+    async with covered(four()[:2], 5 * UNIT_PRICE, spare=spares(4)) as user:
+        await run(user, 20, fuel_limit=FUEL)
+    assert user.endings() == {True: 20}
+    assert len(earned(user)) == 4
+    assert min(earned(user)) >= 5 * UNIT_PRICE
 
 
 @virtually
-async def test_calls_wait_for_a_miner_that_is_drawn_but_not_read_yet(dice):
-    settings = {"audit": 0, "replicas": 1, "cover": cover_of(5 * UNIT_PRICE), "spare": spares(1)}
-    async with audited(four()[:1], budget=100 * UNIT_PRICE, **settings) as user:
+async def test_the_last_miner_below_the_cover_is_preferred():
+    async with covered(four()[:2], 20 * UNIT_PRICE, spare=spares(1)) as user:
+        await run(user, 26, fuel_limit=FUEL)
+    assert user.endings() == {True: 26}
+    assert earned(user)[2] == 6 * UNIT_PRICE
+
+
+@pytest.mark.parametrize(("delay_seconds", "units"), [(2, [5, 5]), (1_000, [10, 0])])
+@virtually
+async def test_calls_wait_for_a_slow_miner_below_the_cover_but_not_for_ever(delay_seconds, units):
+    miners = four()[:2]
+    miners[1].behaviour.delay_seconds = delay_seconds
+    async with covered(miners, 5 * UNIT_PRICE, replicas=1) as user:
+        await run(user, 10, fuel_limit=FUEL)
+    assert earned(user) == [each * UNIT_PRICE for each in units]
+
+
+@virtually
+async def test_calls_wait_for_a_miner_that_is_drawn_but_not_read_yet():
+    async with covered(four()[:1], 5 * UNIT_PRICE, replicas=1, spare=spares(1)) as user:
         user.job.chain.block_seconds = 5
         await run(user, 10, fuel_limit=FUEL)
-    assert user.endings() == {True: 10}
-
-
-@pytest.mark.parametrize(("local_runs", "done"), [(None, 20), (TruthfulRuns(), 25)])
-@virtually
-async def test_the_last_miner_continues_only_with_local_runs(local_runs, done):
-    cover, miners = cover_of(20 * UNIT_PRICE), four()[:2]
-    settings = {"audit": 0, "cover": cover, "spare": spares(1), "local_runs": local_runs}
-    async with audited(miners, budget=2_000 * UNIT_PRICE, **settings) as user:
-        await run(user, 25, fuel_limit=FUEL)
-    assert user.endings()[True] == done == 25 - user.endings()[NoMiners]
+    assert earned(user) == [5 * UNIT_PRICE] * 2
 
 
 @virtually
-async def test_units_that_burn_more_than_expected_are_paid_within_the_cover():
+async def test_a_draw_that_does_not_reach_the_node_is_repeated():
+    async with covered(four()[:1], 5 * UNIT_PRICE, replicas=1, spare=spares(1)) as user:
+        extend = user.job.chain.extend
+
+        async def fail_once(*_):
+            user.job.chain.extend = extend
+            raise ChainAccessError("no answer")
+
+        user.job.chain.extend = fail_once
+        await run(user, 10, fuel_limit=FUEL)
+    assert earned(user) == [5 * UNIT_PRICE] * 2
+
+
+@pytest.mark.parametrize("spare", [2, 3])
+@virtually
+async def test_a_tie_goes_to_a_further_miner_or_else_to_one_at_the_cover(spare):
+    further = spares(spare)
+    further[0].behaviour.lie = lying(lambda n: n == 2)
+    async with covered(four()[:2], 5 * UNIT_PRICE, spare=further) as user:
+        await run(user, 7, fuel_limit=FUEL)
+    assert user.endings() == {True: 7}
+    assert bool(user.warned) == (spare == 2)
+
+
+@virtually
+async def test_miners_whose_last_units_lack_a_partner_do_not_wait_for_each_other():
+    async with covered(four(), UNIT_PRICE) as user:
+        await user.until(lambda: sum(each.is_usable for each in user.runner.assignments) == 4)
+        for kind in "ab":
+            user.submit(1, fuel_limit=FUEL, kind=kind)
+        assert [each.view().ordered for each in user.runner.assignments] == [1] * 4
+        for assignment in user.runner.assignments[1::2]:
+            assignment.on_refused("closed", "it has stopped")
+        await user.run(0)
+    assert user.endings() == {True: 2}
+
+
+@virtually
+async def test_units_that_burn_more_than_expected_stay_within_the_cover():
     """Cheap units set the estimate. The later ones burn their whole fuel limit."""
-    cover, miners = cover_of(50 * UNIT_PRICE), four()[:2]
-    async with audited(miners, audit=0, cover=cover, budget=2_000 * UNIT_PRICE) as user:
+    async with covered(four()[:2], 50 * UNIT_PRICE, spare=spares(4)) as user:
         await run(user, 25, fuel_limit=10 * FUEL)
-        errors = await run(user, 8, b"endless", fuel_limit=10 * FUEL)
-    assert [type(error) for error in errors] == [NoMiners] * 6
-    check_paid_within(user, cover)
-    for miner in miners:
-        [assignment] = miner.assignments.values()
-        assert assignment.ran == len(assignment.receipts) == 27
+        assert not await run(user, 8, b"endless", fuel_limit=10 * FUEL)
+    assert not user.warned
 
 
+@pytest.mark.parametrize("cover", [HEAVY_PRICE + 10 * UNIT_PRICE, HEAVY_PRICE - 1])
 @virtually
-async def test_a_long_unit_that_exceeds_the_rest_of_the_cover_moves_to_other_miners():
-    cover = cover_of(HEAVY_PRICE + 10 * UNIT_PRICE)
-    async with audited(four()[:2], audit=0, cover=cover, spare=spares(2), budget=9 * HEAVY_PRICE) as user:
+async def test_a_unit_that_overruns_the_cover_is_paid_and_later_units_go_to_other_miners(cover):
+    miners = four()[:2]
+    async with covered(miners, cover, spare=spares(2), budget=9 * HEAVY_PRICE) as user:
         await run(user, 20, fuel_limit=FUEL)
         await run(user, 1, b"heavy", fuel_limit=10**9)
-        await user.runner.close()
-    assert user.endings() == {True: 21}
-    assert {each.receipt.k for each in user.units[-1].future.result().replicas} == {2, 3}
-    check_paid_within(user, cover)
-
-
-@pytest.mark.parametrize(("budget", "error"), [(9 * HEAVY_PRICE, NoMachine), (HEAVY_PRICE // 2, BudgetSpent)])
-@virtually
-async def test_a_unit_dearer_than_the_cover_fails_alone_and_costs_nothing(budget, error):
-    async with audited(four(), audit=0, cover=cover_of(HEAVY_PRICE), budget=budget) as user:
         await run(user, 4, fuel_limit=FUEL)
-        [found] = await run(user, 1, b"heavy", fuel_limit=10**9)
-        await run(user, 4, fuel_limit=FUEL)
-    assert user.endings() == {True: 8, error: 1}
-    assert ("more than the court can refund" in str(found)) == (error is NoMachine)
-    assert user.runner.budget.spent == 16 * UNIT_PRICE
-
-
-@pytest.mark.parametrize(
-    ("named", "budget", "words"),
-    [
-        (0, 2 * COVER, ""),
-        (0, 2 * COVER + 1, "needs at least 3 miners"),
-        (0, ASSIGNMENTS_MAX * COVER, "needs at least 64 miners"),
-        (0, ASSIGNMENTS_MAX * COVER + 1, "can spend only 25600 NOR"),
-        (3, 3 * COVER, ""),
-        (3, 3 * COVER + 1, "can spend only 1200 NOR"),
-    ],
-)
-def test_the_warning_starts_where_the_miners_may_not_suffice(named, budget, words):
-    plan = SimpleNamespace(named=tuple(map(address, range(named))), replicas=2)
-    warning = cover_of(COVER).budget_warning(plan, budget)
-    assert words in warning
-    assert bool(warning) == bool(words)
+    assert user.endings() == {True: 25}
+    assert user.warned
+    heavy = truth(b"heavy" + bytes(8), 10**9).fuel * PRICE
+    assert earned(user) == [20 * UNIT_PRICE + heavy] * 2 + [4 * UNIT_PRICE] * 2
 
 
 @pytest.mark.parametrize(("bond", "objection"), [(8_000, "limit for penalties"), (4_000, "bond is below")])
@@ -203,3 +243,11 @@ async def test_a_miner_with_nothing_to_lose_gets_no_units(dice):
         await user.run(30)
     assert miners[0].requests == 0
     assert user.endings() == {True: 60}
+
+
+@virtually
+async def test_calls_fail_by_name_if_no_miner_has_anything_to_lose(dice):
+    miners = four()
+    async with audited(miners, cover=cover_of(10**20, [each.address for each in miners])) as user:
+        await user.run(3)
+    assert user.endings() == {NoMiners: 3}

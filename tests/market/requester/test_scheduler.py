@@ -41,6 +41,7 @@ class FakeAssignment:
         return self.is_up and not self.is_banned
 
     price = 1
+    is_at_cover = False
 
     def slack(self) -> int:
         return 10**18

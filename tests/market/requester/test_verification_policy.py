@@ -95,6 +95,7 @@ class SimulatedAssignment:
         return not self.is_banned
 
     price = 1
+    is_at_cover = False
 
     def slack(self) -> int:
         return 10**18

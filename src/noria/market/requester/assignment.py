@@ -22,7 +22,6 @@ from noria.market import messages
 from noria.market.messages import Allow, Collect, Collected, Failure, Order, Ordered, Result
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.claim_checks import Claimant, InvalidClaim, check_result
-from noria.market.requester.cover import COVER_REACHED
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.receipt_ledger import ReceiptLedger
 from noria.market.requester.relay_limits import RELAYED_UNITS_MAX
@@ -174,9 +173,14 @@ class AssignmentState:
         return self.is_usable and is_recent and self._running + self._queued > 0
 
     @property
-    def is_awaited(self) -> bool:
-        """Whether the scheduler waits for a commitment or a result from the miner."""
-        return any(each.waits_since is not None and not each.is_dropped for each in self._replicas.values())
+    def is_at_cover(self) -> bool:
+        """Whether the court might not refund another unit, even after those in flight have finished."""
+        covered = self.budget.units_within_cover()
+        if covered is None or covered > len(self._replicas):
+            return False
+        # Units that lack a miner free no room, so two miners with such units would wait for each other.
+        states = (replica.state for replica in self._replicas.values())
+        return covered <= sum(not each.ended and len(each.live()) < each.required for each in states)
 
     @property
     def is_cancelling(self) -> bool:
@@ -205,7 +209,8 @@ class AssignmentState:
         if self.retirement or (self.budget.allowed >= self.budget.cap > 0 and self._held):
             return 0
         room = self._limit() - len(self._replicas)
-        if (covered := self.budget.units_within_cover()) is not None:
+        # At the cover, the scheduler decides whether the miner gets more.
+        if (covered := self.budget.units_within_cover()) and not self.is_at_cover:
             room = min(room, covered - len(self._replicas))
         if self.is_relayed:
             # Skip units that wait for another miner, or two relayed miners could wait for each other.
@@ -254,7 +259,8 @@ class AssignmentState:
         """Queue a replica for the miner."""
         self._replicas[replica.number] = self._to_order[replica.number] = replica
         self._highest_number = max(self._highest_number, replica.number)
-        self.budget.unit_fuel = min(replica.state.fuel_limit, self.terms.rules.weight.fuel_limit_max)
+        state, fuel_max = replica.state, self.terms.rules.weight.fuel_limit_max
+        self.budget.unit_fuel = max(state.need, min(state.fuel_limit, fuel_max))
         self._wake_sender()
 
     def reveal(self, replica: Replica) -> None:
@@ -565,7 +571,6 @@ class AssignmentState:
         self._needed = int(answer.needed)
         if self._needed > self.budget.received and self.price:
             self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
-            self._shed_beyond_cover()
         if self._raise_total() or len(self._to_acknowledge) >= messages.UNITS_MAX:
             self._wake_poller()
         for offer in answer.offers:
@@ -661,21 +666,6 @@ class AssignmentState:
         """Poll at once if the miner is waiting for a voucher that it can have now."""
         if self._needed > self._sent_total and self._raise_total():
             self._wake_poller()
-
-    def _shed_beyond_cover(self) -> None:
-        """Move all units to other miners if the next result would take the total above the cover.
-
-        The miner does not say which unit that is, and it releases no other result first.
-        """
-        cover = self.budget.cover
-        # A pending cancellation may settle the demand, and the scheduler handles a spent budget.
-        if cover is None or self._needed <= cover or self._to_cancel or not self._events.is_covered():
-            return
-        if self._needed - self.budget.received <= cover:
-            self.retire(COVER_REACHED)
-        for replica in list(self._replicas.values()):
-            self.cancel(replica)
-            self._events.on_failed(replica, "cover", "a miner would earn more than the court can refund")
 
     def _target_total(self) -> int:
         """Return the total that the miner should be able to charge, ignoring the cap."""

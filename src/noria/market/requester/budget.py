@@ -60,9 +60,9 @@ class AssignmentBudget:
     raising
         Amount of a pending raise of the cap.
     cover
-        Most that the court refunds, and so the highest cap; None if the job does not rely on the court.
+        Most that the court refunds; None if the job does not rely on the court.
     unit_fuel
-        Fuel limit of the latest unit, up to the highest limit that the court accepts.
+        Fuel limit of the latest unit, up to the highest that the court accepts; at least its estimate.
     """
 
     price: int
@@ -97,8 +97,7 @@ class AssignmentBudget:
     def units_within_cover(self) -> int | None:
         """Return how many more results the cover pays for; None if it sets no limit.
 
-        Each counts with its whole fuel limit, so that the miner is paid for every unit that it starts. Only
-        units that are too long for the court count with their mean fuel.
+        Each counts with its whole fuel limit. Units that are too long for the court count with an estimate.
         """
         if self.cover is None:
             return None
@@ -234,8 +233,10 @@ class JobBudget:
         ahead = max(0, self.available - missing) // (AHEAD_PART * (others + 1))
         if ahead < AHEAD_UNITS * in_flight:
             ahead = 0
-        amount = min(missing + ahead, self.available)
-        return amount if budget.cover is None else max(0, min(amount, budget.cover - budget.cap))
+        if budget.cover is not None and budget.cap <= budget.cover:
+            # Only ordered work takes a cap beyond the cover.
+            ahead = max(0, min(ahead, budget.cover - budget.cap - missing))
+        return min(missing + ahead, self.available)
 
     def begin_raise(self, k: int, amount: int) -> None:
         """Record a pending raise.

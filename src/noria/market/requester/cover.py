@@ -9,19 +9,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from noria.market.access import ChainAccess, ChainAccessError
-from noria.market.contracts import ASSIGNMENTS_MAX, read_miner_terms
+from noria.market.contracts import read_miner_terms
 from noria.market.court.values import CourtRules
 from noria.market.court.views import read_available, read_court_rules
-from noria.market.requester.job_contract import JobPlan
 from noria.primitives.amounts import format_amount
-from noria.primitives.types import Address, Wei
+from noria.primitives.types import Address
 
 if TYPE_CHECKING:
     from noria.market.requester.assignment import AssignmentState
 
 CHECK_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 1.0
-COVER_REACHED: Final = "it has earned as much as the court can refund"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,25 +28,6 @@ class Cover:
 
     access: ChainAccess
     rules: CourtRules
-
-    def budget_warning(self, plan: JobPlan, budget: int) -> str:
-        """Return why a job may run out of miners before it has spent `budget` wei; empty if it cannot."""
-        cover, most = self.rules.cover, len(plan.named) or ASSIGNMENTS_MAX
-        # A draw may find only as many miners as one unit needs.
-        if budget <= cover * (len(plan.named) or plan.replicas):
-            return ""
-        rule = f"the court refunds at most {format_amount(cover)} per miner, so this job pays no miner more"
-        amount = f"its budget of {format_amount(Wei(budget))}"
-        if budget > cover * most:
-            remedy = "name more miners, or split" if plan.named else "split"
-            return (
-                f"{rule}, and can spend only {format_amount(Wei(cover * most))} of {amount}: {remedy} the "
-                "work into several jobs"
-            )
-        return (
-            f"{rule}, and needs at least {-(-budget // cover)} miners to spend {amount}: if `noria price` "
-            "lists fewer, split the work into several jobs"
-        )
 
     async def objection(self, miner: Address) -> str:
         """Return why a miner has too little to lose; empty if it may get units."""

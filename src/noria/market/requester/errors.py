@@ -29,7 +29,7 @@ class OpeningOverdue(JobNotOpened):
 
 
 class NoMiners(JobError):
-    """No miner could be drawn at this price, or too few are left whose work the court covers."""
+    """No miner could be drawn at this price, or none is left that the court could punish."""
 
 
 class NoEnclave(JobError):

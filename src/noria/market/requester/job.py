@@ -84,6 +84,8 @@ class JobRunner:
         Known fuel use by kind of call.
     warn_budget
         Called when most of the budget is spent.
+    warn_cover
+        Called once, before the job pays a miner more than the court refunds.
     warn_machine
         Called once for each kind of failure on this machine.
     warn_waiting
@@ -104,6 +106,7 @@ class JobRunner:
         journal: JobJournal | None = None,
         estimates: FuelEstimates | None = None,
         warn_budget: Callable[[str], None] = lambda _: None,
+        warn_cover: Callable[[str], None] = lambda _: None,
         warn_machine: Callable[[str], None] = lambda _: None,
         warn_waiting: Callable[[str], None] = lambda _: None,
         warn_miners: Callable[[str], None] = lambda _: None,
@@ -140,6 +143,7 @@ class JobRunner:
             self.assignments,
             spawn=self._tasks.spawn,
             warn=warn_budget,
+            warn_cover=warn_cover,
             clock=clock,
         )
         self._recovery = ReorganisationRecovery(chain, config, self.budget, self.scheduler, self.assignments)
@@ -228,11 +232,6 @@ class JobRunner:
     def number(self) -> int | None:
         """The job's number, once it is open."""
         return None if self.opened is None else self.opened.number
-
-    @property
-    def config(self) -> JobConfig:
-        """The job's terms, key and verification rules."""
-        return self._config
 
     @property
     def row(self) -> int | None:

@@ -64,10 +64,6 @@ class JobConfig:
         """Number of miners that run every unit. On chain, a job with audits has two, and so earns weight."""
         return 1 if self.audit else self.plan.replicas
 
-    def budget_warning(self, budget: int) -> str:
-        """See `Cover.budget_warning`."""
-        return "" if self.cover is None else self.cover.budget_warning(self.plan, budget)
-
     @property
     def protection(self) -> str:
         """See `JobView.confidential`."""

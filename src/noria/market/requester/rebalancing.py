@@ -9,12 +9,12 @@ from typing import Any, Final
 from noria.market.access import CallReverted, ChainAccessError, InsufficientFunds
 from noria.market.contracts import ASSIGNMENTS_MAX
 from noria.market.requester.assignment import AssignmentState
-from noria.market.requester.budget import JobBudget
-from noria.market.requester.cover import COVER_REACHED
+from noria.market.requester.budget import AssignmentBudget, JobBudget
 from noria.market.requester.errors import NoMiners, NotFunded, first_of
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.scheduler import Scheduler
-from noria.primitives.amounts import format_amount
+from noria.market.sending import TransactionReverted
+from noria.primitives.amounts import format_amount, short_amount
 from noria.primitives.types import Wei
 
 RAISE_PAUSE_SECONDS: Final = 3.0
@@ -40,6 +40,8 @@ class Rebalancer:
         Starts a background task.
     warn
         Called when most of the budget is spent.
+    warn_cover
+        Called once, before the first cap rises above the court's cover.
     clock
         Returns monotonic time in seconds.
     """
@@ -54,16 +56,18 @@ class Rebalancer:
         *,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         warn: Callable[[str], None],
+        warn_cover: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
         self._chain, self._plan, self._budget = chain, plan, budget
         self._scheduler, self._assignments = scheduler, assignments
         self._spawn, self._warn, self._clock = spawn, warn, clock
+        self._warn_cover, self._is_beyond_cover = warn_cover, False
         self._problem = ""
         self._raise_at = 0.0
         self._extend_at = 0.0
-        self._is_extending = False
-        self._drawn = 0
+        self._is_extending = self._is_draw_refused = False
+        self._drawn, self._drawn_at = 0, 0.0
 
     def tick(self, job: int) -> None:
         """Raise caps and replace miners as needed. Call this periodically with the current job number."""
@@ -74,6 +78,7 @@ class Rebalancer:
     def funded(self, job: int) -> None:
         """Distribute a top-up."""
         self._raise_caps(job)
+        self._replace_miners(job)
         self._scheduler.funded()
 
     def take_problem(self) -> str:
@@ -89,6 +94,7 @@ class Rebalancer:
                 continue
             amount = self._budget.plan_raise(assignment.claimant.k, assignment.due(), others=len(working) - 1)
             if amount > 0 and self._clock() >= self._raise_at:
+                self._report_cover(assignment.budget, amount)
                 self._budget.begin_raise(assignment.claimant.k, amount)
                 self._spawn(self._raise_cap(job, assignment, amount))
         if self._budget.should_warn():
@@ -96,6 +102,17 @@ class Rebalancer:
             self._warn(
                 f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
             )
+
+    def _report_cover(self, budget: AssignmentBudget, amount: int) -> None:
+        """Warn if this raise is the first that takes a cap above the cover."""
+        if self._is_beyond_cover or budget.cover is None or budget.cap + amount <= budget.cover:
+            return
+        self._is_beyond_cover = True
+        self._warn_cover(
+            f"the court refunds at most {short_amount(budget.cover)} per miner, and this job must now pay a "
+            f"miner more, so up to {short_amount(self._budget.available)} of its budget, and any top-up, are "
+            "not protected: to avoid that, cancel the job and split the remaining work into smaller jobs"
+        )
 
     async def _raise_cap(self, job: int, assignment: AssignmentState, amount: int) -> None:
         ok = False
@@ -116,60 +133,59 @@ class Rebalancer:
     def _retire_miners(self) -> None:
         """End retired assignments once they have no units and their last batch is approved."""
         for assignment in self._assignments:
-            if assignment.budget.units_within_cover() == 0:
-                assignment.retire(COVER_REACHED)
             if assignment.retirement and not assignment.is_over and not assignment.view().ordered:
                 if assignment.is_settled:
                     assignment.close(assignment.retirement)
                 else:
                     assignment.flush()
-        if self._plan.named or len(self._assignments) >= ASSIGNMENTS_MAX or self._budget.available <= 0:
+        if self._plan.named or len(self._assignments) >= ASSIGNMENTS_MAX:
             self._fail_if_uncovered()
 
     def _fail_if_uncovered(self) -> None:
-        """Fail the remaining units if retirements have left too few miners. No other can be drawn."""
-        scheduler = self._scheduler
+        """Fail the remaining units if no miner with enough bond is left. No other can be drawn."""
         reasons = {each.retirement for each in self._assignments if each.retirement}
-        left = [each for each in self._assignments if not each.is_over]
-        if not reasons or len(left) >= scheduler.miners_needed or len(self._assignments) < self._drawn:
-            return
-        if not scheduler.is_running_locally and not any(each.is_awaited for each in left):
-            scheduler.fail_all(
+        is_over = all(each.is_over for each in self._assignments) and not self._is_draw_unread
+        if reasons and is_over and not self._scheduler.is_running_locally:
+            self._scheduler.fail_all(
                 NoMiners(
-                    f"too few miners are left whose work the court covers ({first_of(reasons)}): run the "
-                    "remaining calls in a new job"
+                    f"no miner is left whose work the court covers ({first_of(reasons)}): run the remaining "
+                    "calls in a new job, or use two replicas"
                 )
             )
 
+    @property
+    def _is_draw_unread(self) -> bool:
+        """Whether the job has yet to read its latest draw from the chain. A reorganisation may revert it."""
+        return len(self._assignments) < self._drawn and self._clock() - self._drawn_at <= REPLACE_SECONDS
+
     def _replace_miners(self, job: int) -> None:
-        """Draw another miner if too many have ended or stayed unreachable."""
-        plan, now = self._plan, self._clock()
-        if plan.named or self._is_extending or now < self._extend_at or not self._scheduler.live:
+        """Draw another miner if too many have ended, stayed unreachable or reached the court's cover."""
+        plan, now, scheduler, assignments = self._plan, self._clock(), self._scheduler, self._assignments
+        working = sum(each.is_usable and not each.is_at_cover for each in assignments)
+        coming = self._is_draw_unread + sum(
+            not each.is_usable and not each.is_over and now - (each.down_since or now) <= REPLACE_SECONDS
+            for each in assignments
+        )
+        can_draw = not plan.named and len(assignments) < ASSIGNMENTS_MAX and self._budget.available > 0
+        scheduler.may_exceed_cover = not coming and (self._is_draw_refused or not can_draw)
+        if not can_draw or self._is_extending or now < self._extend_at or not scheduler.live:
             return
-        missing = [
-            assignment
-            for assignment in self._assignments
-            if not assignment.is_usable
-            and (assignment.is_over or now - (assignment.down_since or now) > REPLACE_SECONDS)
-        ]
-        usable = len(self._assignments) - len(missing)
-        wanted = plan.miners if len(self._assignments) >= plan.miners else plan.replicas
-        share = min(plan.share, self._budget.available)
-        if usable < wanted and len(self._assignments) < ASSIGNMENTS_MAX and self._budget.available > 0:
+        wanted = plan.miners if len(assignments) >= plan.miners else plan.replicas
+        if working + coming < wanted or (scheduler.wants_cover and not coming):
             self._is_extending = True
-            self._spawn(self._extend(job, share))
+            self._spawn(self._extend(job, min(plan.share, self._budget.available)))
 
     async def _extend(self, job: int, share: int) -> None:
         count = len(self._assignments)
         try:
             await self._chain.extend(job, share)
-            # The new assignment appears only when the job next reads the chain.
-            self._drawn = count + 1
+            self._drawn, self._drawn_at, self._is_draw_refused = count + 1, self._clock(), False
             self._budget.free -= share
             self._extend_at = self._clock() + 1.0
         except ChainAccessError as error:
             LOGGER.info("could not draw another miner for job %s: %s", job, error)
             self._extend_at = self._clock() + EXTEND_PAUSE_SECONDS
+            self._is_draw_refused |= isinstance(error, CallReverted | TransactionReverted | InsufficientFunds)
             if isinstance(error, CallReverted):
                 self._fail_if_uncovered()
         finally:

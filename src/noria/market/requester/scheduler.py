@@ -34,6 +34,8 @@ LOOK_AHEAD: Final = 64
 """Maximum number of units with missing replicas to handle in one pass."""
 SHORT_SECONDS: Final = 15.0
 """How long to wait for enough miners before local runs replace the missing replicas."""
+OVERDUE_SECONDS: Final = 30.0
+"""Extra wait before a straggler justifies another draw, or a payment beyond the court's cover."""
 
 
 class Scheduler:
@@ -68,6 +70,10 @@ class Scheduler:
         Assignments by key. The owner adds them.
     is_substituting
         Whether a local run has had to replace a missing miner.
+    wants_cover
+        Whether a unit has found too few miners below the court's cover since the last tick began.
+    may_exceed_cover
+        Whether such a unit goes to miners at the cover. The owner sets this if no other miner will come.
     """
 
     def __init__(
@@ -110,7 +116,7 @@ class Scheduler:
         self._audits, self.reruns = self._verifier.audits, self._verifier.reruns
         self._stragglers = StragglerDetector()
         self._numbers: dict[int, int] = {}
-        self.is_substituting = False
+        self.is_substituting = self.wants_cover = self.may_exceed_cover = False
         self._short_since: float | None = None
         self._is_filling = False
 
@@ -118,11 +124,6 @@ class Scheduler:
     def wants_assignment(self) -> bool:
         """Whether units are waiting for another miner."""
         return self._table.wants_assignment
-
-    @property
-    def miners_needed(self) -> int:
-        """Fewest miners with which units can finish. Local runs can replace all but one."""
-        return self.miners_min if self._local_runs is None else 1
 
     @property
     def waiting(self) -> int:
@@ -266,6 +267,17 @@ class Scheduler:
                 untried = direct
         return [assignment for assignment in untried if assignment.room() >= room]
 
+    def _within_cover(self, state: UnitState, assignments: list[AssignmentLink]) -> list[AssignmentLink]:
+        """Leave out the miners at the court's cover, unless the unit cannot do without them."""
+        within = [assignment for assignment in assignments if not assignment.is_at_cover]
+        if len(within) == len(assignments):
+            return assignments
+        others = sum(not each.is_at_cover for each in self._candidates(state, self._table.usable(), 0))
+        if others >= max(1, state.required - len(state.live())):
+            return within
+        self.wants_cover = True
+        return assignments if self.may_exceed_cover else within
+
     def has_others(self, state: UnitState) -> bool:
         """Return whether a usable assignment has not tried this unit yet."""
         return bool(self._candidates(state, self._table.usable(), 0))
@@ -276,14 +288,14 @@ class Scheduler:
         """Order a unit's missing replicas; return whether `at_least` were ordered or the unit has ended."""
         missing = state.required - len(state.live())
         if self._audits is not None:
-            everybody = self._candidates(state, self._table.usable(), 0)
+            everybody = self._within_cover(state, self._candidates(state, self._table.usable(), 0))
             patience = self._stragglers.timeout(others_wait=False)
             allowed = self._audits.narrow(state, everybody, self._clock(), patience)
             usable = [assignment for assignment in allowed if assignment in usable]
-        assignments = self._candidates(state, usable)
+        assignments = self._within_cover(state, self._candidates(state, usable))
         if len(assignments) < min(at_least, missing):
             return False
-        assignments.sort(key=lambda assignment: assignment.spare_capacity(), reverse=True)
+        assignments.sort(key=lambda each: (not each.is_at_cover, each.spare_capacity()), reverse=True)
         chosen = self._reservations.choose(state, assignments, missing, funds)
         if not chosen:
             return state.ended
@@ -336,6 +348,7 @@ class Scheduler:
 
     def tick(self) -> None:
         """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""
+        self.wants_cover = False
         self._table.backlog.resume_unless(self._probes.must_wait)
         self._reservations.shed_excess()
         self.fill()
@@ -346,8 +359,10 @@ class Scheduler:
             if state.ended or len(state.live()) > state.required:
                 continue
             since = [replica.waits_since for replica in state.live() if replica.waits_since is not None]
-            is_late = any(now - each > limit for each in since)
-            if is_late and (chosen := self._candidates(state, free)):
+            if (late := now - min(since, default=now) - limit) <= 0:
+                continue
+            willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
+            if chosen := self._within_cover(state, self._candidates(state, willing)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
                 assignment = assignment if self._audits is None else self._audits.draw(chosen)
                 if funds.can_pay([assignment], state.need):

@@ -366,6 +366,11 @@ class AssignmentLink(Protocol):
         ...
 
     @property
+    def is_at_cover(self) -> bool:
+        """Whether the court might not refund another unit."""
+        ...
+
+    @property
     def price(self) -> int:
         """Wei per fuel, royalty included."""
         ...
