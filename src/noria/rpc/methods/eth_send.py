@@ -33,7 +33,7 @@ async def _after_automine(context: Context, outcomes: list[Outcome]) -> list[Out
     def final(tx_hash: bytes) -> Outcome:
         waiting = chain.mempool.get(tx_hash)
         if waiting is not None and chain.mempool.is_first(tx_hash) and waiting.max_fee_per_gas < base_fee:
-            # Without blocks the base fee never falls, so the transaction would wait for ever.
+            # Without blocks the base fee never falls, so the transaction would never be mined.
             chain.drop([waiting])
             return RejectedTransaction(
                 "fee-too-low",
