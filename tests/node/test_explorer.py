@@ -10,6 +10,7 @@ import httpx
 import pytest
 
 from noria.childchain.hub.periods import answer_end
+from noria.execution.consensus_state import ConsensusState
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, MINER_REGISTRY
 from noria.market import contracts
 from noria.market.attestation_registry import LIFE_SECONDS, retire_call
@@ -131,6 +132,22 @@ async def test_miners_are_paged_by_price_and_many_are_ranked_rarely(market, read
     market.pass_blocks(1)
     assert (await listing.page(0, 1))["block"] == market.block - 1
     assert await listing.one(address(5)) is None
+
+
+async def test_a_ranking_reads_only_the_votes_that_can_still_change(market, reader, monkeypatch):
+    listing, network = miners.MinerListing(reader, lambda epoch: None), market.network
+    leak_epochs = network.spec.parameters.leak_epochs
+    for epoch in range(1, 3 * leak_epochs):
+        network.grow_to_epoch(epoch)
+        cached = (await listing.ranking()).state.voting_history
+        assert cached == ConsensusState(network.engine, network.engine.head.hash, leak_epochs).voting_history
+        assert len(listing._closed) <= 2 * leak_epochs + 1
+    market.pass_blocks(1)
+    await listing.ranking()
+    market.pass_blocks(1)
+    read, original = [], ConsensusState._tally
+    monkeypatch.setattr(ConsensusState, "_tally", lambda state, n: read.append(n) or original(state, n))
+    assert len((await listing.ranking()).state.voting_history) == leak_epochs > len(read) == 2
 
 
 async def test_each_current_enclave_is_listed_once(market, reader):

@@ -10,7 +10,7 @@ from typing import Any, Final
 from noria._core import Engine
 from noria.consensus.bitfield import positions_of
 from noria.consensus.weight import Snapshot
-from noria.execution.consensus_state import ConsensusState, MinerState
+from noria.execution.consensus_state import ClosedTallies, ConsensusState, MinerState
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.contracts import read_miner_terms
 from noria.node.explorer.reader import ChainReader, view_word
@@ -27,10 +27,14 @@ class Ranking:
     """All miners at the head. The constructor reads the disk, once for each miner."""
 
     def __init__(
-        self, engine: Engine, leak_epochs: int, snapshot_of: Callable[[int], Snapshot | None]
+        self,
+        engine: Engine,
+        leak_epochs: int,
+        snapshot_of: Callable[[int], Snapshot | None],
+        closed: ClosedTallies | None = None,
     ) -> None:
         self.head = head = engine.head
-        self.state = state = ConsensusState(engine, head.hash, leak_epochs)
+        self.state = state = ConsensusState(engine, head.hash, leak_epochs, closed)
         self.epoch = state.randomness.epoch
         self.snapshot = snapshot_of(self.epoch)
         self.order = sorted(
@@ -86,14 +90,18 @@ class MinerListing:
         self._reader, self._snapshot_of = reader, snapshot_of
         self._ranking: asyncio.Task[Ranking] | None = None
         self._last: Ranking | None = None
+        # Without this cache, each ranking would read the votes of the whole inactivity window again.
+        self._closed: ClosedTallies = {}
 
     async def ranking(self) -> Ranking:
         """Return a recent ranking. A caller that gives up does not cancel or repeat the work."""
         execution = self._reader.execution
         if self._ranking is None or (self._ranking.done() and self._is_outdated(self._ranking)):
             leak_epochs = execution.spec.parameters.leak_epochs
+            if len(self._closed) > 2 * leak_epochs:
+                self._closed.clear()
             self._ranking = asyncio.create_task(
-                execution.read(Ranking, execution.engine, leak_epochs, self._snapshot_of)
+                execution.read(Ranking, execution.engine, leak_epochs, self._snapshot_of, self._closed)
             )
         # Ranking many miners takes seconds, so the previous ranking answers meanwhile.
         if self._last is None or len(self._last.order) < MINERS_PER_SECOND or self._ranking.done():

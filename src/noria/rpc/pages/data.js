@@ -9,6 +9,8 @@ const TICKS = {
   noria_parameters: Infinity,
   noria_account: 5,
   noria_enclaves: 5,
+  noria_machine: 5,
+  noria_minerTerms: 5,
   noria_miners: 5,
   noria_events: 30,
   eth_getBlockReceipts: 30,
