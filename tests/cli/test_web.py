@@ -5,6 +5,7 @@ import os
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import msgspec
@@ -12,10 +13,13 @@ import pytest
 from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidStatus
 
+from noria.cli.job_store import explain_job
 from noria.cli.web import images, upstream
 from noria.cli.web import server as web_server
 from noria.cli.web.forwarding import FORWARDED
 from noria.execution.dev_chain import DevChain
+from noria.market.contracts import JobState
+from noria.market.job_on_chain import JobOnChain
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.unit_listing import UnitListing
@@ -115,8 +119,20 @@ async def test_heads_arrive_until_the_node_stops_and_jobs_stay_readable(web, url
     journal.set_state(job, "running", 7)
     journal.release(job)
     async with opened(url) as socket:
-        assert (await Ws(socket)("jobs_show", job))["state"] == "left"
-        assert "on chain is unknown" in (await Ws(socket)("jobs_explain", job))["reasons"][0]["message"]
+        shown = await Ws(socket)("jobs_show", job)
+        assert shown["state"] == "left"
+        for explanation in (shown["explanation"], await Ws(socket)("jobs_explain", job)):
+            assert "on chain is unknown" in explanation["reasons"][0]["message"]
+
+
+@pytest.mark.parametrize(("block", "words"), [(14, "can be paid until block 14"), (15, "refund is due")])
+def test_a_closing_job_says_whether_its_refund_is_due(journal, block, words):
+    job = create(journal)
+    journal.set_state(job, "closing", 7)
+    journal.release(job)
+    found = JobOnChain(SimpleNamespace(state=JobState.CLOSING, closing_block=10), [], block, 4)
+    [stored] = journal.jobs(limit=1)
+    assert words in explain_job(stored, found).reasons[0].message
 
 
 async def test_a_missing_journal_is_not_created_and_a_newer_one_is_named(web, path):

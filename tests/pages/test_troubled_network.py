@@ -66,7 +66,7 @@ def challenged_child(tab, scene):
     batch = Batch(*(bytes.fromhex(each[2:]) if each.startswith("0x") else int(each) for each in values))
     scene.send(CHAIN_HUB, challenge_call(batch, 0), 10**19)
     tab.open(f"{scene.node}#/child/1")
-    tab.sees("must answer 1 challenge")
+    tab.sees("its bond.")
     assert tab.facts()["Users' money"] == "5 NOR"
     assert tab.table("Open challenges")[0]["Batch"] == str(batch.n)
 
@@ -88,9 +88,9 @@ def job_that_loses_a_miner(tab, scene):
         wait_for("results", lambda: scene.call("jobs_show", 1)["done"], 300)
         kill_node(network, network.nodes[3])
         tab.sees(f"Miner {network.nodes[3].address}")
-        photograph(tab, scene, "job", 680)
+        photograph(tab, scene, "job", 740)
         tab.open(scene.node)
-        photograph(tab, scene, "overview", 680)
+        photograph(tab, scene, "overview", 740)
         job.wait(300)
     tab.open(f"{scene.web}#/mine/1")
     assert tab.facts()["Units done"] == "600 of 600"

@@ -70,6 +70,9 @@ def check_market(tab, scene):
     edit(tab, "noria_job", committed_wei=str(2**53 + 1))  # These units are too cheap to be committed.
     tab.open(f"{scene.node}#/job/1")
     assert (wei(tab, "Budget"), wei(tab, "Committed")) == (3 * 10**18, 2**53 + 1)
+    for head, sentence in ((8, "limited time to commit"), (9, "waits for its refund")):
+        edit(tab, "noria_job", state="closing", head_block=head, refund_block=9)
+        tab.sees(sentence)
     for path in (f"block/{job['opened_block']}", f"address/{job['requester']}"):
         tab.open(f"{scene.node}#/{path}")
         tab.sees("opened job 1 with 3 NOR")
@@ -93,6 +96,10 @@ def check_feeds_and_children(tab, scene):
     assert tab.table("Latest reports")[0]["Signers"] == f"{signer[:8]}…{signer[-4:]}"
     tab.open(f"{scene.node}#/child/1")
     assert wei(tab, "Bond") == LOCAL_HUB.bond_min_wei
+    challenge = {"batch": 1, "index": 0, "challenger": signer, "depositWei": "1", "answerBy": 1}
+    for overdue, sentence in ((False, "must answer 1 challenge"), (True, "not answered a challenge in time")):
+        edit(tab, "noria_getChild", openChallenges=1, challenges=[challenge | {"overdue": overdue}])
+        tab.sees(sentence)
     edit(tab, "noria_getChild", operator=None)
     tab.sees(f"noria child leave 1 --parent '{scene.node}'")
 

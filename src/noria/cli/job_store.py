@@ -182,7 +182,9 @@ def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") 
     elif found is not None and found.job.state is JobState.CLOSING:
         last = found.job.closing_block + found.close_blocks
         text = (
-            f"Miners can be paid until block {last} (now {found.block}); the next job, or `{end}`, then"
+            f"The refund is due: the next job, or `{end}`, recovers the rest."
+            if found.block > last
+            else f"Miners can be paid until block {last} (now {found.block}); the next job, or `{end}`, then"
             " recovers the rest."
         )
     elif found is not None:

@@ -60,7 +60,7 @@ async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountAr
 
 @registry.method("jobs_show", nullable(an_object("Job")))
 async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
-    """Return a job's progress, money and state on the chain."""
+    """Return a job's progress, money, explanation and state on the chain."""
     if (stored := await _stored(job)) is None:
         return None
     found, problem = await _on_chain(visitor, stored)
@@ -68,6 +68,7 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     return {
         **_job_row(stored),
         **_forecast(stored),
+        "explanation": asdict(job_store.explain_job(stored, found, problem)),
         "chain": found and chain_values(found),
         "chain_problem": problem,
         "audits": job_store.audit_story(stored),

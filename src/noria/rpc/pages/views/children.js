@@ -67,6 +67,8 @@ async function headline(found) {
   if (!found.operator)
     return notice("bad", ["This child has no operator. Take your money out: ", await command("leave", found)]);
   if (found.openChallenges === null) return notice("warn", "This node lacks the history to list open challenges.");
+  if (found.challenges.some((each) => each.overdue))
+    return notice("bad", "The operator has not answered a challenge in time, and can lose its bond.");
   if (found.openChallenges)
     return notice("warn", `The operator must answer ${countOf(found.openChallenges, "challenge")}, or lose its bond.`);
   return notice("", "This child has an operator and no open challenge.");

@@ -73,8 +73,9 @@ const STATES = {
 
 async function money(found) {
   const known = (wei) => (wei === null ? "unknown" : amount(wei));
+  const isRefundDue = found.state === "closing" && found.head_block >= found.refund_block;
   return [
-    notice("", STATES[found.state]),
+    notice("", isRefundDue ? "This job takes no more results, and waits for its refund." : STATES[found.state]),
     figures(
       ["Budget", known(found.budget_wei)],
       ["Committed", amount(found.committed_wei), "for results on the chain"],

@@ -76,7 +76,8 @@ function list(page) {
 }
 
 async function reasons(job) {
-  const [found, failed] = await Promise.all([read("jobs_explain", job.id), read("jobs_units", job.id, true, null, 1)]);
+  const found = job.explanation; // A separate call would see a later state than the figures below.
+  const failed = await read("jobs_units", job.id, true, null, 1);
   const messages = found.reasons.map((reason) => untrusted(reason.message));
   if (failed.units.length) messages.push("Some units ended with an error. They come first in the list below.");
   if (job.failed) messages.push(`${countOf(job.failed, "unit")} got no result.`);

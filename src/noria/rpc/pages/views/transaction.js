@@ -50,7 +50,7 @@ function details([sent, receipt]) {
       receipt && ["Gas", `${count(receipt.gasUsed)} of ${count(sent.gas)}`],
       ["Nonce", count(sent.nonce)],
       ["Hash", copyable(sent.hash)],
-      sent.input !== "0x" && ["Input", untrusted(sent.input)],
+      sent.input !== "0x" && ["Input", element("pre", {}, untrusted(sent.input))],
     ),
   );
 }
