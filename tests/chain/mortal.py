@@ -23,10 +23,10 @@ class SteppingEngine:
     """An engine with a step before and after each write."""
 
     def __init__(self, engine: Any, around: Callable[[Any], Any]) -> None:
-        self._engine, self._around = engine, around
+        self.plain, self._around = engine, around
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._engine, name)
+        found = getattr(self.plain, name)
         return self._around(found) if name in ENGINE_STEPS else found
 
 

@@ -56,7 +56,7 @@ from tests.chain.harness import (
     sent,
     state_of,
 )
-from tests.chain.mortal import NEVER, Mortal
+from tests.chain.mortal import NEVER, Mortal, SteppingEngine
 from tests.chain.network_machine import NetworkMachine, WatchedNode
 from tests.chain.test_offences import another_block, with_input
 from tests.chain.transfers import transfer
@@ -123,6 +123,7 @@ def carried(node: Node, known: KnownBlock) -> dict[str, object]:
 def engine_view(node: Node, state: BlockState, holders: list[Address]) -> dict[str, object]:
     """A block's contents, receipts and post-state according to a node's engine."""
     engine, block_hash = node.engine, state.payload.block_hash
+    engine = engine.plain if isinstance(engine, SteppingEngine) else engine
     header = engine.header(block_hash)
     assert header is not None
     proofs = {contract: engine.proof_json(block_hash, contract, SLOTS) for contract in PROVEN}

@@ -54,8 +54,12 @@ class LocalParent:
 
     async def advance(self, seconds: int) -> None:
         """Mine one block, `seconds` after the head."""
-        self.chain.increase_time(max(0, self.now() + seconds - self.chain.now))
+        self.wait_until(self.now() + seconds)
         await self.mine()
+
+    def wait_until(self, time: int) -> None:
+        """Put the clock forward to this time, without a block."""
+        self.chain.clock.continue_from(max(time, self.chain.now))
 
     async def pass_deadline(self, deadline: Deadline) -> None:
         await self.mine(deadline.number - self.chain.head.number)
@@ -64,7 +68,7 @@ class LocalParent:
 
     async def revert_to(self, block_hash: bytes) -> None:
         """Drop all later blocks with their transactions. Time does not go back."""
-        self.chain.increase_time(max(0, self.now() + 1 - self.chain.now))
+        self.wait_until(self.now() + 1)
         await self.chain.revert_to(block_hash)
         self._senders.clear()
 

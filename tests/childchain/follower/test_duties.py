@@ -243,7 +243,7 @@ async def test_with_a_clock_a_follower_wakes_an_idle_chain_and_hesitates(world, 
         (TERMS.answer_seconds // 8, 2, 1),
     ):
         now += seconds
-        world.parent.chain.increase_time(seconds)
+        world.parent.wait_until(world.parent.chain.now + seconds)
         await follower.settle()
         assert (await world.sent(WATCHER), follower.replica.history.final_count()) == (sent, final)
 
