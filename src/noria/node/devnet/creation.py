@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import random
 import secrets
 import shutil
-import socket
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -26,6 +25,7 @@ from noria.node.bls_keystore import write_keystore
 from noria.node.devnet.founding import first_work, founding_spec, sign_genesis
 from noria.node.devnet.layout import NODES_MAX, PASSWORD, Network, NetworkError, NodeEntry
 from noria.node.devnet.tiles import TILES
+from noria.node.lasting_ports import PORTS, listen_on_free_port
 from noria.node.node_folder import SEED_BYTES, NodeFolder
 from noria.node.science import install_science
 from noria.primitives.addresses import checksum_address
@@ -44,9 +44,6 @@ DEV_FUNDS: Final = Wei(10_000 * NOR)
 ACCOUNTS: Final = "accounts"
 KEYSTORE_SCRYPT, KEYSTORE_ROUNDS = 1 << 12, 16_384
 """The password is stored next to the key files, so a costlier key derivation would add no protection."""
-_PORTS: Final = range(20_000, 32_000)
-"""Below the ephemeral port range, so that outgoing connections cannot occupy a restarting node's port."""
-_PORT_TRIES: Final = 1_000
 
 Progress = Callable[[str, float], None]
 """Called with the name of the current step and its progress from 0 to 1."""
@@ -251,20 +248,12 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch, plan: Ne
 
 def _free_ports(count: int) -> list[int]:
     """Return ports on 127.0.0.1 that are currently free."""
-    found: list[int] = []
-    dice = random.SystemRandom()
-    for _ in range(_PORT_TRIES):
-        if len(found) == count:
-            return found
-        port = dice.choice(_PORTS)
-        if port in found:
-            continue
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-    raise NetworkError(
-        f"cannot find {count} free ports between {_PORTS.start} and {_PORTS.stop} on 127.0.0.1"
-    )
+    try:
+        with ExitStack() as held:
+            return [
+                held.enter_context(listen_on_free_port("127.0.0.1")).getsockname()[1] for _ in range(count)
+            ]
+    except OSError:
+        raise NetworkError(
+            f"cannot find {count} free ports between {PORTS.start} and {PORTS.stop} on 127.0.0.1"
+        ) from None

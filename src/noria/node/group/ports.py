@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.node.group.errors import GroupError
+from noria.node.lasting_ports import listen_on_free_port
 
 EVERYWHERE: Final = "0.0.0.0"
 DIAL_SECONDS: Final = 4.0
@@ -39,7 +40,7 @@ def own_address() -> str:
 def listen(host: str, port: int, option: str) -> socket.socket:
     """Open a listening socket, or raise a `GroupError` that names the command-line `option` for the port."""
     try:
-        return socket.create_server((host, port))
+        return socket.create_server((host, port)) if port else listen_on_free_port(host)
     except OSError as error:
         raise GroupError(
             f"this machine cannot listen on port {port} of {host} ({reason_of(error)}): stop the program "
