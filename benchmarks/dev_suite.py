@@ -55,7 +55,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="run each suite once")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks.md")
     arguments = parser.parse_args()
-    rounds = 1 if arguments.quick else 5
+    rounds = 1 if arguments.quick else 11
     with tempfile.TemporaryDirectory() as folder:
         try:
             project = Project.create(Path(folder))

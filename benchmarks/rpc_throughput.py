@@ -1,4 +1,4 @@
-"""HTTP throughput and memory of ``noria dev`` and anvil, measured one after the other.
+"""Transaction throughput over HTTP, and memory, of ``noria dev`` and anvil, measured one after the other.
 
 python -m benchmarks.rpc_throughput [--quick] [--only anvil] [--record]
 """
@@ -11,26 +11,11 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from itertools import repeat
 from typing import Final
 
-from benchmarks.client import encode, hexed, mined, nonces, request
-from benchmarks.load import calibrate, http_post, run_load
-from benchmarks.peers import CHAIN_ID, Node, PeerMissing, run_anvil, run_noria
+from benchmarks.peers import Node, PeerMissing, run_anvil, run_noria
 from benchmarks.report import Table, publish
 from benchmarks.submission import STALL_SECONDS, Traffic, measure
-from benchmarks.traffic import (
-    BALANCE_OF_SELECTOR,
-    DEV_KEY,
-    address,
-    created_address,
-    erc20,
-    sign_fee_market,
-    word,
-)
-
-SUPPLY: Final = 10**24
-CALLS_PER_BATCH: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +46,10 @@ class Plan:
 
     traffic: Traffic
     rounds: int
-    call_connections: Sequence[int]
-    call_seconds: float
 
 
-FULL: Final = Plan(Traffic(1000, 20, 200), 3, (1, 4, 16, 64), 5.0)
-QUICK: Final = Plan(Traffic(100, 10, 100), 1, (1, 16), 1.0)
+FULL: Final = Plan(Traffic(1000, 20, 200), 3)
+QUICK: Final = Plan(Traffic(100, 10, 100), 1)
 
 
 @dataclass(slots=True)
@@ -74,8 +57,6 @@ class Results:
     """One node's results by measurement name; ``None`` if the node stalled."""
 
     transactions_per_second: dict[str, float | None] = field(default_factory=dict)
-    calls_per_second: dict[str, float | None] = field(default_factory=dict)
-    call_milliseconds: dict[str, float | None] = field(default_factory=dict)
     memory_megabytes: dict[str, float | None] = field(default_factory=dict)
 
 
@@ -83,41 +64,8 @@ def plural(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def deploy_token(node: Node) -> bytes:
-    owner = address(DEV_KEY)
-    (nonce,) = nonces(node, [owner])
-    code = erc20().init_code + word(SUPPLY)
-    mined(
-        node,
-        sign_fee_market(DEV_KEY, chain_id=CHAIN_ID, nonce=nonce, to=None, data=code, gas_limit=3_000_000),
-    )
-    return created_address(owner, nonce)
-
-
-def measure_calls(node: Node, plan: Plan, results: Results) -> None:
-    """``eth_call`` of the token's ``balanceOf``, one by one and in batches."""
-    data = BALANCE_OF_SELECTOR + word(address(DEV_KEY))
-    call = {"to": hexed(deploy_token(node)), "data": hexed(data)}
-    balance = word(SUPPLY).hex().encode()
-    single = http_post(encode(request("eth_call", call, "latest")))
-    batch = http_post(encode([request("eth_call", call, "latest", id=i) for i in range(CALLS_PER_BATCH)]))
-    runs = [(single, 1, connections) for connections in plan.call_connections]
-    runs += [(batch, CALLS_PER_BATCH, connections) for connections in (1, 4)]
-    for body, calls, connections in runs:
-        load = run_load(
-            (node.host, node.port),
-            [repeat(body)] * connections,
-            lambda answer, calls=calls: answer.count(balance) == calls,  # type: ignore[misc]
-            seconds=plan.call_seconds,
-        )
-        name = plural(connections, "connection") + ("" if calls == 1 else f", batches of {calls}")
-        results.calls_per_second[name] = load.rate * calls
-        results.call_milliseconds[name] = load.percentile_milliseconds(99)
-        progress(node, f"eth_call, {name}", load.rate * calls)
-
-
 def measure_node(run_node: Runner, plan: Plan) -> Results:
-    """Measure each scenario on a fresh node, and ``eth_call`` on the last one."""
+    """Measure each scenario on a fresh node."""
     results = Results()
     for scenario in SCENARIOS:
         with run_node(scenario.options) as node:
@@ -133,8 +81,6 @@ def measure_node(run_node: Runner, plan: Plan) -> Results:
                 progress(node, name, rate)
                 if rate is None:
                     break
-            if scenario is SCENARIOS[-1]:
-                measure_calls(node, plan, results)
             now, peak = node.memory_bytes()
             results.memory_megabytes[f"{scenario.name}: at the end"] = now / 1e6
             results.memory_megabytes[f"{scenario.name}: peak"] = peak / 1e6
@@ -171,15 +117,6 @@ def tables(measured: dict[str, Results]) -> list[Table]:
             {node: results.transactions_per_second for node, results in measured.items()},
         ),
         comparison(
-            "eth_call of an ERC-20's balanceOf, calls per second",
-            {node: results.calls_per_second for node, results in measured.items()},
-        ),
-        comparison(
-            "eth_call latency, 99th percentile, ms",
-            {node: results.call_milliseconds for node, results in measured.items()},
-            ratio=False,
-        ),
-        comparison(
             "Resident memory, MB",
             {node: results.memory_megabytes for node, results in measured.items()},
             ratio=False,
@@ -188,17 +125,14 @@ def tables(measured: dict[str, Results]) -> list[Table]:
 
 
 def notes(plan: Plan) -> list[str]:
-    limit = calibrate(16, http_post(b" " * 150), b" " * 110, 1.0 if plan is QUICK else 3.0)
     traffic = plan.traffic
     return [
         f"Each node ran alone, with `--quiet`. A round is {traffic.transactions:,} signed transfers from "
         f"{traffic.senders:,} senders in batches of {traffic.batch}; each result is the median of "
         f"{plural(plan.rounds, 'round')} on one node. The block gas limit is 36,000,000 with automine and "
-        "1,000,000,000 with interval mining. Calls run after the last scenario, and memory is read after "
+        "1,000,000,000 with interval mining. Memory is read after "
         "each scenario. `stalled`: despite `evm_mine`, the node left transactions unmined and made no "
         f"progress for {STALL_SECONDS:.0f} s.",
-        "The load generator shares the machine with the node; against a server that responds immediately "
-        f"it reaches {limit.rate:,.0f} requests per second on 16 connections.",
     ]
 
 
