@@ -161,12 +161,15 @@ def test_confidential_jobs_survive_crashes_and_leave_no_plaintext(
             "the new signer", lambda: call(victim, "noria_market")["enclave"]["registeredUntil"], SECONDS
         )
         assert json.loads(run("miner", "status", "--rpc", url))["enclave"]["askPriceWei"] == "2000000"
+        assert "lottery" not in run("miner", "earnings", "--rpc", url)
+        assert "block lottery" in run("miner", "earnings", "--rpc", victim.rpc_url)
 
     with closing(JobJournal(tmp_path / "jobs.sqlite")) as journal:
         assert journal.bans(bytes.fromhex(call(first, "noria_status")["genesisRoot"][2:])) == {}
     text = output.read_text()
     assert text.index(SIMULATED_NOTICE) < text.index("PPID") < text.index('"event": "registered"')
     assert "Traceback" not in text
+    assert '"event": "credited"' not in text
     run("network", "down", "--dir", network.folder)
     assert_absent(secret, tmp_path / "miners")
 

@@ -23,6 +23,7 @@ from noria.execution.system_contracts import MINER_REGISTRY
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
 from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR
 from tests.chain.harness import PARAMETERS, Network, address, key, state_of
 from tests.chain.transfers import transfer
@@ -179,6 +180,10 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         own = json_of("status")
         assert own["address"] == shown(0).lower()
         assert own["node"].keys() >= {"blocks", "votes"}
+        (tmp_path / "mine/node").mkdir(parents=True)
+        file_with(tmp_path / "mine/node/address.json", json.dumps({"rpc": url}))
+        in_folder = noria("miner", "status", "--dir", tmp_path / "mine")
+        assert json.loads(in_folder.stdout)["address"] == own["address"]
         assert_one_line_error(noria("miner", "status", shown(NEW), "--rpc", url), 1, "is not registered")
 
         # No job pays this price, so the command warns as well as printing the new terms.
@@ -204,15 +209,23 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         assert (found["address"], found["bondWei"]) == (shown(NEW).lower(), str(bond))
         assert "node" not in found
         assert_one_line_error(noria("miner", "withdraw", *signing(NEW), "--rpc", url), 1, "miner unbond")
-        assert json_of("unbond", "--amount", "7 NOR", *signing(NEW))["bondWei"] == str(BOND)
-        assert json_of("unbond", "--all", *signing(NEW))["bondWei"] == "0"
+        # The second call restarts the wait for both amounts.
+        for how, left in ((["--amount", "7 NOR"], BOND), (["--all"], 0)):
+            begun = noria("miner", "unbond", *how, *signing(NEW), "--rpc", url)
+            assert json.loads(begun.stdout)["bondWei"] == str(left), begun
+            line = begun.stderr.splitlines()[-1]
+            assert line.startswith(f"{format_amount(bond - left)} can be withdrawn from epoch")
+            assert "at about 20" in line
+            assert line.endswith("run `noria miner withdraw` then")
         early = noria("miner", "withdraw", *signing(NEW), "--rpc", url)
         assert_one_line_error(early, 1, "can be withdrawn from epoch", "at about 20")
 
         # After the unbonding period, the miner recovers the whole bond less gas.
         before = int(rpc(url, "eth_getBalance", shown(LEFT), "latest"), 16)
         paid = noria("miner", "withdraw", *signing(LEFT), "--rpc", url)
-        assert (paid.returncode, paid.stdout) == (0, f"paid out to {shown(LEFT)}\n"), paid
+        assert (paid.returncode, paid.stdout) == (0, f"{format_amount(BOND)} paid out to {shown(LEFT)}\n"), (
+            paid
+        )
         assert BOND - NOR < int(rpc(url, "eth_getBalance", shown(LEFT), "latest"), 16) - before <= BOND
         assert_one_line_error(
             noria("miner", "unbond", "--all", *signing(LEFT), "--rpc", url), 1, "registered"
@@ -224,6 +237,10 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
 @pytest.mark.parametrize("how", [(), ("--all", "--amount", "1 NOR")])
 def test_how_much_is_unbonded_must_be_given(run: Run, how: tuple[str, ...]) -> None:
     assert_one_line_error(run("miner", "unbond", "--from", shown(NEW), *how), 2)
+
+
+def test_the_status_of_a_stopped_miner_names_its_folder(run: Run, tmp_path: Path) -> None:
+    assert_one_line_error(run("miner", "status", "--dir", tmp_path), 2, f"no miner is running in {tmp_path}")
 
 
 def test_a_value_to_update_must_be_given(run: Run) -> None:

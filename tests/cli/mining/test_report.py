@@ -57,6 +57,11 @@ def test_the_life_of_a_job_is_reported_step_by_step() -> None:
     assert (text, values) == ("job 7 paid 0.5 NOR", {"job": 7, "k": 2, "wei": str(NOR // 2)})
 
 
+def test_a_miner_without_a_bond_is_promised_no_blocks() -> None:
+    paid = snapshot(replace(ASSIGNMENT, paid=Wei(NOR), credited=5))
+    assert [event for event, _, _ in changes(snapshot(ASSIGNMENT), paid, has_bond=False)] == ["paid"]
+
+
 def test_reorganised_work_is_not_reported_as_earned() -> None:
     before = replace(ASSIGNMENT, committed=Wei(NOR), paid=Wei(NOR))
     after = replace(ASSIGNMENT, committed=Wei(0), paid=Wei(0), state="gone")

@@ -45,30 +45,40 @@ async def leave_registry(node: str | None, account: PrivateKey) -> dict[str, Any
             bond = await read_bond(access, account.address)
             assert bond is not None, "a miner stays registered until its bond is paid out"
         epoch = int(await access.ask("noria_epoch", kind=int))
-        amount = format_amount(bond.unbonding)
         answer = {"address": shown, "unbonding_wei": str(bond.unbonding), "free_epoch": bond.free_epoch}
         if epoch >= bond.free_epoch:
-            await send_to_registry(access, account, withdraw_call(account.address))
-            return answer | {"paid_out": True, "text": f"{amount} paid out to {shown}"}
-        seconds, text = _wait_for(bond, epoch, access)
+            return answer | {"paid_out": True, "text": await pay_out(access, account)}
+        seconds, text = _wait_for(bond, epoch, access, "this again")
     return answer | {"paid_out": False, "seconds": seconds, "text": text}
 
 
+async def pay_out(access: RpcAccess, account: PrivateKey) -> str:
+    """Withdraw the unbonded amount, and return a line that names it."""
+    bond = await read_bond(access, account.address)
+    shown = checksum_address(account.address)
+    if bond is None:
+        raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
+    await send_to_registry(access, account, withdraw_call(account.address))
+    return f"{format_amount(bond.unbonding)} paid out to {shown}"
+
+
 async def why_bound(access: RpcAccess, miner: Address) -> str:
-    """Return what a miner must do or wait for, if the registry has refused its withdrawal as too early."""
+    """Return what a miner must do or wait for before `noria miner withdraw`."""
     bond = await read_bond(access, miner)
     if bond is None or not bond.free_epoch:
         return f"{checksum_address(miner)} has unbonded nothing: run `noria miner unbond` first"
-    return _wait_for(bond, int(await access.ask("noria_epoch", kind=int)), access)[1]
+    return _wait_for(bond, int(await access.ask("noria_epoch", kind=int)), access, "`noria miner withdraw`")[
+        1
+    ]
 
 
-def _wait_for(bond: Bond, epoch: int, access: RpcAccess) -> tuple[float, str]:
+def _wait_for(bond: Bond, epoch: int, access: RpcAccess, command: str) -> tuple[float, str]:
     """Return the seconds until the unbonded amount is free, and a line that says so."""
     seconds = (bond.free_epoch - epoch) * access.facts.epoch_seconds
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(time.time() + seconds))
     return seconds, (
         f"{format_amount(bond.unbonding)} can be withdrawn from epoch {bond.free_epoch}, at about {when} "
-        f"(now epoch {epoch}): run this again then"
+        f"(now epoch {epoch}): run {command} then"
     )
 
 

@@ -29,9 +29,9 @@ from noria.cli.mining.folder import (
     running_url,
     sole_folder,
 )
-from noria.cli.mining.leaving import leave_registry, why_bound
+from noria.cli.mining.leaving import leave_registry, pay_out, why_bound
 from noria.cli.mining.options import CAPACITY_MAX
-from noria.cli.mining.registration import register_call, send_to_registry, unbond_call, withdraw_call
+from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
 from noria.cli.mining.resume import resume
 from noria.cli.shared.endpoint import Endpoint, RpcRefused
 from noria.cli.shared.errors import BadArgument, CommandError
@@ -188,7 +188,10 @@ def unbond(
         raise CommandError(f"{sender} is not registered as a miner: it has no bond to withdraw")
     wei = int(found["bondWei"]) if amount is None else amount_option(amount, "--amount")
     _send(rpc, account, unbond_call(wei), 0, keystore, password_file)
-    print(json.dumps(_status(node, account), indent=2))
+    print(json.dumps(_status(node, account), indent=2), flush=True)
+    # The command has already succeeded, so this advice must not fail it.
+    with suppress(ChainAccessError):
+        typer.echo(_ask(rpc, why_bound, account), err=True)
 
 
 @app.command("withdraw", epilog=examples("noria miner withdraw --from 0x…"))
@@ -201,12 +204,11 @@ def withdraw(
     """Withdraw funds whose unbonding period has ended."""
     rpc, account = rpc_url(rpc, pays=True), address_option(sender, "--from")
     try:
-        _send(rpc, account, withdraw_call(account), 0, keystore, password_file)
+        print(_ask(rpc, pay_out, _unlock(account, keystore, password_file)))
     except ChainAccessError as error:
         if "still bound" not in str(error):
             raise
         raise CommandError(f"the bond is still bound: {_ask(rpc, why_bound, account)}") from None
-    print(f"paid out to {sender}")
 
 
 @app.command("wake", epilog=examples("noria miner wake --from 0x…"))
@@ -223,7 +225,12 @@ def wake(
 
 
 @app.command(
-    "status", epilog=examples("noria miner status 0x…", "noria miner status --node http://127.0.0.1:8545")
+    "status",
+    epilog=examples(
+        "noria miner status 0x…",
+        "noria miner status --dir ./my-miner",
+        "noria miner status --node http://127.0.0.1:8545",
+    ),
 )
 def status(
     address: Annotated[
@@ -231,12 +238,13 @@ def status(
         typer.Argument(help="Miner address. Defaults to the node's own miner."),
     ] = None,
     rpc: RpcOption = None,
+    folder: DirOption = None,
 ) -> None:
     """Show a miner's registration.
 
     If the node runs this miner, the output also includes its activity.
     """
-    rpc = rpc_url(rpc, is_own=address is None)
+    rpc = running_url(folder) if folder and rpc is None else rpc_url(rpc, is_own=address is None)
     node = Endpoint(rpc)
     at = node.call("noria_status")
     own = at.get("miner")
@@ -274,7 +282,8 @@ def earnings(
     if json_output:
         print(json.dumps(found, indent=2))
         return
-    _print_earnings(found)
+    miner = Address(parse_data(node.call("noria_market")["miner"]))
+    _print_earnings(found, has_bond=_ask(url, read_miner_terms, miner) is not None)
 
 
 @app.command("exit", epilog=examples("noria miner exit", "noria miner exit --dir ./my-miner"))
@@ -339,7 +348,7 @@ async def _registered_enclave(access: RpcAccess, miner: Address) -> dict[str, An
     }
 
 
-def _print_earnings(found: dict[str, Any]) -> None:
+def _print_earnings(found: dict[str, Any], *, has_bond: bool) -> None:
     def nor(row: dict[str, Any], name: str) -> str:
         return short_amount(int(row[name]))
 
@@ -354,10 +363,10 @@ def _print_earnings(found: dict[str, Any]) -> None:
             f"{row['job']:>7} {row['k']:>10}  {row['state']:<8} {row['receipts']:>9,} {row['fuel']:>18,} "
             f"{nor(row, 'earnedWei'):>16} {nor(row, 'paidWei'):>16}"
         )
+    credit = f"; {totals['creditedWeight']:,} fuel credited for the block lottery" if has_bond else ""
     print(
         f"{count_of(totals['jobs'], 'job')}, {totals['fuel']:,} fuel: {nor(totals, 'earnedWei')} earned, "
-        f"{nor(totals, 'paidWei')} paid, {nor(totals, 'gasWei')} spent on gas; {totals['creditedWeight']:,} "
-        "fuel credited for the block lottery"
+        f"{nor(totals, 'paidWei')} paid, {nor(totals, 'gasWei')} spent on gas{credit}"
     )
 
 
@@ -396,12 +405,16 @@ def _identity(node: Endpoint) -> tuple[Hash32, str]:
 def _send(
     rpc: str, account: Address, data: bytes, wei: int, keystore: Path | None, password_file: Path | None
 ) -> None:
+    _ask(rpc, send_to_registry, _unlock(account, keystore, password_file), data, wei)
+
+
+def _unlock(account: Address, keystore: Path | None, password_file: Path | None) -> PrivateKey:
     secret = private_key_of(account, None, keystore, password_file) or _folder_secret(account)
     if secret is None:
         raise CommandError(
             f"0x{account.hex()} is not in the keystore: run `noria account import`, or pass --keystore FOLDER"
         )
-    _ask(rpc, send_to_registry, PrivateKey(secret), data, wei)
+    return PrivateKey(secret)
 
 
 def _folder_secret(account: Address) -> bytes | None:

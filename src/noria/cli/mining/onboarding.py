@@ -82,6 +82,7 @@ class MiningRun:
         self._account, self._key = identity.account, identity.key
         self._options, self._target, self._reporter = options, target, reporter
         self._parameters = full.spec.parameters
+        self._has_bond = True
         self._has_new_terms = False
         self._refused_epoch = -1
         self._oracle = OracleEvents(reporter, self._use_faucet)
@@ -159,7 +160,7 @@ class MiningRun:
             if self._full.market is None:
                 raise await self._full.fatal_problem()
             self._last = after = await self._snapshot()
-            for event, text, values in changes(before, after):
+            for event, text, values in changes(before, after, has_bond=self._has_bond):
                 self._reporter.report(event, text, **values)
             before = after
             court.report(jury.status() if jury else None, pause.notice if pause else None)
@@ -272,6 +273,7 @@ class MiningRun:
             self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
             await self.register()
             return
+        self._has_bond = False
         if not self._full.spec.is_active(ENCLAVES, int(time.time())):
             raise BadArgument(
                 f"--no-bond needs the fork `enclaves`, which {self._target.chain.name} has not activated:"

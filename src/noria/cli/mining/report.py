@@ -118,10 +118,10 @@ Event = tuple[str, str, dict[str, Any]]
 """An event's name, text and JSON values."""
 
 
-def changes(before: MinerSnapshot, after: MinerSnapshot) -> Iterator[Event]:
-    """Yield the events between two snapshots, ordered by job."""
+def changes(before: MinerSnapshot, after: MinerSnapshot, *, has_bond: bool = True) -> Iterator[Event]:
+    """Yield the events between two snapshots, ordered by job. The block lottery needs a bond."""
     for (job, k), now in sorted(after.assignments.items()):
-        yield from _assignment_events(job, k, before.assignments.get((job, k)), now)
+        yield from _assignment_events(job, k, before.assignments.get((job, k)), now, has_bond=has_bond)
     if after.blocks > before.blocks:
         made = after.blocks - before.blocks
         yield (
@@ -132,7 +132,7 @@ def changes(before: MinerSnapshot, after: MinerSnapshot) -> Iterator[Event]:
 
 
 def _assignment_events(
-    job: int, k: int, old: AssignmentEarnings | None, new: AssignmentEarnings
+    job: int, k: int, old: AssignmentEarnings | None, new: AssignmentEarnings, *, has_bond: bool
 ) -> Iterator[Event]:
     where = {"job": job, "k": k}
     if old is None:
@@ -146,7 +146,7 @@ def _assignment_events(
     if paid > 0:
         yield "paid", f"job {job} paid {short_amount(paid)}", where | {"wei": str(paid)}
     credited = new.credited - (old.credited if old else 0)
-    if credited > 0:
+    if credited > 0 and has_bond:
         text = f"job {job}: {credited:,} fuel credited for the block lottery"
         yield "credited", text, where | {"weight": credited}
     if new.state in ("ended", "gone") and (old is None or old.state != new.state):
