@@ -16,11 +16,14 @@ _COLOURS: Final = {"ok": "green", "warn": "yellow", "fail": "red"}
 
 
 def print_checks(results: Sequence[CheckResult]) -> None:
-    """Print the results as a table."""
-    table = Table("Check", "Result", "Details", "Suggested fix", box=box.SIMPLE_HEAD)
+    """Print the results as a table, and then each remedy on one line, so that its command can be copied."""
+    table = Table("Check", "Result", "Details", box=box.SIMPLE_HEAD)
     for column in table.columns:
         column.overflow = "fold"  # A shortened path or package name is useless.
     for result in results:
         status = Text(result.status, style=_COLOURS[result.status])
-        table.add_row(result.name, status, Text(result.detail), Text(result.advice))
+        table.add_row(result.name, status, Text(result.detail))
     Console().print(table)
+    for result in results:
+        if result.advice:
+            print(f"{result.name}: {result.advice}")
