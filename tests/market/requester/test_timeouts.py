@@ -171,4 +171,4 @@ async def test_a_waiting_job_reports_its_reason(monkeypatch: pytest.MonkeyPatch)
                 await asyncio.sleep(0.05)
     assert len(told) == 1
     assert told[0].startswith("Job 7 is running: 0 of 1 units done")
-    assert "1 of 2 miners were drawn" in told[0]
+    assert "1 of 2 miners were drawn: no other is available for at most" in told[0]

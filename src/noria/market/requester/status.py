@@ -396,7 +396,7 @@ def _while_running(view: JobView) -> Iterator[Reason]:
     elif len(view.places) < view.miners and not view.is_directed:
         yield Reason(
             "fewer-miners",
-            f"{len(view.places)} of {view.miners} miners were drawn: the others ask more than "
+            f"{len(view.places)} of {view.miners} miners were drawn: no other is available for at most "
             f"{_price(view.max_price)}.",
         )
     if view.places and len(ready) < view.replicas:
