@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import patch
 
 from noria._core import Transaction, decode_transaction
@@ -132,12 +133,16 @@ class OperatorRpc:
     def __init__(self, shop: Shop) -> None:
         self.chain_id, self.price, self.next_nonce = shop.replica.engine.chain_id, 1, 0
         self.balance, self.received = shop.balance, shop.pending
+        self._replica = shop.replica
 
     async def __aenter__(self):
         return self
 
     async def __aexit__(self, *_) -> None:
         pass
+
+    async def head(self):
+        return SimpleNamespace(number=self._replica.safe.number + bool(self.received))
 
     async def asked_tip(self) -> int:
         return self.price

@@ -121,6 +121,35 @@ async def test_a_claim_too_early_in_time_and_twice(shop, alice):
         await claim(alice, 0)
 
 
+@pytest.mark.parametrize(("index", "knows_url"), [(None, True), (0, True), (None, False), (0, False)])
+async def test_a_claim_waits_for_the_batch_of_a_new_withdrawal(shop, alice, index, knows_url):
+    await withdraw(alice, NOR, FRIEND)
+    if not knows_url:
+        alice.child = replace(alice.child, url=None)
+    await claim(alice, index, wait=True)
+    assert await alice.access.balance(FRIEND) == NOR
+    assert "waiting for a batch: the operator must commit a new withdrawal" in alice.log
+
+
+async def test_an_older_withdrawal_does_not_hide_a_new_one(shop, alice):
+    await shop.serve(alice.sign(0, GATEWAY, NOR, send_call(0, FRIEND)))
+    shop.rpc.next_nonce = 1
+    await withdraw(alice, 2 * NOR, FRIEND)
+    assert [each.message.value for each in await claim(alice, wait=True)] == [NOR, 2 * NOR]
+
+
+async def test_the_wait_for_a_batch_needs_a_reason_and_has_a_limit(shop, alice):
+    shop.turn = None
+    with pytest.raises(ClaimRefused, match="no unclaimed withdrawal"):
+        await claim(alice, wait=True)
+    assert alice.ticks == 0
+    await withdraw(alice, NOR, FRIEND)
+    started = alice.now()
+    with pytest.raises(ClaimRefused, match="still on the child"):
+        await claim(alice, wait=True)
+    assert alice.now() >= started + alice.replica.limits.lag_seconds
+
+
 async def test_a_claim_for_a_removed_batch(shop, alice):
     loot = await shop.operator.steal("mint", alice.address, NOR)
     await leave(await shop.user(2))

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from noria.bindings.access import CallReverted, TransactionResult
 from noria.bindings.sending import TransactionReverted
 from noria.childchain.client.entries import entry_price, pay_entry, try_free
-from noria.childchain.client.errors import ClaimRefused
+from noria.childchain.client.errors import ClaimRefused, OperatorFailed
 from noria.childchain.client.forcing import await_entry
+from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.follower.service import LEAVER_DUTIES, Duty, Follower
@@ -24,6 +26,8 @@ from noria.primitives.types import Hash32
 
 OPERATOR_FIRST_SECONDS: Final = 8
 """An operator finalises its own batches. A user who raced it would pay for calls that revert."""
+COMMIT_SECONDS: Final = 3600
+"""An honest operator commits within this time, or sooner if the hub refuses such old blocks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +51,8 @@ async def claim(session: Session, index: int | None = None, *, wait: bool = Fals
     if index is not None and (paid := session.history.claimed_in(index)) is not None:
         raise ClaimRefused(f"withdrawal {index} was already claimed in 0x{paid.hex()}")
     has_forced = wait and index is None and await _await_inbox(session)
+    if wait and not has_forced:
+        await _await_batch(session, index)
     indices = [each.index for each in session.holdings.unclaimed()] if index is None else [index]
     if not indices:
         if has_forced:
@@ -121,6 +127,33 @@ async def _await_inbox(session: Session) -> bool:
         elif (outcome := session.replica.outcome(each.index)) is not None:
             session.report(Step(f"{name} was left out", outcome.reason))
     return bool(entries)
+
+
+async def _await_batch(session: Session, index: int | None) -> None:
+    """Give the operator its time to commit the blocks that it has, which may hold a new withdrawal."""
+    replica = session.replica
+
+    def is_futile() -> bool:
+        return replica.fault is not None or session.history.operator is None
+
+    def is_found() -> bool:
+        return bool(session.holdings.unclaimed()) if index is None else replica.message(index) is not None
+
+    if is_futile() or (index is not None and is_found()):
+        return
+    latest = None
+    with suppress(OperatorFailed):  # Its answer only decides how long to wait.
+        async with reach_operator(session.child, replica.engine.chain_id) as operator:
+            latest = (await operator.head()).number
+    due = session.now() + min(COMMIT_SECONDS, replica.limits.lag_seconds)
+
+    async def advance(_: Follower) -> bool | Wait:
+        is_committed = is_found() if latest is None else replica.safe.number >= latest
+        if is_committed or is_futile() or session.now() >= due:
+            return True
+        return Wait("waiting for a batch", "the operator must commit a new withdrawal first", due)
+
+    await session.until(advance, LEAVER_DUTIES)
 
 
 async def _claim(session: Session, index: int, wait: bool) -> Claim:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria._core import Transaction
-from noria.childchain.client.claims import Claim, advance_claim
+from noria.childchain.client.claims import COMMIT_SECONDS, Claim, advance_claim
 from noria.childchain.client.deposits import is_contract
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, UnsafeRecipient
 from noria.childchain.client.forcing import enqueue, push, sign_forced, succeeded
@@ -24,8 +24,6 @@ from noria.primitives.types import Address
 
 SEND_GAS: Final = 300_000
 """Enough for ``Gateway.send`` at every position in the outbox."""
-COMMIT_SECONDS: Final = 3600
-"""An honest operator commits within this time, or sooner if the hub refuses such old blocks."""
 
 
 @dataclass(frozen=True, slots=True)
