@@ -137,6 +137,20 @@ async def test_a_follower_warns_while_it_is_far_behind(shop, monkeypatch):
         assert view.status(follower)["warning"] is None
 
 
+@pytest.mark.parametrize(("patience_seconds", "errors"), [(3_600, 0), (0, 1)])
+async def test_a_late_follower_logs_only_a_delay_that_lasts(shop, monkeypatch, patience_seconds, errors):
+    set_free_bytes(monkeypatch, 10**12)
+    monkeypatch.setattr(capacity, "CATCH_UP_SECONDS", patience_seconds)
+    async with shop.node() as node:
+        await shop.deposit(BOB)
+        await settle(node)
+    await shop.parent.advance(HUB.window_seconds // 4)
+    with capture_logs() as logs:
+        async with shop.follower() as follower:
+            assert view.status(follower)["warning"] is None
+    assert [each["event"] for each in logs].count("child_at_risk") == errors
+
+
 async def test_a_follower_warns_before_its_store_reaches_its_limit(shop, monkeypatch):
     set_free_bytes(monkeypatch, 10**12)
     monkeypatch.setattr("noria.childchain.node.service.GROWTH_BYTES", capacity.SPARE_BYTES)

@@ -21,6 +21,8 @@ WINDOW_SHARE: Final = 8
 """An eighth of the window is the tolerated delay, and the time over which growth is averaged."""
 PACE_BATCHES: Final = 16
 REPEAT_SECONDS: Final = 600
+CATCH_UP_SECONDS: Final = 5
+"""A node that starts late is behind at first. A delay raises the alarm only if it lasts so long."""
 
 
 def prune_goal(engine: Engine, final: Header) -> int | None:
@@ -59,7 +61,7 @@ class Capacity:
         self._span_seconds = history.terms.window_seconds / WINDOW_SHARE
         self._used_bytes, self._time = self._measure(), 0
         self._recent_bytes = self._batch_seconds = 0.0
-        self._alarmed = -math.inf
+        self._alarmed, self._behind_since = -math.inf, math.inf
 
     def count_batch(self, seconds: float) -> None:
         """Record how long a batch took to check."""
@@ -72,10 +74,13 @@ class Capacity:
         used, decay = self._measure(), math.exp((self._time - now) / self._span_seconds)
         self._recent_bytes = max(self._recent_bytes * decay + used - self._used_bytes, 0)
         self._used_bytes, self._time = used, now
-        cause = self._disk_shortage() or self._delay(unchecked)
+        shortage, delay, clock = self._disk_shortage(), self._delay(unchecked), time.monotonic()
+        self._behind_since = min(self._behind_since, clock) if delay else math.inf
+        cause = shortage or delay
         self.warning = cause and f"this node may miss a false batch: {cause}, or tell users to leave now"
-        if self.warning and time.monotonic() >= self._alarmed + REPEAT_SECONDS:
-            self._alarmed = time.monotonic()
+        is_lasting = shortage is not None or clock >= self._behind_since + CATCH_UP_SECONDS
+        if self.warning and is_lasting and clock >= self._alarmed + REPEAT_SECONDS:
+            self._alarmed = clock
             self.alarm(self.warning)
 
     def _measure(self) -> int:
