@@ -199,6 +199,7 @@ def web(user: User) -> Iterator[Callable[..., Any]]:
 
 
 def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path: Path) -> None:
+    json_of(run("wallet", "faucet", "--json"))
     program = tmp_path / "echo.wasm"
     program.write_bytes(ECHO)
     one, two = file_with(tmp_path / "one", "to be"), file_with(tmp_path / "two", "or not to be")
@@ -226,6 +227,8 @@ def test_a_program_runs_on_miners_as_it_does_here(user: User, run: Run, tmp_path
     price = 5000 + int(priced["median"]["wei_per_fuel"])
     assert [int(row["cost_wei"]) for row in rows] == [2 * row["fuel"] * price for row in rows]
     assert run("receipt", "verify", *sorted(kept.iterdir())).stdout.count(": valid") == 2
+    poor = run("job", "run", program, "-i", one, "-o", tmp_path / "out", "--budget", "1 wei")
+    assert (poor.returncode, "leave out each --input that is done" in poor.stderr) == (1, True), poor
     program.write_bytes(ECHO[:-7])
     assert_one_line_error(run("job", "run", program, "-i", one), 1, "invalid module")
 
@@ -285,7 +288,7 @@ def test_a_job_without_miners_is_explained_and_ended(user: User, run: Run, tmp_p
     [
         (["--budget", "1000000 NOR"], 1, "send it money"),
         (["--budget", "0 NOR"], 2, "above 0"),
-        (["--budget", "1 wei"], 1, "used up: run the same command with a larger --budget"),
+        (["--budget", "1 wei"], 1, "a larger --budget. You then pay for every line again; add --output"),
         (["--node", "http://127.0.0.1:1"], 1, "no node answers"),
         (["--node", "/nowhere"], 1, "neither a URL"),
     ],

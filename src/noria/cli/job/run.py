@@ -162,7 +162,15 @@ def run(
     try:
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
     except BudgetSpent:
-        again = " to resume" if files.output is not None and not for_programs else ""
-        raise CommandError(
-            f"the budget of {budget} is used up: run the same command with a larger --budget{again}"
-        ) from None
+        advice = _after_spent_budget(has_output=files.output is not None, for_programs=for_programs)
+        raise CommandError(f"the budget of {budget} is used up: {advice}") from None
+
+
+def _after_spent_budget(*, has_output: bool, for_programs: bool) -> str:
+    """Return how to finish the work, and what that costs. Only a script's `--output` resumes."""
+    again = "run the same command with a larger --budget"
+    if for_programs:
+        return f"{again}, and leave out each --input that is done, or you pay for it again"
+    if has_output:
+        return f"{again} to resume"
+    return f"{again}. You then pay for every line again; add --output FILE, so that later runs can resume"
