@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import Any
 
 import typer
@@ -11,6 +12,7 @@ from noria.bindings.access import ChainAccess
 from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, read_enclave, retire_call
 from noria.bindings.sending import TransactionSender, send_transaction
 from noria.cli.mining.enclave import notify_if_simulated
+from noria.cli.mining.folder import ACCOUNT, PASSWORD
 from noria.cli.mining.registration import Bond, read_bond, send_to_registry, unbond_call, withdraw_call
 from noria.cli.shared.errors import CommandError
 from noria.cli.shared.node_access import connected
@@ -60,6 +62,14 @@ async def pay_out(access: RpcAccess, account: PrivateKey) -> str:
         raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
     await send_to_registry(access, account, withdraw_call(account.address))
     return f"{format_amount(bond.unbonding)} paid out to {shown}"
+
+
+def send_command(folder: Path, address: str) -> str:
+    """Return the command that moves money from the account in a miner's folder."""
+    return (
+        f"`noria send --from {address} --keystore {folder / ACCOUNT} --password-file {folder / PASSWORD} "
+        "--to ADDRESS --value AMOUNT`"
+    )
 
 
 async def why_bound(access: RpcAccess, miner: Address) -> str:

@@ -21,7 +21,6 @@ from noria.cli.mining.ask_price import price_warning, read_market_prices
 from noria.cli.mining.enclave import notify_if_simulated
 from noria.cli.mining.folder import (
     ACCOUNT,
-    PASSWORD,
     chosen_folder,
     known_folders,
     own_node,
@@ -29,7 +28,7 @@ from noria.cli.mining.folder import (
     running_url,
     sole_folder,
 )
-from noria.cli.mining.leaving import leave_registry, pay_out, why_bound
+from noria.cli.mining.leaving import leave_registry, pay_out, send_command, why_bound
 from noria.cli.mining.options import CAPACITY_MAX
 from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
 from noria.cli.mining.resume import resume
@@ -306,11 +305,8 @@ def leave(
         return
     print(answer["text"], flush=True)
     if answer.get("paid_out"):
-        typer.echo(
-            f"before you delete {folder}, move the money: `noria send --from {answer['address']} --keystore "
-            f"{folder / ACCOUNT} --password-file {folder / PASSWORD} --to ADDRESS --value AMOUNT`",
-            err=True,
-        )
+        sending = send_command(folder, answer["address"])
+        typer.echo(f"before you delete {folder}, move the money: {sending}", err=True)
 
 
 # ---------------------------------------------------------------- helpers

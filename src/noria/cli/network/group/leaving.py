@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 import time
 from pathlib import Path
@@ -13,7 +14,7 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.childchain.hub.views import read_child, read_count, read_owed
 from noria.cli.mining.folder import ACCOUNT, read_account
-from noria.cli.mining.leaving import leave_registry
+from noria.cli.mining.leaving import leave_registry, send_command
 from noria.cli.mining.registration import read_bond
 from noria.cli.network.group.folder import Member, has_chain, running_pid
 from noria.cli.network.group.output import Progress
@@ -50,10 +51,10 @@ def confirm_loss(folder: Path, member: Member) -> None:
     """Raise `CommandError` unless the folder's keys control no money or the user gives it up."""
     if not has_chain(folder) or not (stake := _at_stake(folder, member)):
         return
-    text = (
-        f"deleting the keys in {folder} loses {stake}. To keep the money, run `noria miner exit --dir "
-        f"{folder}` and follow its steps first"
-    )
+    remedy = f"`noria miner exit --dir {folder}` and follow its steps"
+    if only_balance := re.fullmatch(r"the balance of (0x\w+) of [^,]+", stake):
+        remedy = send_command(folder, only_balance[1])
+    text = f"deleting the keys in {folder} loses {stake}. To keep the money, run {remedy} first"
     if not sys.stdin.isatty():
         raise BadArgument(f"{text}; to give it up, add --yes")
     if not typer.confirm(one_line(f"warning: {text}. Delete the keys anyway?"), err=True):
