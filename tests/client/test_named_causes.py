@@ -88,6 +88,14 @@ def test_a_call_that_opens_a_file_learns_that_it_has_none(tmp_path, mode):
     assert f"{path!r}, pass it as a Path argument or name it in files=" in note
 
 
+def test_a_call_that_creates_too_many_files_learns_the_limit():
+    python_runtime()
+    with LocalExecutor(1, files=[]) as local:
+        error = local.submit(lambda: [open(str(n), "w").close() for n in range(16_385)]).exception()  # noqa: PTH123
+    assert error.filename == "16384"
+    assert "16,384 new files" in error.__notes__[0]
+
+
 def test_a_script_that_opens_a_file_learns_that_it_has_none(capsys, tmp_path):
     python_runtime()
     script = file_with(tmp_path / "a.py", "rows = open('returns.csv').read()\ndef main(n):\n    return n\n")

@@ -95,6 +95,45 @@ def copies():
     )
 
 
+def links():
+    import os
+    import shutil
+    import tarfile
+    from pathlib import Path
+
+    top = Path.cwd()
+    for name, target in {
+        "data/soft": "é f.txt",
+        "data/gone": "missing",
+        "loop": "loop",
+        "empty/in": "../data",
+    }.items():
+        Path(name).symlink_to(target)
+    Path("absolute").symlink_to(top / "two.txt")
+    os.link("data/é f.txt", "data/hard")
+    Path("empty/in/soft").write_text("through both")
+    shutil.copytree("data", "copy", symlinks=True)
+    with tarfile.open("a.tar", "w") as archive:
+        archive.add("data")
+    with tarfile.open("a.tar") as archive:
+        archive.extractall("out", filter="data")
+    os.remove("a.tar")
+    seen = [
+        sorted((entry.name, entry.is_symlink(), os.lstat(entry).st_nlink) for entry in os.scandir(folder))
+        for folder in ("data", "copy", "out/data")
+    ]
+    seen += [
+        str(Path(name).resolve().relative_to(top)) for name in ("empty/in/soft", "out/data/gone", "absolute")
+    ]
+    seen += [
+        attempt(os.stat, "loop"),
+        attempt(os.link, "data", "x"),
+        attempt(os.open, "absolute", os.O_NOFOLLOW | os.O_RDONLY),
+    ]
+    os.chdir("empty/in/..")
+    return seen, Path.cwd() == top, os.path.samefile("out/data/soft", "out/data/hard")
+
+
 def times():
     import linecache
     import os

@@ -32,6 +32,7 @@ STANDARD_SCRIPTS = [
     file_scripts.renames_and_removals,
     file_scripts.many_files,
     file_scripts.copies,
+    file_scripts.links,
     file_scripts.times,
     file_scripts.temporary_files,
     file_scripts.working_folder,

@@ -12,8 +12,8 @@ def install() -> None:  # noqa: D103
 
     def chdir(path: Any) -> None:
         change_folder(path)
-        # The C library would keep `..` in the working folder's name.
-        change_folder(os.path.normpath(os.getcwd()))  # noqa: PTH109
+        # The C library would keep `..` and links in the working folder's name.
+        change_folder(os.path.realpath(os.getcwd()))  # noqa: PTH109
 
     def with_modes(describe: Any) -> Any:
         def described(path: Any, **options: Any) -> Any:

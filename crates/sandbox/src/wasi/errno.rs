@@ -21,6 +21,8 @@ impl Errno {
     pub const INVAL: Self = Self(28);
     /// A directory where a file is needed.
     pub const ISDIR: Self = Self(31);
+    /// Too many symbolic links, or one that may not be followed.
+    pub const LOOP: Self = Self(32);
     /// Too many open descriptors.
     pub const MFILE: Self = Self(33);
     /// A path or name that is too long.
@@ -39,10 +41,14 @@ impl Errno {
     pub const NOTSUP: Self = Self(58);
     /// A value that does not fit its type.
     pub const OVERFLOW: Self = Self(61);
+    /// A hard link to a directory.
+    pub const PERM: Self = Self(63);
     /// The file system is read-only.
     pub const ROFS: Self = Self(69);
     /// The stream is not seekable.
     pub const SPIPE: Self = Self(70);
+    /// A hard link to another file system.
+    pub const XDEV: Self = Self(75);
     /// The path is absolute or escapes the root directory.
     pub const NOTCAPABLE: Self = Self(76);
 

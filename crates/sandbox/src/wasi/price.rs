@@ -18,7 +18,7 @@ pub const ENTRY: u64 = 8;
 /// Mounting any folder: the root, `/tmp` and the devices.
 pub const MOUNT: u64 = 4096;
 /// Each file or directory of a folder that is mounted, created, resized, moved, removed or examined for the output.
-/// Also the search for the duplicates of a descriptor.
+/// Also each symbolic link that is followed, and the search for the duplicates of a descriptor.
 pub const NODE: u64 = 256;
 /// Each page of a folder's file that a vector reads or writes: finding the page or its chunk.
 pub const PAGE_VISIT: u64 = 32;

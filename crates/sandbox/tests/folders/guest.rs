@@ -18,6 +18,7 @@ pub const TRUNCATE: u64 = 8;
 pub const READ: u64 = 16;
 pub const WRITE: u64 = 32;
 pub const APPEND: u64 = 64;
+pub const NO_FOLLOW: u64 = 128;
 
 const RESULT: u64 = 64;
 const DATA: u64 = 16_384;
@@ -110,7 +111,8 @@ impl Guest {
     pub fn open(&mut self, path: impl AsRef<[u8]>, flags: u64) -> Answer<u64> {
         let length = self.put(DATA, path.as_ref());
         let rights = u64::from(flags & READ != 0) << 1 | u64::from(flags & WRITE != 0) << 6;
-        self.call(Function::PathOpen, &[3, 0, DATA, length, flags & 15, rights, 0, flags / APPEND, RESULT])?;
+        let follow = u64::from(flags & NO_FOLLOW == 0);
+        self.call(Function::PathOpen, &[3, follow, DATA, length, flags & 15, rights, 0, flags / APPEND % 2, RESULT])?;
         Ok(self.number(RESULT, 4))
     }
 
@@ -177,10 +179,34 @@ impl Guest {
         self.call(Function::PathRename, &[3, DATA, lengths.0, 3, 2 * DATA, lengths.1])
     }
 
+    pub fn symlink(&mut self, target: &str, path: &str) -> Answer {
+        let lengths = (self.put(DATA, target.as_bytes()), self.put(2 * DATA, path.as_bytes()));
+        self.call(Function::PathSymlink, &[DATA, lengths.0, 3, 2 * DATA, lengths.1])
+    }
+
+    pub fn link(&mut self, from: &str, to: &str, follows: bool) -> Answer {
+        let lengths = (self.put(DATA, from.as_bytes()), self.put(2 * DATA, to.as_bytes()));
+        self.call(Function::PathLink, &[3, follows.into(), DATA, lengths.0, 3, 2 * DATA, lengths.1])
+    }
+
+    pub fn readlink(&mut self, path: &str) -> Answer<Vec<u8>> {
+        let length = self.put(DATA, path.as_bytes());
+        self.call(Function::PathReadlink, &[3, DATA, length, DATA, 4096, RESULT])?;
+        Ok(self.memory[DATA as usize..][..self.number(RESULT, 4) as usize].to_vec())
+    }
+
+    /// Whether the path is a symbolic link, its link count and its size; `None` for a directory.
+    pub fn lstat(&mut self, path: &str) -> Answer<Option<(bool, u64, u64)>> {
+        let length = self.put(DATA, path.as_bytes());
+        self.call(Function::PathFilestatGet, &[3, 0, DATA, length, RESULT])?;
+        let [kind, links, size] = [16, 24, 32].map(|at| self.number(RESULT + at, 8));
+        Ok((kind != 3).then_some((kind == 7, links, size)))
+    }
+
     /// The size, which is `None` for a directory, and the time of modification.
     pub fn stat(&mut self, path: &str) -> Answer<(Option<u64>, u64)> {
         let length = self.put(DATA, path.as_bytes());
-        self.call(Function::PathFilestatGet, &[3, 0, DATA, length, RESULT])?;
+        self.call(Function::PathFilestatGet, &[3, 1, DATA, length, RESULT])?;
         Ok(((self.number(RESULT + 16, 1) != 3).then(|| self.number(RESULT + 32, 8)), self.number(RESULT + 48, 8)))
     }
 

@@ -144,6 +144,47 @@ fn a_unit_has_at_most_16384_added_entries_at_a_time() {
 }
 
 #[test]
+fn a_path_follows_at_most_forty_links_and_pays_for_each() {
+    let mut guest = Guest::new(&[("00", b"1")]);
+    assert!((0..41).all(|number| guest.symlink(&format!("{number:02}"), &format!("{:02}", number + 1)).is_ok()));
+    assert_eq!(guest.price(|guest| guest.stat("40")), 40 + 8 + 40 * (256 + 8));
+    assert_eq!(guest.stat("41"), fails(Errno::LOOP));
+    assert_eq!(guest.price(|guest| guest.symlink("/", "r")), 40 + 8 + 256);
+    assert!(guest.stat("r/39").is_ok());
+    assert_eq!(guest.stat("r/40"), fails(Errno::LOOP), "the links of all parts count");
+    guest.meter = Meter::new(0, 100_000);
+    assert_eq!(guest.finish(), stops(Stop::Fuel), "the output pays for its links");
+}
+
+#[test]
+fn links_return_as_copies_of_regular_files() {
+    let program = Files::new([("lib/a".to_owned(), Arc::from(&b"program"[..]))]).expect("a valid path");
+    let mut guest = Guest::with(folder(&[("d/a", b"given")]), program);
+    assert_eq!(guest.create("tmp/a", 1).and(guest.link("tmp/a", "hard", false)).and(guest.unlink("tmp/a")), Ok(()));
+    for (number, target) in ["/d/a", "lib/a", "d", "/", "gone", "5", "..", "/dev/zero", "d/a/"].iter().enumerate() {
+        assert_eq!(guest.symlink(target, &number.to_string()), Ok(()));
+    }
+    assert_eq!(guest.link("lib/a", "x", false), fails(Errno::XDEV));
+    assert_eq!(guest.open("1", WRITE), fails(Errno::ROFS));
+    let expected = [("0", &b"given"[..]), ("1", b"program"), ("hard", b"\0")];
+    assert_eq!(guest.finish(), Ok(expected.map(|(path, bytes)| (path.to_owned(), bytes.to_vec())).into()));
+}
+
+#[test]
+fn links_count_against_the_limits() {
+    let mut guest = Guest::new(&[]);
+    assert_eq!(guest.symlink(&"a".repeat(4096), "b"), fails(Errno::NAMETOOLONG));
+    assert_eq!(guest.create("tmp/a", 64 * MIB - 2).and(guest.symlink("ab", "tmp/b")), Ok(()));
+    assert_eq!(guest.symlink("a", "tmp/c"), fails(Errno::NOSPC));
+    assert_eq!(guest.link("tmp/a", "tmp/d", false).and(guest.unlink("tmp/a")), Ok(()));
+    assert_eq!(guest.symlink("a", "tmp/c"), fails(Errno::NOSPC), "a file with a name keeps its room");
+    assert_eq!(guest.unlink("tmp/d").and(guest.unlink("tmp/b")).and(guest.create("tmp/a", 64 * MIB)), Ok(()));
+    assert_eq!(guest.create("a", 22 * MIB).and(guest.link("a", "b", false)).and(guest.symlink("a", "c")), Ok(()));
+    assert_eq!((0..20_000).take_while(|name| guest.link("a", &format!("tmp/{name}"), false).is_ok()).count(), 16_380);
+    assert_eq!(guest.finish(), stops(Stop::Output), "each copy counts");
+}
+
+#[test]
 fn an_open_that_finds_no_descriptor_changes_nothing() {
     let mut guest = Guest::new(&[("a", b"1")]);
     while guest.open("a", READ).is_ok() {}

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
 
 use noria_sandbox::wasi::Errno;
 use proptest::prelude::*;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 
 use crate::guest::*;
 
@@ -20,6 +21,8 @@ fn native<T>(answer: io::Result<T>) -> Answer<T> {
             Some(libc::EEXIST) => Errno::EXIST,
             Some(libc::EINVAL) => Errno::INVAL,
             Some(libc::EISDIR) => Errno::ISDIR,
+            Some(libc::ELOOP) => Errno::LOOP,
+            Some(libc::EPERM) => Errno::PERM,
             Some(libc::ENOENT) => Errno::NOENT,
             Some(libc::ENOTDIR) => Errno::NOTDIR,
             Some(libc::ENOTEMPTY) => Errno::NOTEMPTY,
@@ -30,8 +33,13 @@ fn native<T>(answer: io::Result<T>) -> Answer<T> {
 
 fn open(path: &Path, flags: u64) -> io::Result<File> {
     let access = [OFlags::RDONLY, OFlags::RDONLY, OFlags::WRONLY, OFlags::RDWR][(flags / READ % 4) as usize];
-    let others =
-        [(CREATE, OFlags::CREATE), (EXCLUSIVE, OFlags::EXCL), (TRUNCATE, OFlags::TRUNC), (APPEND, OFlags::APPEND)];
+    let others = [
+        (CREATE, OFlags::CREATE),
+        (EXCLUSIVE, OFlags::EXCL),
+        (TRUNCATE, OFlags::TRUNC),
+        (APPEND, OFlags::APPEND),
+        (NO_FOLLOW, OFlags::NOFOLLOW),
+    ];
     let all = others.into_iter().filter(|(flag, _)| flags & flag != 0).fold(access, |all, (_, flag)| all | flag);
     Ok(rustix::fs::open(path, all, Mode::RWXU)?.into())
 }
@@ -50,11 +58,13 @@ fn read_tree(root: &Path, below: &str, files: &mut BTreeMap<String, Vec<u8>>) {
         let path = format!("{below}{name}");
         match fs::read(root.join(&path)) {
             Ok(bytes) => drop(files.insert(path, bytes)),
+            Err(_) if root.join(&path).is_symlink() => {}
             Err(_) => read_tree(root, &format!("{path}/"), files),
         }
     }
 }
 
+/// As the target of a link, no such path leads to the root, so none leaves it.
 fn path() -> impl Strategy<Value = String> {
     let start =
         proptest::sample::select(&["", "", "", "d/", "d/", "tmp/", "tmp/", "a/", "d/d/", "tmp/d/", "d/../"][..]);
@@ -72,7 +82,7 @@ proptest! {
 
     #[test]
     fn operations_succeed_and_fail_as_on_linux(
-        steps in proptest::collection::vec((0..16, path(), path(), amount(), amount(), any::<u8>()), 1..150),
+        steps in proptest::collection::vec((0..21, path(), path(), amount(), amount(), any::<u8>()), 1..150),
     ) {
         let given: [(&str, &[u8]); 3] = [("a", &noise(1, 20_000)), ("d/a", &noise(2, CHUNK)), ("d/é f", b"short")];
         let (mut guest, temporary) = (Guest::new(&given), tempfile::tempdir()?);
@@ -97,6 +107,19 @@ proptest! {
                     prop_assert_eq!(guest.stat(&path).map(|found| found.0), native(size));
                     prop_assert_eq!(guest.list(&path).map(sorted), native(names(&real)).map(sorted));
                 }
+                (16 | 17, _) => prop_assert_eq!(guest.symlink(&other, &path), native(symlink(&other, real))),
+                (18 | 19, _) => {
+                    let flags = if at.is_some() { AtFlags::SYMLINK_FOLLOW } else { AtFlags::empty() };
+                    let linked = linkat(CWD, real, CWD, root.join(&other), flags).map_err(io::Error::from);
+                    prop_assert_eq!(guest.link(&path, &other, at.is_some()), native(linked));
+                }
+                (20, _) => {
+                    let found = native(fs::symlink_metadata(&real));
+                    let found = found.map(|it| (!it.is_dir()).then_some((it.is_symlink(), it.nlink(), it.len())));
+                    prop_assert_eq!(guest.lstat(&path), found);
+                    let target = fs::read_link(real).map(|target| target.into_os_string().into_vec());
+                    prop_assert_eq!(guest.readlink(&path), native(target));
+                }
                 (6, Some(_)) => prop_assert_eq!(guest.close(opened.swap_remove(which).0), Ok(())),
                 (14, Some((fd, file))) if at.is_some() => {
                     let pair = (guest.open(format!("dev/fd/{fd}"), READ).expect("it is open"), file.try_clone()?);
@@ -119,7 +142,7 @@ proptest! {
                     prop_assert_eq!(guest.write(*fd, &bytes, at), native(written).map(drop));
                 }
                 _ => {
-                    let flags = u64::from(seed) & 127 & !DIRECTORY | if offset % 2 == 0 { READ | WRITE } else { 0 };
+                    let flags = u64::from(seed) & !DIRECTORY | if offset % 2 == 0 { READ | WRITE } else { 0 };
                     let (ours, theirs) = (guest.open(&path, flags), native(open(&real, flags)));
                     prop_assert_eq!(ours.err(), theirs.as_ref().err().copied());
                     opened.extend(ours.into_iter().zip(theirs));

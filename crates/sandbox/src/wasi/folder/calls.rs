@@ -12,6 +12,8 @@ use crate::wasi::{Errno, Failure, Function, GuestMemory, HOST_PARAMETERS_MAX, Ho
 const RIGHT_TO_READ: u64 = 1 << 1;
 const RIGHT_TO_LIST: u64 = 1 << 14;
 const APPEND: u16 = 1;
+const FOLLOW: u32 = 1;
+const SYMBOLIC_LINK: u8 = 7;
 
 /// An open node of the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,9 @@ fn type_and_size(node: &Node) -> (u8, u64) {
         Kind::Directory(_) => (DIRECTORY, 0),
         Kind::File(contents) => (REGULAR, contents.size),
         Kind::ProgramFile(bytes) => (REGULAR, bytes.len() as u64),
+        Kind::Link(target) => (SYMBOLIC_LINK, target.len() as u64),
+        // Callers look at the inode of an alias.
+        Kind::Alias(_) => (REGULAR, 0),
         Kind::Null | Kind::Zero | Kind::Random | Kind::Stream(_) => (DEVICE, 0),
     }
 }
@@ -66,24 +71,29 @@ impl Call<'_, '_> {
         let fd = int[0];
         match (function, self.descriptors.get(fd)) {
             (Function::FdRenumber, descriptor) => self.renumber(descriptor?, fd, int[1])?,
-            (Function::PathLink | Function::PathSymlink, _) => return Err(Errno::NOTSUP.into()),
+            (Function::PathLink, _) => {
+                let file = self.existing(fd, int[1], int[2], int[3])?;
+                self.create(Kind::Alias(file), int[4], int[5], int[6])?;
+            }
+            (Function::PathSymlink, _) => self.symlink(&int)?,
             (Function::PathOpen, _) => self.open(&int, long[5])?,
             (Function::PathFilestatGet, _) => {
-                let index = self.existing(fd, int[2], int[3])?;
+                let index = self.existing(fd, int[1], int[2], int[3])?;
                 self.stat(index, int[4])?;
             }
             (Function::PathFilestatSetTimes, _) => {
-                let index = self.existing(fd, int[2], int[3])?;
+                let index = self.existing(fd, int[1], int[2], int[3])?;
                 self.set_times(index, [long[4], long[5]], int[6])?;
             }
             (Function::PathReadlink, _) => {
-                self.existing(fd, int[1], int[2])?;
-                return Err(Errno::INVAL.into());
+                let index = self.existing(fd, 0, int[1], int[2])?;
+                let Kind::Link(target) = &self.mount.tree.nodes[index].kind else { return Err(Errno::INVAL.into()) };
+                let length = int[4].min(target.len() as u32);
+                self.meter.charge(price::copy(length.into()))?;
+                self.memory.write(int[3], &target[..length as usize])?;
+                self.memory.write(int[5], &length.to_le_bytes())?;
             }
-            (Function::PathCreateDirectory, _) => {
-                let place = self.place(fd, int[1], int[2])?;
-                self.mount.tree.create(&place, directory(), self.meter)?;
-            }
+            (Function::PathCreateDirectory, _) => self.create(directory(), fd, int[1], int[2])?,
             (Function::PathRemoveDirectory | Function::PathUnlinkFile, _) => {
                 let place = self.place(fd, int[1], int[2])?;
                 self.mount.tree.remove(&place, function == Function::PathRemoveDirectory, self.meter)?;
@@ -164,24 +174,50 @@ impl Call<'_, '_> {
             return Err(Errno::NAMETOOLONG.into());
         }
         self.meter.charge(u64::from(length) * price::PATH_BYTE)?;
-        Ok(self.mount.tree.place(start.index, self.memory.bytes(pointer, length)?)?)
+        self.mount.tree.place(start.index, self.memory.bytes(pointer, length)?, self.meter)
     }
 
-    fn existing(&mut self, fd: u32, pointer: u32, length: u32) -> Result<usize, Failure> {
+    /// The inode at a path. A final slash follows a link whatever the `lookup` flags say.
+    fn existing(&mut self, fd: u32, lookup: u32, pointer: u32, length: u32) -> Result<usize, Failure> {
+        let mut place = self.place(fd, pointer, length)?;
+        let tree = &self.mount.tree;
+        if lookup & FOLLOW != 0 || place.has_slash {
+            tree.follow(&mut place, false, self.meter)?;
+        }
+        Ok(tree.inode(tree.existing(&place)?))
+    }
+
+    fn create(&mut self, kind: Kind, fd: u32, pointer: u32, length: u32) -> HostResult {
         let place = self.place(fd, pointer, length)?;
-        Ok(self.mount.tree.existing(&place)?)
+        self.mount.tree.create(&place, kind, self.stdout_bytes, self.meter).map(drop)
+    }
+
+    fn symlink(&mut self, int: &[u32; HOST_PARAMETERS_MAX]) -> HostResult {
+        let [target, target_length, fd, pointer, length, ..] = *int;
+        if target_length >= PATH_MAX {
+            return Err(Errno::NAMETOOLONG.into());
+        }
+        self.meter.charge(u64::from(target_length) * price::PATH_BYTE)?;
+        match self.memory.bytes(target, target_length)? {
+            [] => Err(Errno::NOENT.into()),
+            target if target.contains(&0) => Err(Errno::INVAL.into()),
+            target => self.create(Kind::Link(target.into()), fd, pointer, length),
+        }
     }
 
     fn open(&mut self, int: &[u32; HOST_PARAMETERS_MAX], rights: u64) -> HostResult {
-        let [fd, _, pointer, length, oflags, _, _, flags, result] = *int;
+        let [fd, lookup, pointer, length, oflags, _, _, flags, result] = *int;
         let wants = |flag| oflags & flag != 0;
         self.memory.probe(result, 4)?;
         self.descriptors.lowest_free()?;
         if wants(CREATE) && wants(MUST_BE_DIRECTORY) {
             return Err(Errno::INVAL.into());
         }
-        let place = self.place(fd, pointer, length)?;
+        let mut place = self.place(fd, pointer, length)?;
         let tree = &mut self.mount.tree;
+        if (lookup & FOLLOW != 0 || place.has_slash) && !(wants(CREATE) && wants(EXCLUSIVE)) {
+            tree.follow(&mut place, wants(CREATE), self.meter)?;
+        }
         if let Some(original) = tree.descriptor_at(&place) {
             let duplicate = self.duplicate(original)?;
             return Ok(self.memory.write(result, &duplicate.to_le_bytes())?);
@@ -189,9 +225,9 @@ impl Call<'_, '_> {
         let index = match wants(CREATE) {
             true if place.has_slash => return Err(Errno::ISDIR.into()),
             true if wants(EXCLUSIVE) || !place.exists() => {
-                tree.create(&place, Kind::File(Contents::default()), self.meter)?
+                tree.create(&place, Kind::File(Contents::default()), self.stdout_bytes, self.meter)?
             }
-            _ => tree.existing(&place)?,
+            _ => tree.inode(tree.existing(&place)?),
         };
         let writes = rights & RIGHT_TO_WRITE != 0;
         let handle = Handle {
@@ -206,6 +242,7 @@ impl Call<'_, '_> {
             Kind::Directory(_) if writes || wants(CREATE | TRUNCATE) => return Err(Errno::ISDIR.into()),
             Kind::Directory(_) => Descriptor::Folder(handle),
             _ if wants(MUST_BE_DIRECTORY) => return Err(Errno::NOTDIR.into()),
+            Kind::Link(_) => return Err(Errno::LOOP.into()),
             Kind::ProgramFile(_) if writes || wants(TRUNCATE) => return Err(Errno::ROFS.into()),
             Kind::Stream(stream) => stream,
             _ => Descriptor::Folder(handle),
@@ -251,7 +288,7 @@ impl Call<'_, '_> {
         let node = &self.mount.tree.nodes[index];
         let (kind, size) = type_and_size(node);
         let mut record = filestat(index as u64 + 1, kind, size);
-        record[24] = u8::from(node.parent.is_some());
+        record[24..28].copy_from_slice(&(node.aliases + u32::from(node.parent.is_some())).to_le_bytes());
         record[40..].copy_from_slice(node.times.map(u64::to_le_bytes).as_flattened());
         self.memory.write(result, &record)
     }
@@ -370,6 +407,7 @@ impl Call<'_, '_> {
             if filled == length || serial > handle.position {
                 break;
             }
+            let index = self.mount.tree.inode(index);
             let mut record = dirent(serial + 1, index, type_and_size(&nodes[index]).0, name);
             record.truncate((length - filled) as usize);
             self.meter.charge(price::ENTRY + price::copy(record.len() as u64))?;

@@ -69,7 +69,7 @@ impl Mount {
         self.chunks.failure.take()
     }
 
-    /// Builds the output of a unit that succeeded: stdout and the changed files.
+    /// Builds the output of a unit that succeeded: stdout and the changed files. A link returns as a copy.
     pub(super) fn output(&mut self, stdout: &[u8], meter: &mut Meter) -> Result<Vec<u8>, Stop> {
         let (mut changed, mut length) = (Vec::new(), 4 + stdout.len() as u64);
         let (mut path, mut waiting) = (String::new(), vec![(ROOT, 0)]);
@@ -79,20 +79,23 @@ impl Mount {
             let node = &self.tree.nodes[index];
             path.truncate(parent_length);
             path.push_str(&node.name);
-            match &node.kind {
-                Kind::File(contents) if !contents.is_original(&path, &self.chunks.manifest) => {
-                    length += 6 + path.len() as u64 + contents.size;
-                    // The walk goes on, so that the fuel does not depend on its order.
-                    exceeds_limit |= path.len() > PATH_MAX as usize || length > OUTPUT_MAX as u64;
-                    changed.extend((!exceeds_limit).then(|| (path.clone(), contents)));
-                }
-                Kind::Directory(_) => {
+            let Some(inode) = self.tree.resolve(index, meter)? else { continue };
+            let kind = &self.tree.nodes[inode].kind;
+            let size = match kind {
+                Kind::File(contents) if !contents.is_original(&path, &self.chunks.manifest) => contents.size,
+                Kind::ProgramFile(bytes) => bytes.len() as u64,
+                Kind::Directory(_) if inode == index => {
                     path.extend((index != ROOT).then_some('/'));
                     let inside = self.tree.children(index).filter(|child| self.tree.nodes[*child].area == Area::Output);
                     waiting.extend(inside.map(|child| (child, path.len())));
+                    continue;
                 }
-                _ => {}
-            }
+                _ => continue,
+            };
+            length += 6 + path.len() as u64 + size;
+            // The walk goes on, so that the fuel does not depend on its order.
+            exceeds_limit |= path.len() > PATH_MAX as usize || length > OUTPUT_MAX as u64;
+            changed.extend((!exceeds_limit).then(|| (path.clone(), (kind, size))));
         }
         if exceeds_limit || length > OUTPUT_MAX as u64 {
             return Err(Stop::Output);
@@ -103,13 +106,17 @@ impl Mount {
         let mut output = Vec::with_capacity(length as usize);
         output.extend_from_slice(&(stdout.len() as u32).to_le_bytes());
         output.extend_from_slice(stdout);
-        for (path, contents) in changed {
+        for (path, (kind, size)) in changed {
             output.extend_from_slice(&(path.len() as u16).to_le_bytes());
             output.extend_from_slice(path.as_bytes());
-            output.extend_from_slice(&(contents.size as u32).to_le_bytes());
-            let start = output.len();
-            output.resize(start + contents.size as usize, 0);
-            contents.read(0, &mut output[start..], &mut self.chunks, meter)?;
+            output.extend_from_slice(&(size as u32).to_le_bytes());
+            if let Kind::File(contents) = kind {
+                let start = output.len();
+                output.resize(start + size as usize, 0);
+                contents.read(0, &mut output[start..], &mut self.chunks, meter)?;
+            } else if let Kind::ProgramFile(bytes) = kind {
+                output.extend_from_slice(bytes);
+            }
         }
         Ok(output)
     }

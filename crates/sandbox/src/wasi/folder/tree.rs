@@ -11,6 +11,8 @@ use crate::wasi::{EPOCH_NS, Errno, Failure, HostResult, Meter, OUTPUT_MAX, Stop,
 
 /// Maximum bytes that the files in `/tmp` hold.
 const SCRATCH_MAX: u64 = 64 << 20;
+/// The most symbolic links that one path may follow, as on Linux.
+const LINKS_MAX: u32 = 40;
 /// The serial number of `/tmp` and `/dev`, which no listing reaches: a walk over the working folder sees only its files.
 const UNLISTED: u64 = u64::MAX;
 
@@ -33,6 +35,10 @@ pub(super) enum Kind {
     Directory(Directory),
     File(Contents),
     ProgramFile(Arc<[u8]>),
+    /// A symbolic link with its target.
+    Link(Box<[u8]>),
+    /// A hard link: a further name of this node, which is neither a directory nor an alias.
+    Alias(usize),
     Null,
     Zero,
     Random,
@@ -45,9 +51,10 @@ pub(super) struct Node {
     pub(super) kind: Kind,
     pub(super) area: Area,
     pub(super) name: Arc<str>,
-    /// `None` once it is removed. It then lives until its last descriptor closes.
+    /// `None` once it is removed. It then lives until its last descriptor and alias are gone.
     pub(super) parent: Option<usize>,
     pub(super) descriptors: u32,
+    pub(super) aliases: u32,
     /// The times of access, modification and status change.
     pub(super) times: [u64; 3],
     serial: u64,
@@ -60,6 +67,8 @@ pub(super) struct Place {
     name: Vec<u8>,
     node: Option<usize>,
     pub(super) has_slash: bool,
+    /// The number of symbolic links that led here.
+    links: u32,
 }
 
 #[derive(Default)]
@@ -78,7 +87,7 @@ pub(super) struct Tree {
 impl Node {
     fn new(kind: Kind, area: Area, time: u64) -> Self {
         let (name, parent) = (Arc::from(""), Some(ROOT));
-        Self { kind, area, name, parent, descriptors: 0, times: [time; 3], serial: 0, is_added: false }
+        Self { kind, area, name, parent, descriptors: 0, aliases: 0, times: [time; 3], serial: 0, is_added: false }
     }
 
     pub(super) fn is_directory(&self) -> bool {
@@ -90,7 +99,16 @@ impl Node {
     }
 
     fn held(&self) -> u64 {
-        if let Kind::File(contents) = &self.kind { contents.held() } else { 0 }
+        match &self.kind {
+            Kind::File(contents) => contents.held(),
+            Kind::Link(target) => target.len() as u64,
+            _ => 0,
+        }
+    }
+
+    /// Whether the node outlives its own name.
+    fn is_shared(&self) -> bool {
+        self.descriptors > 0 || self.aliases > 0
     }
 }
 
@@ -201,12 +219,24 @@ impl Tree {
     /// Frees a node if it has neither a name nor a descriptor.
     pub(super) fn collect(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        if node.parent.is_none() && node.descriptors == 0 {
+        if node.parent.is_none() && !node.is_shared() {
             self.held[node.area as usize] -= node.held();
             self.added -= usize::from(node.is_added);
-            node.kind = Kind::Null;
             self.free.push(index);
+            if let Kind::Alias(file) = std::mem::replace(&mut node.kind, Kind::Null) {
+                self.nodes[file].aliases -= 1;
+                self.collect(file);
+            }
         }
+    }
+
+    /// The node that has the contents, times and inode number of a name.
+    pub(super) fn inode(&self, index: usize) -> usize {
+        if let Kind::Alias(file) = self.nodes[index].kind { file } else { index }
+    }
+
+    fn target(&self, index: Option<usize>) -> Option<&[u8]> {
+        if let Kind::Link(target) = &self.nodes[self.inode(index?)].kind { Some(target) } else { None }
     }
 
     fn entry(&self, directory: usize, name: &str) -> Option<usize> {
@@ -220,25 +250,57 @@ impl Tree {
         listing.into_iter().flat_map(|listing| listing.values().copied())
     }
 
-    /// Follows `path` from the node `start`. Only its last part may be missing.
-    pub(super) fn place(&self, start: usize, path: &[u8]) -> Result<Place, Errno> {
+    /// Walks along `path` from the node `start`. Its last part may be missing, and is not followed if it is a link.
+    pub(super) fn place(&self, start: usize, path: &[u8], meter: &mut Meter) -> Result<Place, Failure> {
         files::check_path(path)?;
-        let (mut directory, mut name, mut node) = (start, &path[..0], Some(start));
+        self.walk(start, path, 0, meter)
+    }
+
+    fn walk(&self, start: usize, path: &[u8], links: u32, meter: &mut Meter) -> Result<Place, Failure> {
+        let mut place = Place { directory: start, name: Vec::new(), node: Some(start), has_slash: false, links };
+        let mut name = &path[..0];
         for part in path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
-            (directory, name) = (node.ok_or(Errno::NOENT)?, part);
+            self.follow(&mut place, false, meter)?;
+            let directory = place.node.ok_or(Errno::NOENT)?;
             if !self.nodes[directory].is_directory() {
-                return Err(Errno::NOTDIR);
+                return Err(Errno::NOTDIR.into());
             }
             let parent = self.nodes[directory].parent.ok_or(Errno::NOENT)?;
-            node = match part {
+            (place.directory, name) = (directory, part);
+            place.node = match part {
                 b"." => Some(directory),
-                b".." if directory == ROOT => return Err(Errno::NOTCAPABLE),
+                b".." if directory == ROOT => return Err(Errno::NOTCAPABLE.into()),
                 b".." => Some(parent),
-                _ if part.len() > NAME_MAX => return Err(Errno::NAMETOOLONG),
+                _ if part.len() > NAME_MAX => return Err(Errno::NAMETOOLONG.into()),
                 _ => str::from_utf8(part).ok().and_then(|part| self.entry(directory, part)),
             };
         }
-        Ok(Place { directory, name: name.to_vec(), node, has_slash: path.ends_with(b"/") })
+        Ok(Place { name: name.to_vec(), has_slash: path.ends_with(b"/"), ..place })
+    }
+
+    /// Moves a place along symbolic links. A call that `creates` a file stops at a final slash, which it refuses.
+    pub(super) fn follow(&self, place: &mut Place, creates: bool, meter: &mut Meter) -> HostResult {
+        while let Some(target) = self.target(place.node).filter(|_| !(creates && place.has_slash)) {
+            if place.links == LINKS_MAX {
+                return Err(Errno::LOOP.into());
+            }
+            meter.charge(price::NODE + target.len() as u64 * price::PATH_BYTE)?;
+            let start = if target.starts_with(b"/") { ROOT } else { place.directory };
+            let next = self.walk(start, target, place.links + 1, meter)?;
+            *place = Place { has_slash: place.has_slash || next.has_slash, ..next };
+        }
+        Ok(())
+    }
+
+    /// The inode that a name leads to, or `None` for a link that leads nowhere.
+    pub(super) fn resolve(&self, index: usize, meter: &mut Meter) -> Result<Option<usize>, Stop> {
+        let directory = self.nodes[index].parent.unwrap_or(ROOT);
+        let mut place = Place { directory, name: Vec::new(), node: Some(index), has_slash: false, links: 0 };
+        match self.follow(&mut place, false, meter) {
+            Ok(()) => Ok(self.existing(&place).ok().map(|found| self.inode(found))),
+            Err(Failure::Errno(_)) => Ok(None),
+            Err(Failure::Stop(stop)) => Err(stop),
+        }
     }
 
     /// The number `N` if the place is `/dev/fd/N`.
@@ -275,18 +337,35 @@ impl Tree {
         str::from_utf8(&place.name).map_err(|_| Errno::ILSEQ)
     }
 
-    pub(super) fn create(&mut self, place: &Place, kind: Kind, meter: &mut Meter) -> Result<usize, Failure> {
+    pub(super) fn create(
+        &mut self,
+        place: &Place,
+        kind: Kind,
+        stdout_bytes: usize,
+        meter: &mut Meter,
+    ) -> Result<usize, Failure> {
         meter.charge(price::NODE)?;
         if place.exists() {
             return Err(Errno::EXIST.into());
         }
-        let name = self.changeable(place)?;
-        if self.added == ENTRIES_MAX {
-            return Err(Errno::NOSPC.into());
+        let node = Node { is_added: true, ..Node::new(kind, self.nodes[place.directory].area, meter.now()) };
+        if place.has_slash && !node.is_directory() {
+            return Err(Errno::NOENT.into());
         }
+        let name = self.changeable(place)?;
+        match node.kind {
+            Kind::Alias(file) if self.nodes[file].area == Area::ReadOnly => return Err(Errno::XDEV.into()),
+            Kind::Alias(file) if self.nodes[file].is_directory() => return Err(Errno::PERM.into()),
+            _ if self.added == ENTRIES_MAX => return Err(Errno::NOSPC.into()),
+            Kind::Alias(file) => {
+                self.nodes[file].aliases += 1;
+                self.nodes[file].times[2] = meter.now();
+            }
+            _ => self.check_room(node.area, node.held(), stdout_bytes)?,
+        }
+        self.held[node.area as usize] += node.held();
         self.added += 1;
         self.nodes[place.directory].touch(meter);
-        let node = Node { is_added: true, ..Node::new(kind, self.nodes[place.directory].area, meter.now()) };
         Ok(self.add(place.directory, name, node))
     }
 
@@ -327,14 +406,14 @@ impl Tree {
             return Err(Errno::INVAL.into());
         }
         match to.node {
-            Some(target) if target == index => return Ok(()),
+            Some(target) if self.inode(target) == self.inode(index) => return Ok(()),
             Some(target) if self.contains(target, from.directory, meter)? => return Err(Errno::NOTEMPTY.into()),
             Some(target) => self.check_removable(target, is_directory)?,
             None => {}
         }
         let area = self.nodes[to.directory].area;
         if area != self.nodes[index].area {
-            let freed = to.node.map(|target| &self.nodes[target]).filter(|target| target.descriptors == 0);
+            let freed = to.node.map(|target| &self.nodes[target]).filter(|target| !target.is_shared());
             self.move_to(area, index, freed.map_or(0, Node::held), stdout_bytes, meter)?;
         }
         // A running listing must still reach a name that gets a new file.
@@ -347,7 +426,8 @@ impl Tree {
         self.unlink(index, meter);
         self.link(index, to.directory, name, serial);
         self.nodes[to.directory].touch(meter);
-        self.nodes[index].times[2] = meter.now();
+        let inode = self.inode(index);
+        self.nodes[inode].times[2] = meter.now();
         Ok(())
     }
 
