@@ -1,6 +1,7 @@
 """Corrections reach the user: from executors, in output files, and after a resumed run."""
 
 import json
+import tempfile
 import warnings
 from dataclasses import replace
 
@@ -11,12 +12,13 @@ from noria.cli.shared.errors import CommandError
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
-from noria.market.requester.errors import BudgetSpent
+from noria.market.requester.errors import BudgetSpent, JobError
 from noria.market.requester.reservations import UnreservedFunds
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.addresses import checksum_address
 from noria.work.capture.values import encode
+from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.ids import program_id
 from noria.work.results.decode import decode_result
 from noria.work.workers import ProgramSource
@@ -114,6 +116,34 @@ def test_a_call_that_cannot_run_again_has_an_unknown_result(monkeypatch, tmp_pat
     assert (correction.future, correction.index, type(correction.error)) == (future, None, BudgetSpent)
 
 
+def through_a_file(number):
+    with tempfile.TemporaryFile() as file:
+        return file.write(bytes(number))
+
+
+def claiming(value):
+    """Return a value, also in place of an exception."""
+    return lambda outcome, _: replace(outcome, output=OUTPUT_MAGIC + b"V" + encode(value))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("chunksize", "claim"), [(1, -1), (2, [-1, -1]), (None, ([-1, -1], False))])
+def test_a_rerun_that_lacks_scratch_space_has_an_unknown_result(
+    monkeypatch, tmp_path, dice, chunksize, claim
+):
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: 2)
+    behaviour, numbers = miners(claiming(claim)), range(chunksize or 2)
+    with world(monkeypatch, tmp_path, behaviour), executor(audit=0.05) as made:
+        assert set(made.map(through_a_file, numbers, chunksize=chunksize)) == {-1}
+        catch(made, behaviour, dice)
+        with pytest.warns(ResultsCorrected):
+            made.shutdown()
+    assert [(each.index, type(each.error)) for each in made.job.corrections] == [
+        (index, JobError) for index in numbers
+    ]
+    assert "files=[]" in str(made.job.corrections[0].error)
+
+
 @pytest.mark.parametrize(
     "options",
     [{"audit": each} for each in (5, -0.1, "5%", True, float("nan"))]
@@ -171,6 +201,16 @@ def test_the_output_holds_the_corrected_results(run, tmp_path, second_lie_is_aud
     check((tmp_path / "out").read_text() if options else done.stdout, 16)
     assert "16 lines done, 0 failed" in done.stderr
     assert "1 earlier result ran again, and 1 changed" in done.stderr
+
+
+@pytest.mark.long
+def test_a_corrected_line_gets_scratch_space(run, tmp_path, second_lie_is_audited):
+    (tmp_path / "s.py").write_text(
+        "def main(number):\n    with open('/tmp/a', 'wb') as f:\n        return f.write(bytes(number))\n"
+    )
+    done = run(16, lie=claiming("0"))
+    assert done.returncode == 0, done.stderr
+    check(done.stdout, 16)
 
 
 @pytest.mark.slow

@@ -97,7 +97,8 @@ class UnitFiles:
 
     def for_rerun(self) -> UnitFiles:
         """Return the files of this attempt's rerun after an audit, which gets no second attempt."""
-        return UnitFiles(self.source and SCRATCH, self.deliver, is_python=self.is_python)
+        source, is_python, classes = self.source and SCRATCH, self.is_python, self.classes
+        return UnitFiles(source, self.deliver, self.on_scratch, is_python=is_python, classes=classes)
 
     def stdout(self, outcome: Outcome) -> Outcome:
         """Return an outcome without its files, or unchanged if `conclude` will reject it."""

@@ -7,12 +7,12 @@ import threading
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from noria.client.errors import UnitFailed
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.maps.chunks import Arguments, ChunkFuture
-from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.client.network_futures import AnyNetworkFuture, NetworkFuture, outcome_of
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.verification.verified_result import Rerun
 from noria.work.guest.kinds import UnencodableValue
@@ -20,6 +20,10 @@ from noria.work.workers import Outcome
 
 Ending: TypeAlias = tuple[Any, BaseException | None]
 """A call's value, or its exception."""
+
+NO_SCRATCH: Final = (
+    "the call's rerun had no scratch space, which it may need: submit it again, or set files=[]"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +154,9 @@ class Corrector:
         again.submission = origin.submission
         if isinstance(rerun.result, Exception):
             again.fail(rerun.result)
+        elif replace(self._files).repeats(outcome_of(rerun.result)):
+            # Only a second attempt would show how the call really ends.
+            again.fail(JobError(NO_SCRATCH))
         else:
             again.settle(rerun.result)
             for watcher in self._corrections.watchers:
