@@ -1,18 +1,26 @@
 """The progress bar: what it shows, when it shows nothing, and that it leaves the terminal alone."""
 
 import io
+import os
+import re
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from rich.console import Console
 
+from noria import LocalExecutor
 from noria.client import progress
+from noria.client.files import hashing
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.client.submissions import Submissions
+from noria.work.files.manifest import CHUNK_BYTES
+from noria.work.ids import BlobId, blob_id
 from noria.work.workers import Loading
+from tests.client.runtime import python_runtime
 
 PATIENCE = 30.0
 
@@ -145,3 +153,27 @@ def test_hashing_shows_before_the_first_call() -> None:
         assert (counter.expected, counter.reading) == (0, None)
     finally:
         bar.stop()
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("hasty")
+@pytest.mark.parametrize("is_map", [False, True])
+def test_an_executor_shows_how_much_of_a_large_file_is_hashed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_map: bool
+) -> None:
+    console, written = terminal()
+    path, shown = tmp_path / "large", []
+    path.write_bytes(b"".join(bytes([quarter]) * CHUNK_BYTES for quarter in range(4)))
+
+    def hash_once_shown(chunk: bytes) -> BlobId:
+        if share := 25 * chunk[0]:
+            until(lambda: re.search(f"reading the files[^\\n]* {share} %", written.getvalue()))
+            shown.append(share)
+        return blob_id(chunk)
+
+    monkeypatch.setattr(hashing, "blob_id", hash_once_shown)
+    monkeypatch.setattr("noria.client.local_executor.console_for", lambda _: console)
+    with LocalExecutor(1, runtime=python_runtime()) as executor:
+        size = os.path.getsize
+        result = next(executor.map(size, [path])) if is_map else executor.submit(size, path).result()
+    assert (result, shown[:3]) == (4 * CHUNK_BYTES, [25, 50, 75])
