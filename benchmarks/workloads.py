@@ -25,6 +25,7 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, chdir
 from dataclasses import dataclass
 from functools import cached_property, partial
+from importlib.metadata import version
 from operator import add
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -50,6 +51,7 @@ http {{
 """
 LITHOPS: Final = """
 import json, sys, time
+from importlib.metadata import version
 import lithops
 
 {function}
@@ -62,7 +64,7 @@ with lithops.FunctionExecutor(config=config) as executor:
     begin = time.perf_counter()
     futures = executor.map(busiest, [({path!r}, hour) for hour in range({calls})])
     results = executor.get_result(futures, show_progressbar=False)
-    print(json.dumps([time.perf_counter() - begin, results]))
+    print(json.dumps([time.perf_counter() - begin, results, version("pandas")]))
 """
 
 
@@ -185,7 +187,7 @@ def measure_read(run: Run) -> list[Row]:
     ours, theirs = zip(*(map(cpu_seconds, actions) for _ in range(run.rounds(2))), strict=True)
     assert len({total for _, total in ours + theirs}) == 1
     name = f"`pd.read_csv` of {run.megabytes} MB, CPU time"
-    return [row(name, min(ours)[0], "pandas", min(theirs)[0], "s", 4.5)]
+    return [row(name, min(ours)[0], f"pandas {version('pandas')}", min(theirs)[0], "s", 4.5)]
 
 
 class Upload(NamedTuple):
@@ -291,9 +293,10 @@ def measure_calls(run: Run) -> list[Row]:
         output = subprocess.check_output(
             [run.lithops, script], cwd=home, env=variables, timeout=LIMIT_SECONDS
         )
-    theirs, expected = json.loads(output.splitlines()[-1])
+    theirs, expected, pandas = json.loads(output.splitlines()[-1])
     assert results == expected
-    return [row(f"{calls} calls on {run.megabytes} MB, one replica", ours, "Lithops", theirs, "s", 5)]
+    name = f"{calls} calls on {run.megabytes} MB, one replica"
+    return [row(name, ours, f"Lithops, pandas {pandas}", theirs, "s", 5)]
 
 
 ROWS: Final = {
