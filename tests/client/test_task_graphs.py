@@ -463,8 +463,9 @@ def test_large_plain_data_waits_beside_an_object(local: Any) -> None:
         local.submit(look, data, Box(1), first=first),
         local.submit(look, data=data, box=Box(1), first=first),
     ]
+    shared: list[int] = []
     with pytest.raises(ArchiveTooLarge, match="too large to wait"):
-        local.submit(look, shared := [], Box(shared), first, data)
+        local.submit(look, shared, Box(lambda: shared), first, data)
     data.clear()
     first.set_result(2)
     assert [future.result(PATIENCE) for future in futures] == [(17 << 20, 1, 2)] * 2
@@ -474,7 +475,21 @@ def test_other_arguments_that_are_too_large_to_wait_are_refused_at_once(local: A
     first, data = local.submit(int), bytes(17 << 20)
     assert local.submit(lambda _, data: len(data), first, data).result(PATIENCE) == len(data)
     with pytest.raises(ArchiveTooLarge, match="too large to wait for a future"):
-        local.submit(tasks.collect, first, Box(data))
+        local.submit(tasks.collect, first, Box([data, lambda: 1]))
+
+
+def test_a_large_object_waits_as_it_was(local: Any) -> None:
+    class Scaled(Box):
+        scale = 1
+
+    def look(first: int, box: Any, content: list[bytes]) -> tuple[int, bool]:
+        return first + box.scale * len(box.content[0]), box.content is content
+
+    first, box = gate(local), Scaled([bytes(17 << 20)])
+    future = local.submit(look, first, box, box.content)
+    box.content, Scaled.scale = [], 2
+    first.set_result(1)
+    assert future.result(PATIENCE) == (1 + (17 << 20), True)
 
 
 def test_another_argument_that_cannot_travel_is_named_at_once(local: Any) -> None:

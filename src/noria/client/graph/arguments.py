@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from noria.client.calls import PreparedFunction
-from noria.client.graph.values import IMMUTABLE, copied
+from noria.client.graph.values import IMMUTABLE, copied, has_only_attributes
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.recipes import guest_function, sent_from
 from noria.work.functions import Arguments
@@ -67,9 +67,11 @@ class OpenArguments:
 
         # A copy would miss the variables of a lambda, and separate an object from the globals that name it.
         # So these arguments travel as part of the function, although calls then cannot share that part.
-        def bind(plan: Plan) -> PreparedFunction:
+        def bind(plan: Plan, classes: list[type] | None = None) -> PreparedFunction:
             bound = partial(CALL_WITH, fn, plan)
             vars(bound)["__qualname__"] = function.name
+            if classes:
+                vars(bound)["classes"] = tuple(dict.fromkeys(classes))
             prepared = prepare(bound)
             prepared.kind = function.kind
             return prepared
@@ -81,32 +83,36 @@ class OpenArguments:
             with suppress(ArchiveTooLarge):
                 return bind(plan), lambda values: (values, {})
             # The arguments have a higher size limit than the function.
-            plain: list[object] = []
-            with suppress(ArchiveTooLarge):
-                rest = bind(self._without_plain(plan, _held(function), plain))
-                if _is_plain(plain, _held(rest)):
-                    frozen = copied(plain, {})
-                    return rest, lambda values: ([*values, *frozen], {})
+            for classes in (None, list[type]()):
+                plain: list[object] = []
+                with suppress(ArchiveTooLarge):
+                    others = self._without_plain(plan, _held(function), plain, classes)
+                    # The classes of the moved objects stay with the function, which freezes them.
+                    rest = bind(others, classes)
+                    if _is_plain(plain, _held(rest), classes):
+                        return rest, partial(_after_values, copied(plain, {}))
         except UnencodableValue as error:
             refusal = error
         # This error names the argument as the user wrote it.
         function.call(*_filled(plan, [None] * len(self.futures)))
         raise refusal
 
-    def _without_plain(self, plan: Plan, held: set[int], plain: list[object], depth: int = 0) -> Plan:
+    def _without_plain(
+        self, plan: Plan, held: set[int], plain: list[object], classes: list[type] | None, depth: int = 0
+    ) -> Plan:
         """Move a plan's plain values to `plain`, which then follows the values of the futures."""
         kind, content = plan
         if kind == "future":
             return plan
         if kind == "copy":
-            if _is_plain(plan, held):
+            if _is_plain(plan, held, classes):
                 plain.append(content)
                 return "future", len(self.futures) + len(plain) - 1
             # Only tuples and the table of named arguments have no identity to lose.
             if (kind := type(content)) is not tuple and depth > 1:
                 return plan
             content = [("copy", item) for item in (content.items() if kind is dict else content)]
-        return kind, [self._without_plain(part, held, plain, depth + 1) for part in content]
+        return kind, [self._without_plain(part, held, plain, classes, depth + 1) for part in content]
 
     def _find(self, value: Any, depth: int) -> Plan | None:
         """Return the plan of a value that contains futures. The encoder refuses those that it misses."""
@@ -134,21 +140,33 @@ def _filled(plan: Plan, values: list[object]) -> Arguments:
     return arguments
 
 
+def _after_values(frozen: list[object], values: list[object]) -> Arguments:
+    return [*values, *frozen], {}
+
+
 def _held(function: PreparedFunction) -> set[int]:
     return set(map(id, function.objects))
 
 
-def _is_plain(data: object, held: set[int]) -> bool:
-    """Whether a plan or list has only immutable values, and plain containers whose ids are not `held`."""
+def _is_plain(data: object, held: set[int], classes: list[type] | None = None) -> bool:
+    """Whether a plan or list has only immutable values, and plain containers whose ids are not `held`.
+
+    With `classes`, the user's objects count as containers, and the list receives their classes.
+    """
     seen: set[int] = set()
     waiting: list[tuple[Any, int]] = [(data, 0)]
     while waiting:
         value, depth = waiting.pop()
         if value is list or value is tuple or value is dict or id(value) in seen:
             continue
-        if type(value) not in CONTAINERS or id(value) in held or depth > MAX_DEPTH:
+        if id(value) in held or depth > MAX_DEPTH:
             return False
         seen.add(id(value))
+        if type(value) not in CONTAINERS:
+            if classes is None or not has_only_attributes(type(value)):
+                return False
+            classes.append(type(value))
+            value = vars(value)
         items = [*value, *value.values()] if type(value) is dict else value
         waiting += [(item, depth + 1) for item in items if type(item) not in IMMUTABLE]
     return True

@@ -51,6 +51,11 @@ def copied(value: Any, done: dict[int, Any]) -> Any:
     return done[id(value)]
 
 
+def has_only_attributes(kind: Any) -> bool:
+    """Whether `vars` gives the whole state of the instances of a user's class."""
+    return bool(_is_open(kind) and kind.__dictoffset__ and not _slots(kind) and not issubclass(kind, tuple))
+
+
 def _collection(value: Any, done: dict[int, Any]) -> Any:
     made = done[id(value)] = type(value).copy(value)
     is_mapping = isinstance(value, dict)

@@ -305,7 +305,13 @@ def _bind_dependencies(
             continue
         if risk is not Risk.HASH or "hash" not in names:
             risk.warn(needed_by)
-    for name in extract.uses.names:
+    called = [
+        name
+        for name in extract.uses.formula_calls
+        if name not in extract.uses.names
+        and (isinstance(names.get(name), ModuleType) or callable(names.get(name)))
+    ]
+    for name in (*extract.uses.names, *called):
         bind(graph, names, home, name, needed_by)
         value = names.get(name)
         if isinstance(value, ModuleType):

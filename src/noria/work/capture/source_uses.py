@@ -39,6 +39,11 @@ FILE_NAMES: Final = frozenset(
     {"FileHandler", "basicConfig", "__import__", "save", "tofile", "to_csv", "to_json", "to_pickle"}
 )
 """Other names through which code may open files without importing a module for it."""
+FORMULA_READERS: Final = frozenset(
+    {"from_formula", "dmatrix", "dmatrices", "ols", "wls", "gls", "glsar", "glm", "glmgam", "gee", "rlm"}
+    | {"logit", "mnlogit", "probit", "poisson", "negativebinomial", "quantreg", "mixedlm", "phreg"}
+)
+"""The functions of statsmodels and patsy that evaluate a formula in their caller's globals."""
 SETTERS: Final = frozenset({"setattr", "__setattr__", "vars", "__dict__"})
 
 
@@ -83,6 +88,8 @@ class Uses:
     """The reasons for which its result may differ in the sandbox."""
     sets_attributes: bool = False
     """Whether it may add an attribute to an object other than ``self``."""
+    formula_calls: tuple[str, ...] = ()
+    """The names through which its model formulas call a function, such as ``np`` in ``y ~ np.log(x)``."""
 
 
 def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: CodeType) -> Uses:
@@ -120,7 +127,13 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
         # A closure variable may have the builtin's name.
         tuple(risk for risk in risks_of(node) if risk is not Risk.HASH or "hash" not in code.co_freevars),
         not SETTERS.isdisjoint(all_names) or any(map(_sets_attribute, nodes)),
+        () if FORMULA_READERS.isdisjoint(all_names) else _formula_calls(code),
     )
+
+
+def _formula_calls(code: CodeType) -> tuple[str, ...]:
+    formulas = " ".join(text for text in _texts(code) if "~" in text)
+    return tuple(sorted(set(re.findall(r"(?<![\w.])([^\W\d]\w*)(?:\.\w+)*\(", formulas))))
 
 
 def _sets_attribute(node: ast.AST) -> bool:
