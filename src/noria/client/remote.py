@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import operator
 import os
 import pickle
@@ -9,10 +10,12 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from noria.client.files.unit_files import UnitFiles
+from noria.client.remote_parts import LentParts
 from noria.work import restore_guest
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.capture.recipes import guest_function, sent_from
@@ -26,6 +29,8 @@ ITEMS_MAX: Final = 1_000_000
 """The most items that an iteration gives."""
 NAME: Final = re.compile(r"\w{1,60}", re.ASCII)
 """The class names that `repr` shows."""
+MEMORY_FILES: Final = (io.BytesIO, io.StringIO)
+"""The arguments that receive what a method writes to them."""
 CHANGE_REMEDY: Final = (
     "a Remote cannot change: pass it to a submitted function that changes and returns it, or use load()"
 )
@@ -40,7 +45,7 @@ class Remote(Pickled):
 
     Public attributes, calls, indexing, iteration, operators, `len` and `str` run in this machine's sandbox,
     free of charge, also after the executor has closed. Their answers are copies, or further `Remote` objects.
-    The object cannot change: a method that changes it raises `TypeError`. A `Remote` can be an argument of a
+    The object cannot change: a use that changes it raises `TypeError`. A `Remote` can be an argument of a
     call, and `pickle` saves and restores it without opening it::
 
         model = executor.submit(train, table).result()
@@ -49,7 +54,8 @@ class Remote(Pickled):
     See `docs/guide/objects.md`.
     """
 
-    __slots__ = ("_methods",)
+    __slots__ = ("_lent", "_methods")
+    _lent: LentParts
     _methods: set[str]
     __hash__ = None  # type: ignore[assignment]
     # NumPy then leaves its operators to this class.
@@ -57,6 +63,7 @@ class Remote(Pickled):
 
     def __init__(self, content: Pickle | None) -> None:
         object.__setattr__(self, "_methods", set())
+        object.__setattr__(self, "_lent", LentParts())
         if content is not None:
             object.__setattr__(self, "_pickle", content)
 
@@ -68,7 +75,7 @@ class Remote(Pickled):
         CannotLoad
             If a package is missing or has another version, or the object needs a 32-bit machine.
         """
-        content = self._pickle
+        content = self._current()
         try:
             return restore_guest.restore_object(content.data, content.code, is_host=True)
         except Exception as error:
@@ -89,7 +96,7 @@ class Remote(Pickled):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Save the closed bytes. The user's functions and classes are saved by name."""
-        content = self._pickle
+        content = self._current()
         return _restored, (content.name, content.data, content.code, content.runtime, content.packages)
 
     def __copy__(self) -> Remote:
@@ -144,13 +151,21 @@ class Remote(Pickled):
 
     __setattr__ = __delattr__ = __setitem__ = __delitem__ = _refuse_change
 
+    def _current(self) -> Pickle:
+        if (label := self._lent.take_change()) is not None:
+            raise TypeError(
+                f"you changed the copy that {label} gave, and the object lacks that change; "
+                f"change a copy of your own instead; {CHANGE_REMEDY}"
+            )
+        return self._pickle
+
     def _answer(self, action: object, /, *positional: Any, **named: Any) -> Any:
         return _in_form(*self._ask(action, *positional, **named))
 
     def _ask(self, action: object, /, *positional: Any, **named: Any) -> tuple[str, Any]:
         """Run `restore_guest.use_object` in a local unit."""
         others = [one for one in (*positional, *named.values()) if isinstance(one, Remote)]
-        packages = {name for one in (self, *others) for name in one._pickle.packages}
+        packages = {name for one in (self, *others) for name in one._current().packages}
         arguments = self, action, positional, named, ITEMS_MAX
         # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
         future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE, (arguments, {}), UnitFiles())
@@ -160,11 +175,24 @@ class Remote(Pickled):
         except BaseException:
             future.stop()
             raise
+        label = f".{positional[0]}" if action is getattr else f"{getattr(action, '__name__', action)}()"
+        files: list[Any] = [one for one in (*positional, *named.values()) if type(one) in MEMORY_FILES]
         match future.result():
-            case ("changed", None):
-                raise TypeError(f"{action}() changes {self!r}, and the change would be lost; {CHANGE_REMEDY}")
-            case (str(form), answer) if form != "items" or type(answer) is list:
-                return form, answer
+            case ("changed", *_):
+                raise TypeError(f"{label} changes {self!r}, and the change would be lost; {CHANGE_REMEDY}")
+            case ("argument", *_):
+                raise TypeError(
+                    f"{label} of {self!r} changes an argument, and the change would be lost: "
+                    "submit a function that makes this call and returns the argument"
+                )
+            case (str(form), answer, list(paths), list(contents)) if form != "items" or type(answer) is list:
+                with suppress(TypeError, ValueError, OverflowError):
+                    for file, (content, position) in zip(files, contents, strict=True):
+                        file.seek(0)
+                        file.truncate(file.write(content))
+                        file.seek(position)
+                    self._lent.share(answer)
+                    return form, self._lent.lend(answer, paths, arguments, f"{label} of {self!r}")
         raise MalformedResult(f"malformed result: {self!r} gave no answer")
 
 

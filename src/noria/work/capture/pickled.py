@@ -61,10 +61,14 @@ class Pickled:
     __slots__ = ("_pickle",)
     _pickle: Pickle
 
+    def _current(self) -> Pickle:
+        """Return the pickle, or raise `TypeError` if it lacks a change that the user made."""
+        return self._pickle
+
 
 def visit_pickled(graph: FunctionCapture, value: Pickled, needed_by: str) -> int:
     """Add the steps that unpickle the object in the sandbox, and return its step number."""
-    pickle = value._pickle
+    pickle = value._current()
     if pickle.runtime == SCIENCE_RUNTIME and not graph.guest.is_science:
         raise CannotTravel(repr(value), f"it needs the runtime {SCIENCE_RUNTIME}", "use that one", needed_by)
     # The call needs its own random stream, because the closed object may draw from it.
