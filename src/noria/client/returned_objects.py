@@ -83,15 +83,19 @@ class Conclusion:
             Remote.__init__(remote, content)
         return result
 
+    def lacks_pickles(self, outcome: Outcome) -> bool:
+        """Return whether an outcome without files calls for a second attempt with pickles."""
+        if self._call.has_pickles or self._objects.is_confidential or outcome.status != Status.OK:
+            return False
+        return needs_pickles(outcome.output, self._call.classes)
+
     def again(self, outcome: Outcome, end: bytes) -> bytes | None:
         """Return a new `end` for the input if the call must run again with pickles; otherwise None.
 
         `end` is the unit's input, or its last part. `outcome` has no files.
         """
         call = self._call
-        if call.has_pickles or self._objects.is_confidential or outcome.status != Status.OK:
-            return None
-        if not needs_pickles(outcome.output, call.classes):
+        if not self.lacks_pickles(outcome):
             return None
         start = len(end) - self._arguments_bytes
         try:

@@ -24,6 +24,7 @@ from noria.work.results.decode import decode_result
 from noria.work.workers import ProgramSource
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.network_world import executor, world
+from tests.client.object_tasks import adder
 from tests.market.dishonest_miner import VALUE_BYTES
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import Behaviour, key_of
@@ -141,7 +142,19 @@ def test_a_rerun_that_lacks_scratch_space_has_an_unknown_result(
     assert [(each.index, type(each.error)) for each in made.job.corrections] == [
         (index, JobError) for index in numbers
     ]
-    assert "files=[]" in str(made.job.corrections[0].error)
+
+
+@pytest.mark.long
+def test_a_rerun_that_cannot_return_its_object_has_an_unknown_result(monkeypatch, tmp_path, dice):
+    behaviour = miners(claiming(-1))
+    with world(monkeypatch, tmp_path, behaviour), executor(audit=0.05) as made:
+        assert made.submit(adder, 1).result() == -1
+        catch(made, behaviour, dice)
+        with pytest.warns(ResultsCorrected):
+            made.shutdown()
+    [correction] = made.job.corrections
+    with pytest.raises(JobError, match="submit the call again"):
+        correction.result()
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from noria.client.errors import UnitFailed
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.maps.chunks import Arguments, ChunkFuture
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture, outcome_of
+from noria.client.returned_objects import Conclusion
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.verification.verified_result import Rerun
 from noria.work.guest.kinds import UnencodableValue
@@ -21,9 +22,7 @@ from noria.work.workers import Outcome
 Ending: TypeAlias = tuple[Any, BaseException | None]
 """A call's value, or its exception."""
 
-NO_SCRATCH: Final = (
-    "the call's rerun had no scratch space, which it may need: submit it again, or set files=[]"
-)
+UNFINISHED: Final = "the rerun needs a second attempt, for scratch space or an object: submit the call again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,9 +153,8 @@ class Corrector:
         again.submission = origin.submission
         if isinstance(rerun.result, Exception):
             again.fail(rerun.result)
-        elif replace(self._files).repeats(outcome_of(rerun.result)):
-            # Only a second attempt would show how the call really ends.
-            again.fail(JobError(NO_SCRATCH))
+        elif not rerun.is_confirmed and self._needs_second_attempt(outcome_of(rerun.result)):
+            again.fail(JobError(UNFINISHED))
         else:
             again.settle(rerun.result)
             for watcher in self._corrections.watchers:
@@ -167,6 +165,14 @@ class Corrector:
         new, files = origin.endings(again.result), again.unit_files.returned
         self._compare(old, new, 0, files, is_void=files != old_files)
         self._continue(old, len(new))
+
+    def _needs_second_attempt(self, outcome: Outcome) -> bool:
+        """Return whether the executor would repeat the call, so that this is not how it really ends."""
+        if isinstance(self._conclude, Conclusion) and self._conclude.lacks_pickles(
+            self._files.stdout(outcome)
+        ):
+            return True
+        return replace(self._files).repeats(outcome)
 
     def _old_endings(self, former: Outcome | None) -> tuple[list[Ending], dict[str, bytes]]:
         if former is None:
