@@ -119,7 +119,7 @@ class LocalExecutor(Executor):
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
         self._streams = RandomStreams(seed)
         self._files = ExecutorFiles(files, output)
-        self._choice = RuntimeChoice(runtime, packages)
+        self._choice = RuntimeChoice(runtime, packages, (files, output) != (None, None))
         self._objects = ReturnedObjects(self._choice.packages, trusts=trust_results)
         self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
         self._program("", STANDARD.runtime)

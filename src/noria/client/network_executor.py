@@ -197,7 +197,7 @@ class Executor(futures.Executor):
             confidential=confidential,
         )
         self._packages = packages if isinstance(packages, str) else tuple(packages)
-        self._choice = RuntimeChoice(runtime, self._packages)
+        self._choice = RuntimeChoice(runtime, self._packages, (files, output) != (None, None))
         objects = ReturnedObjects(
             self._choice.packages, trusts=trust_results, is_confidential=confidential is not None
         )

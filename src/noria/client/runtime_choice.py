@@ -14,7 +14,7 @@ MOUNT: Final = guest_function(package_guest.mount)
 
 
 class RuntimeChoice:
-    """Captures functions for an executor's runtime.
+    """Captures functions for an executor's runtime. `has_folder` says that all its calls have a folder.
 
     Attributes
     ----------
@@ -31,10 +31,12 @@ class RuntimeChoice:
         If a package cannot be sent.
     """
 
-    def __init__(self, runtime: Runtime | str | None, packages: Iterable[str]) -> None:
+    def __init__(
+        self, runtime: Runtime | str | None, packages: Iterable[str], has_folder: bool = False
+    ) -> None:
         self.name: str | None = None
         self.bundle = b""
-        self._guest = STANDARD
+        self._guest = STANDARD.with_folder() if has_folder else STANDARD
         if runtime is not None:
             self.fix(runtime.name if isinstance(runtime, Runtime) else pinned(str(runtime)).name)
         names = list(packages)

@@ -6,7 +6,7 @@ import inspect
 from functools import cache, lru_cache
 from typing import Final
 
-from noria.work import exit_guest, file_guest
+from noria.work import disk_guest, exit_guest, file_guest
 from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest import container
@@ -41,10 +41,10 @@ def _part(function: bytes, arguments: bytes) -> bytes:
     if module in steps:
         return arguments
     more: list[container.Step] = [module]
-    for source in _sources():
+    for source, given in _sources():
         more += (
             (container.FUNCTION, home, "install", "install", "install", "<noria files>", 1, source, (), ()),
-            (container.CALL, encode_with_refs((StepRef(home + len(more)), (), {}))),
+            (container.CALL, encode_with_refs((StepRef(home + len(more)), given, {}))),
         )
     return archive.pack_arguments((*steps, *more), call)
 
@@ -55,5 +55,12 @@ def _step_count(function: bytes) -> int:
 
 
 @cache
-def _sources() -> tuple[str, ...]:
-    return inspect.getsource(file_guest.install), inspect.getsource(exit_guest.install)
+def _sources() -> tuple[tuple[str, tuple[object, ...]], ...]:
+    """Return the text of each `install`, and its arguments."""
+    text = inspect.getsource
+    lazy = disk_guest.modes, disk_guest.locks, disk_guest.databases, disk_guest.shelves, disk_guest.maps
+    return (
+        (text(file_guest.install), ()),
+        (text(exit_guest.install), ()),
+        (text(disk_guest.install), ({each.__name__: text(each) for each in lazy},)),
+    )

@@ -450,6 +450,9 @@ class FunctionCapture:
         if is_sent_as_source(name, self.guest):
             self.module_values.append((module, needed_by))
             return self.user_module(name, needed_by)
+        if name in ("dbm", "fcntl"):
+            # The runtime cannot import it yet. `disk_guest` fills it before the call.
+            return self.add((container.MODULE, name, "<noria>"), module)
         return self.add((container.IMPORT, name, ""), module)
 
     def complete_modules(self) -> None:

@@ -51,6 +51,8 @@ MISSING: Final = frozenset(
     }
 )  # fmt: skip
 """Modules of the standard library that do not work in the sandbox or that the runtime does not have."""
+EMULATED: Final = frozenset({"dbm", "fcntl", "mmap"})
+"""Missing modules that work in a call that has a folder."""
 
 
 class CannotTravel(UnencodableValue):
@@ -136,6 +138,11 @@ class GuestModules:
     def with_science(self) -> GuestModules:
         """Return these modules together with those of the scientific runtime."""
         return replace(self, packages=self.packages.union(science_packages()), runtime=SCIENCE_RUNTIME)
+
+    def with_folder(self) -> GuestModules:
+        """Return these modules together with those that `disk_guest` gives a call that has a folder."""
+        parts = {"dbm.dumb", "dbm.gnu", "dbm.ndbm", "dbm.sqlite3"}
+        return replace(self, missing=self.missing - EMULATED | parts)
 
     def defines(self, kind: type) -> bool:
         """Whether a class or one of its bases is from a package of the scientific runtime."""
