@@ -9,60 +9,96 @@ from typing import Any
 
 
 def install(sources: dict[str, str]) -> None:
-    import _sqlite3
-    import mmap
     import os
     import sys
 
-    loaded: dict[str, Any] = {}
-    connect, allows = _sqlite3.connect, os.access
+    loaded: Any = {}
 
-    def load(name: str, *arguments: Any) -> Any:
+    def load(name: str, *given: Any) -> Any:
         if name not in loaded:
-            scope: dict[str, Any] = {}
-            exec(
-                compile("from __future__ import annotations\n" + sources[name], "<noria files>", "exec"),
-                scope,
-            )
-            loaded[name] = scope[name](*arguments)
+            exec("from __future__ import annotations\n" + sources[name], globals(), loaded)
+            loaded[name] = loaded[name](*given)
         return loaded[name]
 
-    def chmod(path: Any, mode: int, **options: Any) -> None:
-        found = os.stat(path, **options)
-        if (found.st_mode ^ mode) & 0o7777:
-            load("modes")[found.st_ino] = mode & 0o7777
+    def lazy(name: str, *first: Any) -> Any:
+        return lambda *given, **named: load(name, *first)(*given, **named)
 
-    def connected(database: Any, *arguments: Any, **options: Any) -> Any:
-        opener = connect if database in (":memory:", "") else load("databases", connect)
-        return opener(database, *arguments, **options)
+    class Finder:
+        def find_spec(self, name: str, *_: Any) -> Any:
+            return load("imports", load, lazy)(name) if name in names else None
 
-    def access(path: Any, mode: int, **options: Any) -> bool:
+    names = "sqlite3", "mmap", "fcntl", "dbm"
+    vars(os).update(access=lazy("access", os.access), chmod=lazy("chmod", load), fchmod=lazy("chmod", load))
+    sys.meta_path.insert(0, Finder())
+    for name in filter(sys.modules.get, names):
+        Finder().find_spec(name)
+
+
+def imports(load: Any, lazy: Any) -> Any:
+    import sys
+    from importlib.machinery import ModuleSpec
+
+    seen = set()
+
+    class Loader:
+        def create_module(self, spec: Any) -> Any:
+            return spec.loader_state
+
+        def exec_module(self, module: Any) -> None:
+            if module.__name__ != "mmap":
+                vars(module).update(load("locks" if module.__name__ == "fcntl" else "shelves"))
+
+    def find(name: str) -> Any:
+        if name in seen and (name in sys.modules or name in ("mmap", "sqlite3")):
+            return None
+        seen.add(name)
+        if name == "mmap":
+            module: Any = __import__(name)
+            module.mmap.__new__, module.mmap.__init__ = lazy("maps"), lambda *_, **__: None
+            vars(module).update(ACCESS_DEFAULT=0, MAP_SHARED=1, MAP_PRIVATE=2, PROT_READ=1, PROT_WRITE=2)
+            # The import that is under way must take this module, and not load another.
+            module.__spec__ = ModuleSpec(name, Loader(), loader_state=module)  # type: ignore[arg-type]
+            return module.__spec__
+        elif name == "sqlite3":
+            connect = __import__("_sqlite3").connect
+
+            def connected(database: Any, *given: Any, **named: Any) -> Any:
+                opener = connect if database in (":memory:", "") else load("databases", connect)
+                return opener(database, *given, **named)
+
+            for each in filter(sys.modules.get, ("_sqlite3", "sqlite3", "sqlite3.dbapi2")):
+                vars(sys.modules[each])["connect"] = connected
+        elif name not in sys.modules:
+            # Only the scientific runtime has a search path, and a `dbm` of its own.
+            return None if name == "dbm" and sys.path else ModuleSpec(name, Loader())  # type: ignore[arg-type]
+        elif not hasattr(sys.modules[name], "open"):
+            Loader().exec_module(sys.modules[name])
+        return None
+
+    return find
+
+
+def access(allows: Any) -> Any:
+    import os
+
+    def check(path: Any, mode: int, **options: Any) -> bool:
         try:
             return os.stat(path, **options).st_mode >> 6 & mode == mode and allows(path, mode & 6, **options)
         except OSError:
             return False
 
-    class Finder:
-        def find_spec(self, name: str, *_: Any) -> Any:
-            return type(os.__spec__)(name, self) if name in ("fcntl", "dbm") else None  # type: ignore[misc]
+    return check
 
-        def create_module(self, _: Any) -> None:
-            pass
 
-        def exec_module(self, module: Any) -> None:
-            vars(module).update(load("locks" if module.__name__ == "fcntl" else "shelves"))
+def chmod(load: Any) -> Any:
+    import os
 
-    vars(os).update(chmod=chmod, fchmod=chmod, access=access)
-    mmap.mmap.__new__ = lambda _, *given, **named: load("maps")(*given, **named)  # type: ignore[method-assign,assignment]
-    mmap.mmap.__init__ = lambda *_, **__: None  # type: ignore[method-assign]
-    vars(mmap).update(ACCESS_DEFAULT=0, MAP_SHARED=1, MAP_PRIVATE=2, PROT_READ=1, PROT_WRITE=2)
-    for name in ("_sqlite3", "sqlite3", "sqlite3.dbapi2"):
-        if name in sys.modules:
-            vars(sys.modules[name])["connect"] = connected
-    sys.meta_path.append(Finder())
-    for name, wanted in (("fcntl", "flock"), ("dbm", "open")):
-        if name in sys.modules and not hasattr(sys.modules[name], wanted):
-            Finder().exec_module(sys.modules[name])
+    def change(path: Any, mode: int, **options: Any) -> None:
+        found = os.stat(path, **options)
+        if (found.st_mode ^ mode) & 0o7777:
+            load("modes")[found.st_ino] = mode & 0o7777
+
+    return change
 
 
 def modes() -> dict[int, int]:
@@ -488,7 +524,7 @@ def maps() -> Any:
             return self._search("rfind", *given)
 
     def mapped(
-        fileno: int, length: int, flags: int = 1, prot: int = 3, access: int = 0, offset: int = 0
+        _: Any, fileno: int, length: int, flags: int = 1, prot: int = 3, access: int = 0, offset: int = 0
     ) -> Any:
         made: Any = object.__new__(mmap)
         is_read_only, is_private = access == 1 or not prot & 2, access == 3 or flags & 2

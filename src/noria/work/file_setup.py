@@ -58,9 +58,9 @@ def _step_count(function: bytes) -> int:
 def _sources() -> tuple[tuple[str, tuple[object, ...]], ...]:
     """Return the text of each `install`, and its arguments."""
     text = inspect.getsource
-    lazy = disk_guest.modes, disk_guest.locks, disk_guest.databases, disk_guest.shelves, disk_guest.maps
+    lazy = {name: text(each) for name, each in inspect.getmembers(disk_guest, inspect.isfunction)}
     return (
         (text(file_guest.install), ()),
         (text(exit_guest.install), ()),
-        (text(disk_guest.install), ({each.__name__: text(each) for each in lazy},)),
+        (lazy.pop("install"), (lazy,)),
     )

@@ -153,3 +153,14 @@ def test_a_shelf_keeps_its_values(runtime, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with LocalExecutor(1, files=[], runtime=runtime, progress=False) as executor:
         assert executor.submit(store).result() == store()
+
+
+def test_modules_that_a_call_imports_late_work_too(call):
+    def late():
+        import fcntl
+        import sqlite3
+
+        mode = sqlite3.connect("a").execute("pragma journal_mode=wal").fetchone()
+        return mode, fcntl.LOCK_UN, __import__("mmap").mmap(-1, 2).read()
+
+    assert call(late)[0] == late()
