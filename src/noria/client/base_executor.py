@@ -214,15 +214,16 @@ class BaseExecutor:
 
             def queue(repeat: Callable[..., None], before: VerifiedResult | None = None) -> None:
                 folder = future.unit_files.source
-                is_scratch = before is not None and before.folder is None and folder is not None
                 is_audited = self.job_thread.settings.choice.audit
+                # No audit corrects the first attempt, so its error must not become the call's.
+                may_revert = not is_audited and before and before.folder is None and folder is not None
                 corrector = Corrector(self.corrections, origin, future) if is_audited and origin else None
                 unit = WorkUnit(
                     self.job_thread.program.id,
                     _with_file_setup(parts) if folder is not None and future.unit_files.is_python else parts,
                     limit,
                     on_result=partial(on_result, corrector, repeat),
-                    on_error=partial(future.fail_over, before) if before and is_scratch else future.fail,
+                    on_error=partial(future.fail_over, before) if before and may_revert else future.fail,
                     on_start=future.begin,
                     long_limit=long_limit,
                     on_retry=on_retry,

@@ -12,7 +12,7 @@ from noria.cli.shared.errors import CommandError
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
-from noria.market.requester.errors import BudgetSpent, JobError
+from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
 from noria.market.requester.reservations import UnreservedFunds
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
@@ -155,6 +155,13 @@ def test_a_rerun_that_cannot_return_its_object_has_an_unknown_result(monkeypatch
     [correction] = made.job.corrections
     with pytest.raises(JobError, match="submit the call again"):
         correction.result()
+
+
+@pytest.mark.long
+def test_an_unchecked_file_error_does_not_stand_if_no_miner_has_scratch_space(monkeypatch, tmp_path, dice):
+    behaviour = [Behaviour(takes_folders=False) for _ in range(4)]
+    with world(monkeypatch, tmp_path, behaviour), executor(audit=0.05) as made:
+        assert isinstance(made.submit(through_a_file, 1).exception(), UnitRefused)
 
 
 @pytest.mark.parametrize(
