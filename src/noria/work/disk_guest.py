@@ -364,12 +364,13 @@ def shelves() -> dict[str, Any]:
 
 def maps() -> Any:
     import errno
+    import io
     import mmap as module
     import os
     import sys
     import weakref
 
-    step = 1 << 16
+    step, monitoring = 1 << 16, vars(sys)["monitoring"]
     images: Any = weakref.WeakValueDictionary()
     stale: list[str] = []
 
@@ -417,14 +418,27 @@ def maps() -> Any:
                 os.close(self.fd)
                 self.fd = -1
 
+    def save(file: Any) -> None:
+        try:
+            image = images.get(os.stat(file.fileno() if isinstance(file, io.IOBase) else file).st_ino)
+        except (OSError, TypeError, ValueError):
+            return
+        if image and image.fd >= 0:
+            image.save()
+
     def before_open(event: str, given: Any) -> None:
         if event == "open" and images:
-            try:
-                image = images.get(os.stat(given[0]).st_ino)
-            except OSError:
-                return
-            if image and image.fd >= 0:
-                image.save()
+            save(given[0])
+
+    def before_call(_code: Any, _offset: int, called: Any, first: Any) -> Any:
+        if type(called) not in (type(len), type(io.FileIO.read)):
+            return monitoring.DISABLE
+        if not called.__name__.startswith(("read", "pread", "seek", "lseek", "peek")):
+            return monitoring.DISABLE
+        owner = getattr(called, "__self__", None)
+        if images:
+            save(owner if isinstance(owner, io.IOBase) else first)
+        return None
 
     class mmap(module.mmap):
         __new__ = object.__new__  # type: ignore[assignment]
@@ -556,6 +570,9 @@ def maps() -> Any:
                 if not hooks:
                     hooks.append(before_open)
                     sys.addaudithook(before_open)
+                    monitoring.use_tool_id(4, "noria")
+                    monitoring.register_callback(4, monitoring.events.CALL, before_call)
+                    monitoring.set_events(4, monitoring.events.CALL)
         view = view.toreadonly() if is_read_only else view
         vars(made).update(_view=view, _image=image, _offset=offset, _size=size)
         return made

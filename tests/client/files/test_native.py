@@ -59,6 +59,21 @@ def arrays():
     return seen
 
 
+def older_handles():
+    import mmap
+
+    with Path("a").open("w+b", 0) as file:
+        file.write(b"old")
+        view, seen = memoryview(mmap.mmap(file.fileno(), 0)), []
+        for letter in b"xy":
+            view[0] = letter
+            file.seek(0)
+            seen.append(file.read())
+            view[1] = letter
+            seen.append(os.pread(file.fileno(), 3, 0))
+        return seen
+
+
 def locks():
     with Path("a").open("w") as first, Path("a").open("w") as second:
         fcntl.lockf(first, fcntl.LOCK_EX)
@@ -79,7 +94,7 @@ def call(tmp_path, monkeypatch):
     return run
 
 
-@pytest.mark.parametrize("function", [modes, maps, arrays, locks])
+@pytest.mark.parametrize("function", [modes, maps, arrays, older_handles, locks])
 def test_the_result_and_the_files_are_the_native_ones(call, function):
     found = call(function)
     expected = function()
