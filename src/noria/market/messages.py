@@ -1,9 +1,9 @@
 """Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
 The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
-`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Stream` and `Follow`; each docstring names the response. Only
-the requester sends requests, and it long-polls for results with `Collect`. A `Hello` signed by the job's
-session key authorises the sending peer until another peer sends a valid `Hello`.
+`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream` and `Follow`; each docstring names the
+response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello` signed by
+the job's session key authorises the sending peer until another peer sends a valid `Hello`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -56,6 +56,12 @@ BLOBS_MAX: Final = 65_536
 
 CONFIDENTIAL_DETAILS: Final = b"confidential"
 """The `Hello.details` of a job whose units run in an enclave."""
+NATIVE_DETAILS: Final = b"native"
+"""The `Hello.details` of a job whose units run in a jail."""
+NATIVE_FUEL_MAX: Final = 72 * 10**15
+"""Highest fuel limit of a native unit: 2,000 core hours, which one batch can still hold."""
+NOT_MEMBER: Final = "not-member"
+"""The name of a refusal if the miner runs no native code for this account."""
 KEY_MISSING: Final = "key-missing"
 """The reason of a refusal or failure if the enclave lacks the job key. Send the key and order again."""
 FOLDER_MISSING: Final = "folder-missing"
@@ -333,13 +339,34 @@ class Collect(Message, frozen=True, tag="collect"):
     flush: bool = False
 
 
-class Read(Message, frozen=True, tag="read"):
-    """Download a piece of a released output. The response is `Piece`."""
+class Read(Message, frozen=True, tag="read", omit_defaults=True):
+    """Download a piece of a released output, or a `chunk` of its native files. The response is `Piece`."""
 
     job: Count
     k: Count
     number: Count
     offset: Count
+    chunk: Hash | None = None
+
+
+class Native(Message, frozen=True, tag="native"):
+    """Request a miner's native offer, which only members get. The response is `NativeOffer`.
+
+    Attributes
+    ----------
+    signature
+        The requester's account signs `native_digest`, which names the sending peer.
+    command
+        A program that the miner should look for; empty for none.
+    """
+
+    signature: Signed
+    command: Annotated[str, Meta(max_length=4096)] = ""
+
+
+def native_digest(genesis_root: Hash32, peer: str) -> Hash32:
+    """Return the hash that an account signs to ask for native offers as this peer."""
+    return keccak256(b"noria/native-request/1" + genesis_root + peer.encode())
 
 
 class Models(Message, frozen=True, tag="models"):
@@ -521,6 +548,31 @@ class ModelList(Message, frozen=True, tag="model-list"):
     problem: Reason = ""
 
 
+class NativeOffer(Message, frozen=True, tag="native-offer"):
+    """What a miner offers to native calls.
+
+    Attributes
+    ----------
+    cores, memory_bytes
+        The totals that running calls share.
+    storage_bytes
+        The room for files, packages and scratch space.
+    pythons
+        The versions of Python, such as ``3.12``.
+    has_command
+        Whether the jail has the requested program.
+    kept
+        The ids of this requester's resumable units that still run, or whose results it has not acknowledged.
+    """
+
+    cores: Count
+    memory_bytes: Count
+    storage_bytes: Count
+    pythons: Annotated[list[Name], Meta(max_length=64)]
+    has_command: bool
+    kept: Annotated[list[Hash], Meta(max_length=UNIT_NUMBERS_MAX)]
+
+
 class Followed(Message, frozen=True, tag="followed"):
     """The status of an assignment, and the unconfirmed output of its streamed units."""
 
@@ -528,9 +580,11 @@ class Followed(Message, frozen=True, tag="followed"):
     partials: Annotated[list[Partial], Meta(max_length=UNITS_MAX)]
 
 
-WorkRequest: TypeAlias = Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow
+WorkRequest: TypeAlias = (
+    Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow | Native
+)
 WorkAnswer: TypeAlias = (
-    Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece | ModelList | Followed
+    Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece | ModelList | Followed | NativeOffer
 )
 
 _ENCODER: Final = msgspec.msgpack.Encoder()

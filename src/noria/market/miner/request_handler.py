@@ -28,6 +28,7 @@ from noria.market.messages import (
     MalformedWorkMessage,
     ModelList,
     Models,
+    Native,
     Order,
     Ordered,
     Piece,
@@ -123,6 +124,8 @@ class WorkRequestHandler:
                 case Models():
                     models = self._assignments.scheduler.models
                     answer = ModelList([]) if models is None else await models.answer(message, request.peer)
+                case Native():
+                    raise Declined("no-native", "this miner runs no native code")
                 case Hello():
                     answer = await self._hello(message, request.peer)
                 case Put():

@@ -1,0 +1,108 @@
+"""The input and output of a native unit. See `docs/protocol/native.md`.
+
+::
+
+    input  = header length u32 ‖ header (a `Call` in MessagePack) ‖ payload
+    output = stdout length u32 ‖ stdout ‖ manifest of the new files        with status OK
+           = the reason, in UTF-8                                          with any other status
+
+Lengths are little-endian. A command has no payload. That of a Python call is ``kit length u32 ‖ kit ‖ rest``:
+the kit is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns the stdout and whether the
+call has succeeded. The client thus brings its own codec, and a miner needs to know none.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, Message
+from noria.work.files.manifest import MANIFEST_BYTES_MAX
+from noria.work.ids import program_id
+
+PROGRAM: Final = program_id(b"noria/native/1")
+"""The program of every native job. Its calls may need different packages, so each names its own."""
+FUEL_PER_CORE_SECOND: Final = 10**10
+"""The fuel that a reserved core costs in a second, whether the call uses it or not."""
+FOLDER_BYTES_MAX: Final = 16 << 30
+STDOUT_BYTES_MAX: Final = BLOB_BYTES_MAX
+OUTPUT_BYTES_MAX: Final = 4 + STDOUT_BYTES_MAX + MANIFEST_BYTES_MAX
+HEADER_BYTES_MAX: Final = 128 << 10
+CORES_MAX: Final = 1024
+MEMORY_BYTES_MIN: Final = 64 << 20
+
+Requirement: TypeAlias = Annotated[
+    str, Meta(max_length=200, pattern=r"\A[a-z0-9]+(-[a-z0-9]+)*==[0-9][0-9A-Za-z.!]*\Z")
+]
+"""A normalised name and an exact version, which pip cannot take for an option, a path or a URL."""
+Argument: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00]*\Z")]
+
+
+class InvalidCall(ValueError):
+    """A native unit's header breaks the format or one of its limits."""
+
+
+class Call(Message, frozen=True, omit_defaults=True):
+    """What a native unit runs, and the share of a machine that it reserves.
+
+    Attributes
+    ----------
+    cores, memory_bytes, seconds
+        The call's limits.
+    nonce
+        Keeps equal calls apart. A miner answers a unit whose id it knows from the result that it has kept.
+    command
+        A program and its arguments, which no shell reads; empty for a Python call.
+    python, packages
+        The version of Python, such as ``3.12``, and the packages of a Python call.
+    is_resumable
+        Whether the call outlives its job, because a later job may order the same unit.
+    """
+
+    cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
+    memory_bytes: Annotated[int, Meta(ge=MEMORY_BYTES_MIN, le=2**53)]
+    seconds: Annotated[int, Meta(ge=1, le=2**32)]
+    nonce: Annotated[bytes, Meta(max_length=32)]
+    command: Annotated[tuple[Argument, ...], Meta(max_length=4096)] = ()
+    python: Annotated[str, Meta(pattern=r"\A(3\.[0-9]{1,2}t?)?\Z")] = ""
+    packages: Annotated[tuple[Requirement, ...], Meta(max_length=1024)] = ()
+    is_resumable: bool = False
+
+    @property
+    def fuel_limit(self) -> int:
+        """The fuel of the whole time limit."""
+        return self.cores * self.seconds * FUEL_PER_CORE_SECOND
+
+    def fuel(self, milliseconds: int) -> int:
+        """Return the fuel of a run that took this long."""
+        return min(self.fuel_limit, self.cores * max(1, milliseconds) * FUEL_PER_CORE_SECOND // 1000)
+
+
+_CALLS: Final = msgspec.msgpack.Decoder(Call)
+
+
+def pack_header(call: Call) -> bytes:
+    """Return the start of a unit's input, or raise `InvalidCall` if miners would refuse it."""
+    header = msgspec.msgpack.encode(call)
+    packed = len(header).to_bytes(4, "little") + header
+    split_input(packed)
+    return packed
+
+
+def split_input(data: bytes) -> tuple[Call, memoryview]:
+    """Return the header and the payload of an untrusted input or its first part, or raise `InvalidCall`."""
+    length = int.from_bytes(data[:4], "little")
+    if length > HEADER_BYTES_MAX:
+        raise InvalidCall(f"a command or a list of packages has at most {HEADER_BYTES_MAX:,} bytes")
+    try:
+        call = _CALLS.decode(data[4 : 4 + length])
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise InvalidCall(f"invalid native call: {error}"[:300]) from None
+    if bool(call.command) == bool(call.python) or (call.command and call.packages):
+        raise InvalidCall("a native call runs either a command or a Python function")
+    if call.fuel_limit > NATIVE_FUEL_MAX:
+        hours = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND // 3600
+        raise InvalidCall(f"a call reserves at most {hours:,} core hours: lower its cores or its time limit")
+    return call, memoryview(data)[4 + length :]

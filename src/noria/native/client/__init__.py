@@ -1,0 +1,1 @@
+"""The requester of native calls: `NativeExecutor`, its job and its results."""

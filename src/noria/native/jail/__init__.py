@@ -1,0 +1,1 @@
+"""The jail in which native calls run, and the limits that end them."""

@@ -1,0 +1,1 @@
+"""The miner of native calls: its members, its offer and the results that it keeps."""
