@@ -446,7 +446,7 @@ def maps() -> Any:
         _view: Any
         _offset: int
         _at = 0
-        closed = property(lambda self: self._view is None)  # type: ignore[assignment]
+        closed = property(lambda self: self._view is None)
 
         def _bytes(self, start: int = 0, end: int = 0) -> Any:
             if self._view is None:
