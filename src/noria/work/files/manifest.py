@@ -54,6 +54,8 @@ class Entry:
 class Folder:
     """The files that a unit sees, without their content. The entries may come in any order.
 
+    ``bytes_max`` bounds the size. Its default is the sandbox's limit.
+
     Attributes
     ----------
     manifest, id
@@ -77,7 +79,14 @@ class Folder:
     size: int = field(compare=False)
     chunks: Mapping[BlobId, int] = field(compare=False)
 
-    def __init__(self, entries: Iterable[Entry], chunk_bytes: int = CHUNK_BYTES, salt: bytes = b"") -> None:
+    def __init__(
+        self,
+        entries: Iterable[Entry],
+        chunk_bytes: int = CHUNK_BYTES,
+        salt: bytes = b"",
+        *,
+        bytes_max: int = FOLDER_BYTES_MAX,
+    ) -> None:
         _check_chunk_size(chunk_bytes)
         if len(salt) > SALT_BYTES_MAX:
             raise InvalidFolder(f"a salt has at most {SALT_BYTES_MAX} bytes, not {len(salt)}")
@@ -91,8 +100,8 @@ class Folder:
             raise InvalidFolder(str(error)) from None
         ordered = tuple(entry for _, entry in rows)
         size = sum(entry.size for entry in ordered)
-        if size > FOLDER_BYTES_MAX:
-            raise InvalidFolder(f"a folder has at most {FOLDER_BYTES_MAX:,} bytes, not {size:,}")
+        if size > bytes_max:
+            raise InvalidFolder(f"a folder has at most {bytes_max:,} bytes, not {size:,}")
         chunks = _chunk_sizes(ordered, chunk_bytes)
         parts = [_HEAD.pack(MANIFEST_TAG, chunk_bytes, len(salt)), salt]
         for path, entry in rows:
@@ -104,7 +113,7 @@ class Folder:
             object.__setattr__(self, name, value)
 
     @classmethod
-    def parse(cls, manifest: bytes) -> Folder:
+    def parse(cls, manifest: bytes, *, bytes_max: int = FOLDER_BYTES_MAX) -> Folder:
         """Return the folder that untrusted bytes describe, or raise `InvalidFolder`."""
         _check_length(manifest)
         at = 0
@@ -130,7 +139,7 @@ class Folder:
             ids = take(-(-size // chunk_bytes) * HASH_BYTES)
             chunks = (BlobId(Hash32(ids[i : i + HASH_BYTES])) for i in range(0, len(ids), HASH_BYTES))
             entries.append(Entry(path, size, tuple(chunks)))
-        folder = cls(entries, chunk_bytes, salt)
+        folder = cls(entries, chunk_bytes, salt, bytes_max=bytes_max)
         if folder.manifest != manifest:
             raise InvalidFolder("the manifest's paths are out of order")
         return folder
