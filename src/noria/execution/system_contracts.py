@@ -63,6 +63,9 @@ ORACLE_FEED: Final = Address(_NAMESPACE + b"\x00\x0d")
 REPORTER_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x0e")
 """The seats and bonds of the oracle's reporters, from the fork ``oracle`` on."""
 
+MEMBERS: Final = Address(_NAMESPACE + b"\x00\x0f")
+"""The accounts that may run native code, from the fork ``native`` on."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,
@@ -134,9 +137,13 @@ class Artifact(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Runtime code."""
         return bytes.fromhex(self.runtime_bytecode[2:])
 
-    def deployed_code(self, values: Mapping[str, int]) -> bytes:
-        """Return the runtime code followed by its immutables, which `values` gives by name."""
-        return self.code + b"".join(values[name].to_bytes(32, "big") for name in self.immutables)
+    def deployed_code(self, values: Mapping[str, int | bytes]) -> bytes:
+        """Return the runtime code followed by its immutables, which `values` gives by name.
+
+        An integer fills one word. A list is given as its words.
+        """
+        given = (values[name] for name in self.immutables)
+        return self.code + b"".join(each if isinstance(each, bytes) else each.to_bytes(32) for each in given)
 
 
 @cache

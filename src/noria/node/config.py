@@ -116,6 +116,14 @@ class NodeConfig:
         Hosts that the reporter refuses, and the URL of an HTTP proxy for the others.
     oracle_storage_mb
         Disk quota for the records of observations, in MiB; at least 64.
+    native
+        Whether the miner runs members' programs in a jail. The other native settings need it to take effect.
+    native_for
+        The accounts that may do so, instead of the chain's members.
+    native_paths, native_pythons
+        Absolute paths of further folders that calls may read, and of further Python interpreters.
+    native_storage_mb
+        Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -176,6 +184,11 @@ class NodeConfig:
     models: Path | None = None
     install_models: bool = False
     rpc_own: bool = False
+    native: bool = False
+    native_for: tuple[str, ...] = ()
+    native_paths: tuple[str, ...] = ()
+    native_pythons: tuple[str, ...] = ()
+    native_storage_mb: int | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -228,11 +241,24 @@ class NodeConfig:
             if not self.takes_jobs:
                 raise InvalidSetting("oracle", "needs a miner with miner_account_keystore and mine_jobs")
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
+        self._check_native()
         if self.unbonded_ask is not None:
             try:
                 parse_amount(self.unbonded_ask)
             except InvalidAmount as error:
                 raise InvalidSetting("unbonded_ask", str(error)) from None
+
+    def _check_native(self) -> None:
+        if self.native and not self.takes_jobs:
+            raise InvalidSetting("native", "needs a miner with miner_account_keystore and mine_jobs")
+        for account in self.native_for:
+            _check_address("native_for", account)
+        for name in ("native_paths", "native_pythons"):
+            for path in getattr(self, name):
+                if not Path(path).is_absolute():
+                    raise InvalidSetting(name, f"{path!r:.80} is not an absolute path")
+        if self.native_storage_mb is not None:
+            _within("native_storage_mb", self.native_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
 
     @property
     def takes_jobs(self) -> bool:
@@ -394,7 +420,7 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
         if text and value.lower() in _TRUE + _FALSE:
             return value.lower() in _TRUE
         raise InvalidConfiguration(f"{where}: {value!r:.80} is neither true nor false")
-    if kind is int:
+    if kind in (int, int | None):
         if text and value.strip().isdecimal():
             return int(value)
         if type(value) is not int:

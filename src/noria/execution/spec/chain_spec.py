@@ -347,7 +347,7 @@ class ChainSpec:
         root = trusted_root(self.enclave_root, self.simulated_enclaves)
         immutables = immutable_values(self.parameters, self.timestamp)
         immutables |= as_immutables(self.hub, self.oracle) | court_immutables(self.parameters)
-        return engine_forks(self.forks, immutables, root)
+        return engine_forks(self.forks, immutables, root, [miner.address for miner in self.miners])
 
     def _genesis(self) -> dict[str, Any]:
         """Return the fields that the file format and the engine's format share."""

@@ -21,6 +21,7 @@ from noria.execution.system_contracts import (
     COURT,
     GATEWAY,
     JOB_MARKET,
+    MEMBERS,
     MINER_REGISTRY,
     ORACLE_FEED,
     ORACLE_HUB,
@@ -40,6 +41,8 @@ Schedule: TypeAlias = tuple[tuple[str, int], ...]
 MAX_TIMESTAMP_SECONDS: Final = 2**40
 MAX_ROOT_BYTES: Final = 4096
 PARENT_GAS_LIMIT_MIN: Final = 2**24
+FOUNDERS_MAX: Final = 64
+"""`Members` knows this many genesis miners."""
 
 HARDFORKS: Final = ("cancun", "prague", "osaka")
 """Ethereum's hardforks, oldest first. Earlier ones lack the parent beacon block root that all blocks need."""
@@ -64,6 +67,9 @@ WAGES: Final = "wages"
 
 SAFEGUARDS: Final = "safeguards"
 """The fork that bounds floods on child chains, and lets the oracle drop absent reporters."""
+
+NATIVE: Final = "native"
+"""The fork that records who may run native code on the machines of a group."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +126,7 @@ FORKS: Final = {
             GATEWAY: "WrongChain",
         }
     ),
+    NATIVE: Fork(contracts={MEMBERS: "Members"}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -127,7 +134,9 @@ FORKS_AT_GENESIS: Final[Schedule] = tuple((name, 0) for name in FORKS)
 """The schedule of a new chain."""
 
 
-def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) -> list[dict[str, Any]]:
+def engine_forks(
+    forks: Schedule, immutables: Mapping[str, int], root: bytes, miners: Sequence[Address]
+) -> list[dict[str, Any]]:
     """Return the scheduled forks in the engine's format.
 
     Parameters
@@ -136,9 +145,13 @@ def engine_forks(forks: Schedule, immutables: Mapping[str, int], root: bytes) ->
         The values of the contracts' immutables by name.
     root
         The root certificate for quotes, in DER.
+    miners
+        The genesis miners, in order.
     """
+    founders = [miner.rjust(32, b"\0") for miner in miners[:FOUNDERS_MAX]]
     # Each copy of OracleFeed gets its own MAX_AGE.
-    values = {**immutables, "MAX_AGE": 0, "ROOT_HASH": int.from_bytes(keccak256(root))}
+    values: dict[str, int | bytes] = {**immutables, "MAX_AGE": 0, "ROOT_HASH": keccak256(root)}
+    values["FOUNDERS"] = len(founders).to_bytes(32) + b"".join(founders).ljust(32 * FOUNDERS_MAX, b"\0")
     settings = {
         "quote": {"root": format_data(root)},
         "execute": {"gateway": artifact("Gateway").runtime_bytecode},

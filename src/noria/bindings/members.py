@@ -1,0 +1,46 @@
+"""The members of a chain: the accounts that may run native code on each other's machines.
+
+All functions raise `ChainAccessError` if the chain is unavailable.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.miner_list import PAGE, read_miner_addresses
+from noria.execution.contract import Members
+from noria.primitives.types import Address
+
+
+async def is_member(access: ChainAccess, account: Address) -> bool:
+    """Return whether an account is a member. Without the fork ``native``, none is."""
+    return await _accounts(access, "members", [account]) == [account]
+
+
+async def read_members(access: ChainAccess) -> list[Address] | None:
+    """Return the registered miners that are members, or None without the fork ``native``."""
+    if await read_founders(access) is None:
+        return None
+    miners = await read_miner_addresses(access)
+    pages = [miners[first : first + PAGE] for first in range(0, len(miners), PAGE)]
+    return list(chain(*[await _accounts(access, "members", page) or () for page in pages]))
+
+
+async def read_founders(access: ChainAccess) -> list[Address] | None:
+    """Return the accounts that admit and expel, or None without the fork ``native``."""
+    return await _accounts(access, "founders")
+
+
+async def read_objectors(access: ChainAccess, account: Address) -> list[Address]:
+    """Return the founders that have expelled an account."""
+    return await _accounts(access, "objectors", account) or []
+
+
+async def _accounts(access: ChainAccess, function: str, *arguments: object) -> list[Address] | None:
+    if not (answer := await access.call(Members.address, Members.encode(function, *arguments))):
+        return None
+    accounts: list[Address] | None = Members.decode(function, answer)
+    if accounts is None:
+        raise ChainAccessError("the node sent an invalid list of members: use another node")
+    return accounts
