@@ -22,7 +22,7 @@ from msgspec import Meta
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
-from noria.work.ids import blob_id
+from noria.work.ids import blob_id, program_id
 
 T = TypeVar("T")
 
@@ -58,6 +58,8 @@ CONFIDENTIAL_DETAILS: Final = b"confidential"
 """The `Hello.details` of a job whose units run in an enclave."""
 NATIVE_DETAILS: Final = b"native"
 """The `Hello.details` of a job whose units run in a jail."""
+NATIVE_PROGRAM: Final = program_id(b"noria/native/1")
+"""The program of every native job. Its calls may need different packages, so each names its own."""
 NATIVE_FUEL_MAX: Final = 72 * 10**15
 """Highest fuel limit of a native unit: 2,000 core hours, which one batch can still hold."""
 NOT_MEMBER: Final = "not-member"
@@ -147,7 +149,7 @@ class Refused(Message, frozen=True):
     `reason` is ``full`` (the window is full; retry later), ``unpaid`` (send a higher voucher first),
     ``blob-missing`` (upload the blob and order again), ``blob-size`` (the declared size is wrong),
     ``input-too-large``, ``fuel-limit``, ``number-taken``, ``program``, ``key-missing``, ``folder-missing``,
-    ``no-room``, ``folder-refused`` or ``closing``.
+    ``no-room``, ``folder-refused``, ``closing`` or ``machine`` (this miner cannot run the native call).
     """
 
     number: Count
@@ -208,7 +210,8 @@ class Result(Message, frozen=True, omit_defaults=True):
 class Failure(Message, frozen=True):
     """A unit that this miner could not run, or that was cancelled: no receipt, no price.
 
-    `reason` is ``machine``, ``cancelled``, ``program``, ``key-missing``, ``folder-missing`` or ``closing``.
+    `reason` is ``machine``, ``cancelled``, ``program``, ``key-missing``, ``folder-missing``, ``closing``
+    or ``not-member``.
     """
 
     number: Count

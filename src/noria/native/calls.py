@@ -18,12 +18,10 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, Message
+from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, NATIVE_PROGRAM, Message
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
-from noria.work.ids import program_id
 
-PROGRAM: Final = program_id(b"noria/native/1")
-"""The program of every native job. Its calls may need different packages, so each names its own."""
+PROGRAM: Final = NATIVE_PROGRAM
 FUEL_PER_CORE_SECOND: Final = 10**10
 """The fuel that a reserved core costs in a second, whether the call uses it or not."""
 FOLDER_BYTES_MAX: Final = 16 << 30

@@ -237,15 +237,19 @@ def check_unit(receipt: Receipt, program: ProgramId, input_id: BlobId, fuel_limi
     check_fuel(receipt, fuel_limit)
 
 
-def check_fuel(receipt: Receipt, fuel_limit: int) -> None:
+def check_fuel(receipt: Receipt, fuel_limit: int, *, is_native: bool = False) -> None:
     """Check a receipt's fuel against its unit's limit, which is capped at `FUEL_MAX`.
+
+    A native unit has no such cap, and has no fuel at all if an earlier receipt has charged for its run.
 
     Raises
     ------
     FuelMismatch
         If the fuel exceeds the limit, or differs from it although the unit ran out of fuel.
     """
-    most = min(fuel_limit, FUEL_MAX)
+    if is_native and not receipt.fuel:
+        return
+    most = fuel_limit if is_native else min(fuel_limit, FUEL_MAX)
     if receipt.fuel > most:
         raise FuelMismatch(f"the receipt has {receipt.fuel} fuel, above the unit's limit of {most}")
     if receipt.status == Status.OUT_OF_FUEL and receipt.fuel != most:
