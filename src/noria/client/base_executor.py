@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import warnings
-import weakref
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from functools import partial
@@ -19,17 +18,14 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.job.corrections import Corrections, Corrector, Origin
 from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
+from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.thread import JobThread
 from noria.client.job.warnings import CallRetried, ResultsCorrected, SimulatedEnclaves, warn_of_job
-from noria.client.maps.call_counter import CallCounter
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
-from noria.client.progress import ProgressBar, ProgressState
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.returned_objects import second_input
-from noria.client.submissions import Submissions
 from noria.market.requester.confidential.sealed_units import open_result, seal_input
-from noria.market.requester.status import closing_lines, progress_note
 from noria.market.requester.units import Part, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
@@ -85,32 +81,19 @@ class BaseExecutor:
             warnings.warn(SIMULATED_NOTICE, SimulatedEnclaves, stacklevel=3)
         self.owner = os.getpid()
         self._fuel_limit = fuel_limit
-        self._console = console
         self._warned: set[str] = set()
         output = files.output
         self.job_thread = JobThread(settings, lambda: output is not None and output.is_full)
-        self.calls = Submissions(self.job_thread.close, files)
+        self._lifetime = JobLifetime(self.job_thread, files, console)
+        self.calls = self._lifetime.calls
         if settings.choice.audit:
             self.calls.graph.refusal = NO_FUTURES
         self.corrections = Corrections()
         self.job = JobHandle(self.job_thread, self.corrections, self.calls.graph)
         self._is_concluded = False
         self._weight_limit = self.job_thread.facts.number("unit_fuel_max")
-        if console is not None:
-            self.calls.show(ProgressBar(_progress_reader(self.calls.counter, self.job_thread), console))
-        # A garbage-collected executor finishes its calls and closes its job.
-        weakref.finalize(
-            self, self.job_thread.close, wait=False, cancel_queued=False, stop_running=False
-        ).atexit = False
+        self.check_open = self._lifetime.check_open
         finish_at_exit(self)
-
-    def check_open(self) -> None:
-        """Raise `RuntimeError` after `shutdown` or in a forked process."""
-        if os.getpid() != self.owner:
-            raise RuntimeError(
-                f"this executor belongs to process {self.owner}; create a new one after a fork"
-            )
-        self.calls.check_open()
 
     def start(
         self,
@@ -292,11 +275,7 @@ class BaseExecutor:
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls and close the job when the submitted calls have ended."""
-        self.calls.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
-        if wait and self._console is not None:
-            for line in closing_lines(self.job_thread.view()):
-                self._console.print(line, highlight=False)
-            self._console = None
+        self._lifetime.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
         if wait and not self._is_concluded:
             self._is_concluded = True
             self._conclude(is_interrupted=stop_running)
@@ -317,13 +296,3 @@ class BaseExecutor:
 def _with_file_setup(parts: tuple[Part, ...]) -> tuple[Part, ...]:
     start = sum(len(part.data) for part in parts[:-1])
     return *parts[:-1], make_part(with_file_setup(WorkUnit.join(parts))[start:])
-
-
-def _progress_reader(counter: CallCounter, job_thread: JobThread) -> Callable[[], ProgressState]:
-    def read_state() -> ProgressState:
-        view = job_thread.view()
-        return ProgressState(
-            counter.ended, counter.expected, view.fuel, None, progress_note(view), counter.reading
-        )
-
-    return read_state

@@ -70,7 +70,7 @@ _BURNED: Final = (
     "larger fuel_limit, or split the work"
 )
 _OF_CALL: Final = {
-    OutOfFuel: _BURNED,
+    OutOfFuel: _BURNED + ". NativeExecutor runs calls for hours, but verifies nothing",
     StackLimitReached: "{name} is nested too deeply for the sandbox; use a loop, or recurse less deeply",
     OutputLimitReached: (
         "{name} returned more than 64 MiB (62 in an enclave), in which each file that it changed or renamed "
@@ -92,7 +92,14 @@ _OF_PROGRAM: Final = {
 
 
 def failure(
-    function: str, status: Status, fuel: int, seconds: float, log: bytes, *, is_program: bool = False
+    function: str,
+    status: Status,
+    fuel: int,
+    seconds: float,
+    log: bytes,
+    *,
+    is_program: bool = False,
+    message: str = "",
 ) -> UnitFailed:
     """Return the error for a failed call or WebAssembly program, with the last lines of its log as a note."""
     text = printable(log.decode("utf-8", errors="replace"))
@@ -100,7 +107,7 @@ def failure(
     last = lines[-1] if lines else "the log is empty"
     kind = KINDS.get(status, ProgramFailed)
     words = (_OF_PROGRAM if is_program else _OF_CALL)[kind]
-    message = words.format(name=function, fuel=fuel, seconds=seconds, last=last)
+    message = message or words.format(name=function, fuel=fuel, seconds=seconds, last=last)
     error = kind(message, function, status, fuel, text)
     if lines:
         error.add_note("\n".join(["The last lines that it printed:", *lines]))

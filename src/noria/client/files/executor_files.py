@@ -13,12 +13,13 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from noria.client.files.arguments import paths_in, renamed
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit, refusal
 from noria.client.files.lookups import Lookups
-from noria.client.files.output import OutputFolder, expanded
+from noria.client.files.output import Content, OutputFolder, expanded
 from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees
 from noria.client.files.trees import Tree
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job
 from noria.client.maps.call_kinds import kind_of
+from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments, CannotTravel
 
@@ -48,6 +49,8 @@ class ExecutorFiles:
         The folder for returned files.
     is_confidential
         Whether to refuse all files, and never to repeat a call.
+    bytes_max
+        The largest size of a call's folder.
 
     Attributes
     ----------
@@ -68,13 +71,14 @@ class ExecutorFiles:
         output: AnyPath | None = None,
         *,
         is_confidential: bool = False,
+        bytes_max: int = FOLDER_BYTES_MAX,
     ) -> None:
         if isinstance(files, str | bytes | os.PathLike):
             raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
         self._has_folder = files is not None or output is not None
         if is_confidential and self._has_folder:
             raise CannotTravel("files", CONFIDENTIAL, "remove files= and output=, and pass the data", "")
-        self._is_confidential = is_confidential
+        self._is_confidential, self._bytes_max = is_confidential, bytes_max
         self._base = Path.cwd() if files else Path()
         self._names = [_relative(name, self._base) for name in files or ()]
         self.output = None if output is None else OutputFolder(output)
@@ -84,12 +88,12 @@ class ExecutorFiles:
         self._unsaved = _Unsaved()
         self._lookups = Lookups()
         self._least = SCRATCH
-        self._empty = Snapshot([], self._base)
+        self._empty = Snapshot([], self._base, bytes_max)
         self.snapshot()
 
     def snapshot(self) -> Snapshot:
         """List the files of ``files=`` as they are now."""
-        return Snapshot(self._names, self._base)
+        return Snapshot(self._names, self._base, self._bytes_max)
 
     def fix(self, source: FolderSource) -> None:
         """Give every later call this folder, in place of ``files=``. A command lists its files only once."""
@@ -128,11 +132,16 @@ class ExecutorFiles:
         return positional, named, self.unit(kind, snapshot, mounts, calls, has_future=has_future)
 
     def submitted(
-        self, function: Callable[..., Any], positional: Sequence[Any], named: Mapping[str, Any]
+        self,
+        function: Callable[..., Any],
+        positional: Sequence[Any],
+        named: Mapping[str, Any],
+        *,
+        is_kept: bool = True,
     ) -> tuple[Arguments, UnitFiles]:
         """Prepare a call of ``submit`` like `call`, and tell the user where its files may surprise."""
         kind = kind_of(function)
-        positional, named, unit = self.call(kind, positional, named)
+        positional, named, unit = self.call(kind, positional, named, has_future=is_kept)
         self.check_lookups(function, kind, (*positional, *named.values()), unit)
         unit.deliver = unit.deliver or self._unsaved.mention
         return (positional, named), unit
@@ -213,14 +222,14 @@ class _Unsaved:
             self._has_noted = True
             _say(f"{str(path)!r} does not exist, and lies in the call's scratch space, which is discarded")
 
-    def mention(self, files: dict[str, bytes], _unit: bytes) -> None:
+    def mention(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_mentioned:
             self._has_mentioned = True
             _say(
                 f'written files such as {min(files)!r} are only in future.files; output="results" saves them'
             )
 
-    def discard(self, files: dict[str, bytes], _unit: bytes) -> None:
+    def discard(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_discarded:
             self._has_discarded = True
             warn_of_job(

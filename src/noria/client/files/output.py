@@ -8,10 +8,10 @@ import stat
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
 from noria.client.files.arguments import NUMBERED
 from noria.client.files.errors import FileNotWritten
@@ -26,6 +26,16 @@ FULL_SECONDS: Final = 3600.0
 RETRY_SECONDS: Final = 1.0
 UNIT_DIGITS: Final = 16
 DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
+
+
+class Streamed(NamedTuple):
+    """A file that may not fit in memory. Each call of `pieces` reads it from its start."""
+
+    size: int
+    pieces: Callable[[], Iterable[bytes]]
+
+
+Content: TypeAlias = bytes | Streamed
 
 
 class OutputFolder:
@@ -66,7 +76,7 @@ class OutputFolder:
         """Stop waiting for room on the disk."""
         self._abandoned.set()
 
-    def write(self, files: Mapping[str, bytes], unit: bytes) -> None:
+    def write(self, files: Mapping[str, Content], unit: bytes) -> None:
         """Write the files that `split_output` has found in the result of the unit with this id.
 
         Raises
@@ -122,7 +132,8 @@ class OutputFolder:
                     "call is written; remove the link, or choose another output folder"
                 )
 
-    def _write_patiently(self, name: str, data: bytes, suffix: str) -> str:
+    def _write_patiently(self, name: str, content: Content, suffix: str) -> str:
+        data = Streamed(len(content), lambda: [content]) if isinstance(content, bytes) else content
         end = time.monotonic() + FULL_SECONDS
         try:
             while True:
@@ -179,14 +190,14 @@ def _defused(name: str) -> str:
     return folder + slash + _suffixed(last, ".txt")
 
 
-def _save(folder: int, name: str, data: bytes, suffix: str) -> str:
+def _save(folder: int, name: str, data: Streamed, suffix: str) -> str:
     """Create a file atomically unless an equal one exists, and return the name under which it lies."""
     if _holds(folder, name, data):
         return name
     partial = f".noria-{os.urandom(8).hex()}.partial"
     try:
         with os.fdopen(_create(folder, partial), "wb") as file:
-            file.write(data)
+            file.writelines(data.pieces())
             file.flush()
             os.fsync(file.fileno())
         for candidate in (name, _suffixed(name, suffix)):
@@ -218,13 +229,13 @@ def _publish(folder: int, partial: str, name: str) -> bool:
     return True
 
 
-def _holds(folder: int, name: str, data: bytes) -> bool:
+def _holds(folder: int, name: str, data: Streamed) -> bool:
     with suppress(OSError):
         status = os.lstat(name, dir_fd=folder)
-        if stat.S_ISREG(status.st_mode) and status.st_size == len(data):
+        if stat.S_ISREG(status.st_mode) and status.st_size == data.size:
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
             with os.fdopen(os.open(name, flags, dir_fd=folder), "rb") as file:
-                return file.read() == data
+                return all(file.read(len(piece)) == piece for piece in data.pieces())
     return False
 
 

@@ -38,15 +38,15 @@ class Snapshot:
         Here and in the methods, if a path must not travel.
     """
 
-    def __init__(self, names: Sequence[Path], base: Path) -> None:
+    def __init__(self, names: Sequence[Path], base: Path, bytes_max: int) -> None:
         self._trees: dict[Path, Tree] = {}
-        self._base = base
-        self.shared: Mounts = {"/".join(name.parts): scan(name, base) for name in names}
+        self._base, self._bytes_max = base, bytes_max
+        self.shared: Mounts = {"/".join(name.parts): scan(name, base, bytes_max) for name in names}
         self._shared_files = _files_of(self.shared)
         self._shared_size = sum(file.size for file in self._shared_files.values())
         if taken := {name.partition("/")[0] for name in self._shared_files}.intersection(RESERVED):
             raise ValueError(f"files= holds {min(taken)!r}, a name that the sandbox uses: rename or move it")
-        check_size(", ".join(map(str, names)), len(self._shared_files), self._shared_size)
+        check_size(", ".join(map(str, names)), len(self._shared_files), self._shared_size, bytes_max)
 
     def mount(self, paths: Iterable[Path]) -> tuple[Mounts, dict[Path, Path]]:
         """Return the trees of a call's paths that exist, and the new names of those that need one."""
@@ -60,7 +60,7 @@ class Snapshot:
                 if not os.path.lexists(given) or str(path) == os.devnull:
                     continue
                 _refuse_wide(path, current)
-                self._trees[given] = scan(path, current)
+                self._trees[given] = scan(path, current, self._bytes_max)
             name = str(path)
             if (
                 path.is_absolute()
@@ -73,18 +73,19 @@ class Snapshot:
             mounts[name] = self._trees[given]
         own = self._own_files(mounts)
         size = self._shared_size + sum(file.size for file in own.values())
-        check_size(
-            next(reversed(mounts.values())).path if own else "", len(self._shared_files) + len(own), size
-        )
+        what = next(reversed(mounts.values())).path if own else ""
+        check_size(what, len(self._shared_files) + len(own), size, self._bytes_max)
         return mounts, names
 
     def source(self, mounts: Mounts) -> FolderSource:
         """Return the folder with the shared trees and these, all of which are hashed."""
-        return _source({**self.shared, **mounts}) if self._own_files(mounts) else self._shared_source
+        if not self._own_files(mounts):
+            return self._shared_source
+        return _source({**self.shared, **mounts}, self._bytes_max)
 
     @cached_property
     def _shared_source(self) -> FolderSource:
-        return _source(self.shared)
+        return _source(self.shared, self._bytes_max)
 
     def _own_files(self, mounts: Mounts) -> dict[str, LocalFile]:
         return {
@@ -136,23 +137,24 @@ def _files_of(mounts: Mounts) -> dict[str, LocalFile]:
     return files
 
 
-def _source(mounts: Mounts) -> FolderSource:
+def _source(mounts: Mounts, bytes_max: int) -> FolderSource:
     rows = {
         path: (path, file.real, file.size, tree.chunks[name])
         for top, tree in mounts.items()
         for name, file in tree.files.items()
         if (path := (top + name).lstrip("/"))
     }
-    return _packed(tuple(rows.values()))
+    return _packed(tuple(rows.values()), bytes_max)
 
 
 @lru_cache(SOURCES_MAX)
-def _packed(rows: tuple[tuple[str, str, int, tuple[BlobId, ...]], ...]) -> FolderSource:
+def _packed(rows: tuple[tuple[str, str, int, tuple[BlobId, ...]], ...], bytes_max: int) -> FolderSource:
     places: dict[BlobId, tuple[Path, int]] = {}
     for _, real, _, chunks in rows:
         path = Path(real)
         places |= {chunk: (path, index * CHUNK_BYTES) for index, chunk in enumerate(chunks)}
     try:
-        return FolderSource(Folder(Entry(name, size, chunks) for name, _, size, chunks in rows), places)
+        entries = (Entry(name, size, chunks) for name, _, size, chunks in rows)
+        return FolderSource(Folder(entries, bytes_max=bytes_max), places)
     except InvalidFolder as error:
         raise CannotTravel("the call's files", str(error), "pack them in an archive", "") from None

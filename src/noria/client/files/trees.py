@@ -61,7 +61,7 @@ class Tree:
     size: int = 0
 
 
-def scan(path: Path, current: Path) -> Tree:
+def scan(path: Path, current: Path, bytes_max: int) -> Tree:
     """List an existing path without reading its files. `current` is the resolved current folder.
 
     Raises
@@ -80,22 +80,23 @@ def scan(path: Path, current: Path) -> Tree:
         for step in (given, *(parent for parent in given.parents if current in parent.parents)):
             if step.is_symlink() and not Path(os.path.realpath(step)).is_relative_to(step.parent.resolve()):
                 raise refusal(path if step is given else step, *LEAVES)
-    _add(tree, real)
+    _add(tree, real, bytes_max)
     return tree
 
 
-def check_size(what: object, files: int, size: int) -> None:
+def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
     """Raise `CannotTravel` if one folder cannot hold so many files or bytes."""
     remedy = "split the data, and pass each call only its part as a Path argument"
     if files > FILES_MAX:
         raise refusal(
             what, f"a call gets at most {FILES_MAX:,} files", f"pack them in an archive, or {remedy}"
         )
-    if size > FOLDER_BYTES_MAX:
-        raise refusal(what, f"a call gets at most {FOLDER_BYTES_MAX >> 20} MiB of files", remedy)
+    if size > bytes_max:
+        remedy += ". NativeExecutor takes more, but verifies nothing" * (bytes_max == FOLDER_BYTES_MAX)
+        raise refusal(what, f"a call gets at most {bytes_max >> 20:,} MiB of files", remedy)
 
 
-def _add(tree: Tree, root: Path) -> None:
+def _add(tree: Tree, root: Path, bytes_max: int) -> None:
     pending: list[tuple[str, str, tuple[str, ...]]] = [("", str(root), ())]
     while pending:
         name, real, above = pending.pop()
@@ -126,7 +127,7 @@ def _add(tree: Tree, root: Path) -> None:
                 _refuse_log(shown.removesuffix(LOG_SUFFIX), real.removesuffix(LOG_SUFFIX) + LOG_SUFFIX)
         else:
             raise refusal(shown, "it is a device, pipe or socket", "save its data in a file")
-        check_size(tree.path, len(tree.files) + len(pending), tree.size)
+        check_size(tree.path, len(tree.files) + len(pending), tree.size, bytes_max)
 
 
 def _refuse_log(database: str, log: str) -> None:

@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from noria.client.files.errors import FileChanged, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
+from noria.client.files.output import Content
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
@@ -45,7 +46,7 @@ class UnitFiles:
     """
 
     source: FolderSource | None = None
-    deliver: Callable[[dict[str, bytes], bytes], None] | None = None
+    deliver: Callable[[Mapping[str, Content], bytes], object] | None = None
     on_scratch: Callable[[], None] | None = None
     calls: int = 1
     is_python: bool = True

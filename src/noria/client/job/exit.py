@@ -7,18 +7,22 @@ import concurrent.futures.thread  # noqa: F401
 import os
 import threading
 import weakref
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from noria.client.job.thread import open_job_threads
 from noria.primitives.interpreter_exit import interruptible
 
-if TYPE_CHECKING:
-    from noria.client.base_executor import BaseExecutor
 
-_EXECUTORS: Final[weakref.WeakSet[BaseExecutor]] = weakref.WeakSet()
+class _Executor(Protocol):
+    owner: int
+
+    def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None: ...
 
 
-def finish_at_exit(executor: BaseExecutor) -> None:
+_EXECUTORS: Final[weakref.WeakSet[_Executor]] = weakref.WeakSet()
+
+
+def finish_at_exit(executor: _Executor) -> None:
     """Register an executor whose calls must finish before the interpreter exits."""
     _EXECUTORS.add(executor)
 

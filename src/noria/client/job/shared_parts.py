@@ -24,7 +24,8 @@ BUFFERS_MAX: Final = PARTS_MAX - 2
 class SharedParts:
     """Recognises data by its content, because the user may change an array between two calls."""
 
-    def __init__(self) -> None:
+    def __init__(self, buffers_max: int = BUFFERS_MAX) -> None:
+        self._buffers_max = buffers_max
         self._lock = threading.Lock()
         self._recent: OrderedDict[BlobId, Part] = OrderedDict()
         self._recent_bytes = 0
@@ -36,7 +37,7 @@ class SharedParts:
         with self._lock:
             parts = [self._share(function)[0]]
             room = INLINE_BYTES_MAX
-            for buffer in buffers if len(buffers) <= BUFFERS_MAX else self._merged(buffers):
+            for buffer in buffers if len(buffers) <= self._buffers_max else self._merged(buffers):
                 part, is_new = self._share(buffer)
                 if is_new and len(buffer) < room:
                     # A blob costs a round trip and a file, which pays off only if the data comes again.
@@ -75,5 +76,5 @@ class SharedParts:
         def worth(cut: int) -> tuple[bool, int]:
             return is_new[cut - 1] != is_new[cut], max(len(buffers[cut - 1]), len(buffers[cut]))
 
-        cuts = sorted(range(1, len(buffers)), key=worth, reverse=True)[: BUFFERS_MAX - 1]
+        cuts = sorted(range(1, len(buffers)), key=worth, reverse=True)[: self._buffers_max - 1]
         return [b"".join(buffers[start:end]) for start, end in pairwise([0, *sorted(cuts), len(buffers)])]
