@@ -1,0 +1,129 @@
+"""The node's side of one call: it sends the order, and bounds everything that comes back."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import time
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
+from noria.native.jail import worker
+from noria.native.jail.process import Jail, JailBroken
+from noria.native.outputs import pack_output
+from noria.work.files.manifest import (
+    CHUNK_BYTES,
+    EMPTY_FOLDER,
+    FILES_MAX,
+    MANIFEST_BYTES_MAX,
+    Entry,
+    Folder,
+    InvalidFolder,
+)
+from noria.work.ids import BlobId, blob_id
+from noria.work.receipts import Status
+
+COPY_SECONDS: Final = 1800
+"""The limit for the free time in which the worker links, sends or removes files."""
+STDOUT_IN_LOG_BYTES: Final = 4096
+_SIGNALS: Final = {number.value: number.name for number in signal.Signals}
+
+
+class LimitReached(Exception):
+    """A call must end, with a status and a reason that are equal on all machines."""
+
+    def __init__(self, status: Status, reason: str) -> None:
+        super().__init__(status, reason)
+        self.status = status
+        self.reason = reason
+
+
+class Exchange:
+    """One call in a jail. Its attributes also hold if a limit ends it early."""
+
+    def __init__(self, jail: Jail, call: Call) -> None:
+        self._jail = jail
+        self._call = call
+        self._since = time.monotonic()
+        self.is_running = False
+        self.milliseconds = 0
+        self.log = b""
+        self.spooled_bytes = 0
+
+    def check_time(self) -> None:
+        """Update `milliseconds`, and raise if the call or the worker has taken too long."""
+        seconds = time.monotonic() - self._since
+        if self.is_running:
+            self.milliseconds = min(round(seconds * 1000), self._call.seconds * 1000)
+            if seconds > self._call.seconds:
+                raise LimitReached(Status.OUT_OF_FUEL, f"it ran for more than {self._call.seconds:,} s")
+        elif seconds > COPY_SECONDS:
+            raise JailBroken("the jail has stopped answering")
+
+    def run(self, payload: memoryview, cores: list[int], spool: Path) -> tuple[Status, bytes]:
+        """Return the call's status and output, after which the jail is ready for the next call."""
+        order = json.dumps({"command": self._call.command, "cores": cores, "length": len(payload)}).encode()
+        self._jail.send(worker.FRAME.pack(worker.ORDER, len(order)) + order)
+        self._receive(worker.STARTED)
+        self._since, self.is_running = time.monotonic(), True
+        self._jail.send(payload)
+        stdout = bytearray()
+        while (frame := self._receive(worker.STDOUT, worker.LOG, worker.ENDED))[0] != worker.ENDED:
+            if frame[0] == worker.LOG:
+                self.log = worker.clip(self.log + frame[1])
+            elif len(stdout) + len(frame[1]) > STDOUT_BYTES_MAX:
+                raise LimitReached(Status.OUTPUT_LIMIT, f"its output exceeded {STDOUT_BYTES_MAX >> 20} MiB")
+            else:
+                stdout += frame[1]
+        self.check_time()
+        self._since, self.is_running = time.monotonic(), False
+        if frame[1] == worker.SUCCEEDED.encode():
+            with spool.open("wb") as file:
+                return Status.OK, pack_output(stdout, self._receive_files(file))
+        self._receive(worker.DONE)
+        if frame[1] == worker.RAISED.encode():
+            return Status.OK, pack_output(stdout, EMPTY_FOLDER)
+        if not re.fullmatch(rb"-?[0-9]{1,3}", frame[1]):
+            raise JailBroken("the jail has sent an invalid exit code")
+        if self._call.command:
+            # Many programs print their errors there.
+            self.log = worker.clip(bytes(stdout[-STDOUT_IN_LOG_BYTES:]) + self.log)
+        code = int(frame[1])
+        reason = f"exit code {code}" if code >= 0 else f"signal {_SIGNALS.get(-code, -code)}"
+        return Status.FAILED, reason.encode()
+
+    def _receive(self, *kinds: int) -> tuple[int, bytes]:
+        frame = self._jail.receive()
+        if frame[0] not in kinds:
+            raise JailBroken("the jail has sent an unexpected message")
+        return frame
+
+    def _receive_files(self, spool: BinaryIO) -> Folder:
+        entries: list[Entry] = []
+        written: dict[BlobId, None] = {}
+        total = names = 0
+        while (frame := self._receive(worker.FILE, worker.DONE))[0] == worker.FILE:
+            size, path = int.from_bytes(frame[1][:8], "little"), frame[1][8:]
+            total, names = total + size, names + len(path)
+            if total > FOLDER_BYTES_MAX or len(entries) == FILES_MAX or names > MANIFEST_BYTES_MAX:
+                limit = f"{FOLDER_BYTES_MAX >> 30} GiB or {FILES_MAX:,} files"
+                raise LimitReached(Status.OUTPUT_LIMIT, f"its new files exceeded {limit}")
+            chunks = []
+            for at in range(0, size, CHUNK_BYTES):
+                data = self._receive(worker.CHUNK)[1]
+                if len(data) != min(CHUNK_BYTES, size - at):
+                    raise LimitReached(Status.FAILED, "one of its new files could not be read")
+                chunks.append(blob_id(data))
+                if chunks[-1] not in written:
+                    written[chunks[-1]] = None
+                    self.spooled_bytes += spool.write(data)
+            entries.append(Entry(path.decode(errors="surrogateescape"), size, tuple(chunks)))
+        try:
+            folder = Folder(entries, bytes_max=FOLDER_BYTES_MAX) if entries else EMPTY_FOLDER
+        except InvalidFolder as error:
+            raise LimitReached(Status.OUTPUT_LIMIT, f"its new files cannot travel: {error}") from None
+        if list(written) != list(folder.chunks):
+            raise JailBroken("the jail has sent its files out of order")
+        return folder

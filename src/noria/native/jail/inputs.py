@@ -1,0 +1,80 @@
+"""Assembles the files of calls from their chunks. Jails share a large file through hard links."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from noria.primitives.hashes import blake3
+from noria.work.files.manifest import Entry
+from noria.work.files.source import FolderSource
+
+SHARED_BYTES_MIN: Final = 1 << 20
+
+
+class Inputs:
+    """Keeps large files in `folder`, and drops the least recently used ones above `bytes_max`."""
+
+    def __init__(self, folder: Path, bytes_max: int) -> None:
+        self._folder = folder
+        self._bytes_max = bytes_max
+        self._sizes: dict[Path, int] = {}
+        self._writing: set[Path] = set()
+        self._changed = threading.Condition()
+
+    def lay_out(self, source: FolderSource, target: Path, check: Callable[[], None]) -> None:
+        """Fill the empty folder `target`. Call `check`, which may raise, between chunks."""
+        for entry in source.folder.entries:
+            folder = target
+            for name in entry.path.split("/")[:-1]:
+                if not (folder := folder / name).exists():
+                    folder.mkdir()
+                    folder.chmod(0o755)
+            if entry.size >= SHARED_BYTES_MIN:
+                self._link(source, entry, target / entry.path, check)
+            elif not entry.path.endswith("/"):
+                _assemble(source, entry, target / entry.path, check)
+
+    def trim(self, bytes_max: int) -> int:
+        """Drop files that no jail uses until at most `bytes_max` remain. Return the bytes that remain."""
+        with self._changed:
+            total = sum(self._sizes.values())
+            for path in list(self._sizes) if total > bytes_max else ():
+                if total > bytes_max and path.stat().st_nlink == 1:
+                    path.unlink()
+                    total -= self._sizes.pop(path)
+            return total
+
+    def _link(self, source: FolderSource, entry: Entry, target: Path, check: Callable[[], None]) -> None:
+        kept = self._folder / blake3(b"".join(entry.chunks)).hex()
+        with self._changed:
+            while kept in self._writing:
+                self._changed.wait(0.25)
+                check()
+            if kept in self._sizes:
+                self._sizes[kept] = self._sizes.pop(kept)
+                os.link(kept, target)
+                return
+            self._writing.add(kept)
+        try:
+            self.trim(self._bytes_max - entry.size)
+            _assemble(source, entry, target, check)
+            with self._changed:
+                os.link(target, kept)
+                self._sizes[kept] = entry.size
+        finally:
+            with self._changed:
+                self._writing.remove(kept)
+                self._changed.notify_all()
+
+
+def _assemble(source: FolderSource, entry: Entry, target: Path, check: Callable[[], None]) -> None:
+    with target.open("xb") as file:
+        # Modes do not travel, and a command may be one of the files.
+        os.fchmod(file.fileno(), 0o555)
+        for chunk in entry.chunks:
+            check()
+            file.write(source.read(chunk))

@@ -1,0 +1,53 @@
+"""A script that becomes the bubblewrap of its arguments, at low priority and never as root."""
+
+import ctypes
+import os
+import sys
+
+NOBODY = 65534
+_NEW_MOUNT_NAMESPACE, _BIND, _RECURSIVE, _PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
+
+
+def expose(command: list[str]) -> None:
+    """Mount the command's sources where ``nobody`` reaches them, even if they lie below ``/root``.
+
+    Only this process sees the mounts. In a container that forbids them, the sources stay where they are.
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+
+    def mount(source: str, target: str, kind: bytes | None, flags: int) -> None:
+        if libc.mount(source.encode(), target.encode(), kind, ctypes.c_ulong(flags), None):
+            raise OSError(ctypes.get_errno(), f"cannot mount {target}")
+
+    if libc.unshare(_NEW_MOUNT_NAMESPACE):
+        return
+    mount("none", "/", None, _RECURSIVE | _PRIVATE)
+    places = [at + 1 for at, word in enumerate(command) if word in ("--bind", "--ro-bind")]
+    sources = {at: os.open(command[at], os.O_PATH) for at in places}
+    mount("tmpfs", "/tmp", b"tmpfs", 0)
+    for at, descriptor in sources.items():
+        source, command[at] = f"/proc/self/fd/{descriptor}", f"/tmp/{at}"
+        (os.mkdir if os.path.isdir(source) else os.mknod)(command[at])
+        mount(source, command[at], None, _BIND | _RECURSIVE)
+
+
+def main(command: list[str]) -> None:
+    """Replace this process with the command."""
+    os.nice(19)
+    os.umask(0o022)
+    with open("/proc/self/oom_score_adj", "w") as score:
+        score.write("1000")
+    program = os.open(command[0], os.O_PATH)
+    if os.geteuid() == 0:
+        expose(command)
+        os.setgroups([])
+        os.setgid(NOBODY)
+        os.setuid(NOBODY)
+    os.execve(program, command, {})
+
+
+if __name__ == "__main__":
+    try:
+        main(sys.argv[1:])
+    except OSError as error:
+        sys.exit(str(error))

@@ -1,0 +1,224 @@
+"""One jail as the node sees it: a bubblewrap process, its folder, and a socket whose bytes are hostile."""
+
+from __future__ import annotations
+
+import os
+import platform
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from noria._core import MachineFailure
+from noria.native.calls import Call
+from noria.native.jail import launcher, worker
+from noria.native.jail.seccomp import ARCHITECTURES, build_filter
+from noria.native.jail.usage import Meter
+from noria.native.jail.view import ETC, SCRATCH, View
+from noria.primitives.text import mask_unprintable
+
+TICK_SECONDS: Final = 0.25
+START_SECONDS: Final = 60
+DEATH_SECONDS: Final = 30
+THREADS_MAX: Final = 512 + 16 * (os.cpu_count() or 1)
+"""The limit for a call's processes and threads. Many libraries start a thread for each core that exists."""
+INSTALL: Final = "install bubblewrap 0.8 or later, for example with `sudo apt install bubblewrap`"
+ALLOW_NAMESPACES: Final = (
+    "allow unprivileged user namespaces. On Ubuntu 24.04, install `apparmor-profiles` and run `sudo "
+    "apparmor_parser -r /usr/share/apparmor/extra-profiles/bwrap-userns-restrict`; elsewhere, check the "
+    "sysctls `user.max_user_namespaces` and `kernel.unprivileged_userns_clone`, or the container's options"
+)
+
+
+class JailUnavailable(MachineFailure):
+    """No jail starts on this machine. The message names the remedy."""
+
+
+class JailBroken(MachineFailure):
+    """A jail has died, or has broken the protocol."""
+
+
+def remove_folder(folder: Path) -> None:
+    """Remove a folder in which jails have run, however they have left it. They must be dead."""
+    with suppress(FileNotFoundError):
+        worker.empty(str(folder))
+        folder.rmdir()
+
+
+def _scope(*limits: str) -> list[str]:
+    user = ["--user"] if os.geteuid() else []
+    return [
+        "systemd-run",
+        *user,
+        "--scope",
+        "--quiet",
+        "--collect",
+        *(f"--property={x}" for x in limits),
+        "--",
+    ]
+
+
+@cache
+def has_scopes() -> bool:
+    """Return whether systemd gives this user scopes, in which the kernel enforces limits."""
+    with suppress(OSError, subprocess.TimeoutExpired):
+        if Path("/run/systemd/system").is_dir():
+            command = [*_scope("MemoryMax=64M", "MemorySwapMax=0", "TasksMax=8", "CPUQuota=100%"), "true"]
+            return subprocess.run(command, capture_output=True, timeout=10).returncode == 0
+    return False
+
+
+class Jail:
+    """A started jail for calls like `call`. It dies with the thread that has created it.
+
+    Each wait calls `tick` at least four times a second, which raises to end the wait.
+    """
+
+    def __init__(self, folder: Path, view: View, call: Call, packages: Sequence[Path], kit: bytes) -> None:
+        self.folder = folder
+        self.files = folder / "own" / "files"
+        self.tick: Callable[[], None] = lambda: None
+        self._meter: Meter | None = None
+        self._stack = ExitStack()
+        try:
+            self._prepare(kit)
+            self._start(view, call, packages)
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def meter(self) -> Meter:
+        """Measures this jail."""
+        assert self._meter is not None
+        return self._meter
+
+    def send(self, data: bytes | memoryview) -> None:
+        """Send all of `data`."""
+        rest = memoryview(data)
+        while rest:
+            rest = rest[self._transfer(self._socket.send, rest) :]
+
+    def receive(self) -> tuple[int, bytes]:
+        """Return the kind and the data of the next frame."""
+        kind, length = worker.FRAME.unpack(self._read(worker.FRAME.size))
+        if length > worker.FRAME_BYTES_MAX:
+            raise JailBroken("the jail has sent too long a message")
+        return kind, self._read(length)
+
+    def close(self) -> None:
+        """Kill all processes, and remove the folder once they are dead."""
+        with self._stack:
+            if self._meter is not None:
+                self._process.kill()
+                self._socket.close()
+                ends = time.monotonic() + DEATH_SECONDS
+                while self._meter.processes() or not self._has_worker_died():
+                    if time.monotonic() > ends:
+                        return
+                    time.sleep(0.002)
+        with suppress(OSError):
+            remove_folder(self.folder)
+
+    def _has_worker_died(self) -> bool:
+        try:
+            return (
+                Path(f"/proc/self/fd/{self.meter.proc}/1/stat").read_bytes().rpartition(b") ")[2][:1] in b"ZX"
+            )
+        except OSError:
+            return True
+
+    def _read(self, length: int) -> bytes:
+        data = bytearray(length)
+        rest = memoryview(data)
+        while rest:
+            rest = rest[self._transfer(self._socket.recv_into, rest) :]
+        return bytes(data)
+
+    def _transfer(self, move: Callable[[memoryview], int], data: memoryview) -> int:
+        self.tick()
+        try:
+            if count := move(data):
+                return count
+        except TimeoutError:
+            return 0
+        except ConnectionError:
+            pass
+        raise JailBroken(f"the jail has ended unexpectedly: {self._last_words()}")
+
+    def _last_words(self) -> str:
+        lines = (self.folder / "errors").read_text(errors="replace").strip().splitlines()
+        return mask_unprintable(lines[-1][:300]) if lines else "it was killed"
+
+    def _prepare(self, kit: bytes) -> None:
+        self.files.mkdir(parents=True)
+        own = self.files.parent
+        texts = {name: text.encode() for name, text in ETC.items()}
+        for name, data in (texts | {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": kit}).items():
+            (own / name).write_bytes(data)
+        for path in (own, *own.iterdir()):
+            path.chmod(0o755)
+        for name in SCRATCH:
+            (self.folder / name).mkdir(0o700)
+            if os.geteuid() == 0:
+                os.chown(self.folder / name, launcher.NOBODY, launcher.NOBODY)
+
+    def _start(self, view: View, call: Call, packages: Sequence[Path]) -> None:
+        if sys.platform != "linux" or platform.machine() not in ARCHITECTURES:
+            raise JailUnavailable("native calls need Linux on x86-64 or AArch64: use another machine")
+        if (bubblewrap := shutil.which("bwrap")) is None:
+            raise JailUnavailable(f"native calls need a jail: {INSTALL}")
+        python = view.pythons.get(call.python)
+        (self.folder / "filter").write_bytes(build_filter(platform.machine()))
+        self._socket, inner = socket.socketpair()
+        self._stack.enter_context(self._socket)
+        # The kernel's limits lie above the call's, so that the watch usually comes first and names the cause.
+        tasks, memory = THREADS_MAX + 32, call.memory_bytes + call.memory_bytes // 8 + (64 << 20)
+        limits = f"MemoryMax={memory}", "MemorySwapMax=0", f"TasksMax={tasks}", f"CPUQuota={call.cores}00%"
+        with (
+            inner,
+            (self.folder / "filter").open("rb") as rules,
+            (self.folder / "errors").open("wb") as errors,
+        ):
+            command = [
+                *(_scope(*limits) if has_scopes() else ()),
+                *(str(view.own.program), "-I", "-S", launcher.__file__),
+                *(bubblewrap, "--seccomp", str(rules.fileno())),
+                *view.options(self.folder, python, packages, call.cores, memory),
+                *(str((python or view.own).program), "-P", "-S", f"{worker.OWN}/worker.py"),
+                *(str(inner.fileno()), str(tasks), *(f"/packages/{n}" for n in range(len(packages)))),
+            ]
+            self._process = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=errors,
+                pass_fds=(inner.fileno(), rules.fileno()),
+                start_new_session=True,
+            )
+        self._stack.callback(self._process.wait)
+        self._stack.callback(self._process.kill)
+        self._socket.settimeout(START_SECONDS)
+        try:
+            folders = socket.recv_fds(self._socket, 1, 2)[1]
+        except TimeoutError:
+            raise JailUnavailable(f"the jail has not started in {START_SECONDS} s: lower the load") from None
+        for descriptor in folders:
+            os.set_inheritable(descriptor, False)
+            self._stack.callback(os.close, descriptor)
+        if len(folders) != 2:
+            words = self._last_words()
+            remedy = "let every user read the interpreter and the folders of --native-path"
+            if "Unknown option" in words:
+                remedy = INSTALL
+            elif any(sign in words for sign in ("namespace", "uid map", "not permitted")):
+                remedy = ALLOW_NAMESPACES
+            raise JailUnavailable(f"the jail does not start ({words}): {remedy}")
+        self._meter = Meter(*folders)
+        self._socket.settimeout(TICK_SECONDS)

@@ -1,0 +1,116 @@
+"""Measures a jail from outside: its threads, its memory and its disk space."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+INODE_BYTES: Final = 4096
+"""What each file counts beside its blocks, so that empty files also reach a limit."""
+INODES_MAX: Final = 1 << 18
+DEPTH_MAX: Final = 128
+TOO_MUCH: Final = 1 << 62
+_FIELDS: Final = re.compile(rb"^(Threads|RssAnon|RssShmem|VmSwap|Pss_Anon|Pss_Shmem|SwapPss):\s+(\d+)", re.M)
+
+
+@dataclass(frozen=True, slots=True)
+class Meter:
+    """The descriptors of a jail's own ``/proc`` and ``/dev/shm``, which it sent before its first call."""
+
+    proc: int
+    shm: int
+
+    def processes(self) -> list[str]:
+        """Return the ids of the call's processes, which excludes the worker."""
+        return [name for name in os.listdir(self.proc) if name.isdigit() and name != "1"]
+
+    def threads_and_memory(self, unnamed_bytes: int, limit: int) -> tuple[int, int]:
+        """Return the number of threads and the bytes of memory, which are too high only below `limit`."""
+        tasks = [self._living_task(process) for process in self.processes()]
+        shm = os.fstatvfs(self.shm)
+        files = (shm.f_blocks - shm.f_bfree) * shm.f_frsize + (shm.f_files - shm.f_ffree) * 1024
+
+        def total(rows: list[tuple[int, int]]) -> int:
+            # Mapped shared memory is mostly that of these files, so the sum would count it twice.
+            return sum(row[0] for row in rows) + max(sum(row[1] for row in rows), files + unnamed_bytes)
+
+        rows = [
+            ((f.get(b"RssAnon", 0) + f.get(b"VmSwap", 0)) << 10, f.get(b"RssShmem", 0) << 10)
+            for _, f in tasks
+        ]
+        if total(rows) > limit:
+            # Forked processes share pages. Dividing these among them is slow, so it happens only here.
+            for index, (task, _) in enumerate(tasks):
+                if b"Pss_Anon" in (f := self._fields(f"{task}/smaps_rollup")):
+                    rows[index] = (f[b"Pss_Anon"] + f[b"SwapPss"]) << 10, f[b"Pss_Shmem"] << 10
+                elif b"RssAnon" not in self._fields(f"{task}/status"):
+                    rows[index] = 0, 0
+        return sum(fields.get(b"Threads", 0) for _, fields in tasks), total(rows)
+
+    def unnamed_files(self, disk: int) -> tuple[int, int]:
+        """Return the bytes of the open files without a name: on the device `disk`, and in memory."""
+        sizes = {}
+        for process in self.processes():
+            folder = f"/proc/self/fd/{self.proc}/{self._living_task(process)[0]}/fd"
+            with suppress(OSError):
+                for name in os.listdir(folder):
+                    with suppress(OSError):
+                        found = os.stat(f"{folder}/{name}")
+                        if stat.S_ISREG(found.st_mode) and not found.st_nlink:
+                            sizes[found.st_dev, found.st_ino] = found.st_blocks * 512 + INODE_BYTES
+        on_disk = sum(size for (device, _), size in sizes.items() if device == disk)
+        counted = disk, os.fstat(self.shm).st_dev
+        return on_disk, sum(size for (device, _), size in sizes.items() if device not in counted)
+
+    def _living_task(self, process: str) -> tuple[str, dict[bytes, int]]:
+        """Return a thread's folder and status. A process whose first thread has ended shows no memory."""
+        fields = self._fields(f"{process}/status")
+        if b"RssAnon" not in fields:
+            with suppress(OSError):
+                for thread in os.listdir(f"/proc/self/fd/{self.proc}/{process}/task"):
+                    if b"RssAnon" in (found := self._fields(f"{process}/task/{thread}/status")):
+                        return f"{process}/task/{thread}", found
+        return process, fields
+
+    def _fields(self, path: str) -> dict[bytes, int]:
+        try:
+            with open(os.open(path, os.O_RDONLY, dir_fd=self.proc), "rb", buffering=0) as file:
+                return {name: int(number) for name, number in _FIELDS.findall(file.read(1 << 14))}
+        except OSError:
+            return {}
+
+
+def disk_bytes(folders: list[Path]) -> int:
+    """Return the space that folders take while a call changes them, or `TOO_MUCH` for too many files."""
+    total = 0
+    for count, size in enumerate(size for folder in folders for size in _sizes(str(folder), None, 0)):
+        total += size
+        if count > INODES_MAX or total >= TOO_MUCH:
+            return TOO_MUCH
+    return total
+
+
+def _sizes(name: str, parent: int | None, depth: int) -> Iterator[int]:
+    """Yield the size of everything below a folder. Follow no link, and open no file."""
+    if depth > DEPTH_MAX:
+        yield TOO_MUCH
+        return
+    with suppress(OSError), ExitStack() as stack:
+        handle = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        stack.callback(os.close, handle)
+        path = f"/proc/self/fd/{handle}"
+        if (mode := os.fstat(handle).st_mode) & 0o500 != 0o500:
+            os.chmod(path, mode | 0o500)
+        for entry in stack.enter_context(os.scandir(path)):
+            with suppress(OSError):
+                found = entry.stat(follow_symlinks=False)
+                is_folder = stat.S_ISDIR(found.st_mode)
+                yield found.st_blocks * 512 // (1 if is_folder else max(1, found.st_nlink)) + INODE_BYTES
+                if is_folder:
+                    yield from _sizes(entry.name, handle, depth + 1)

@@ -1,0 +1,148 @@
+"""What a jail sees of this machine, as options of bubblewrap."""
+
+from __future__ import annotations
+
+import json
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.native.jail.worker import HOME, OWN, WORK
+
+SYSTEM: Final = (
+    *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64"),
+    *("/etc/ld.so.cache", "/etc/alternatives", "/etc/fonts", "/sys/devices/system/cpu"),
+)
+RESERVED: Final = (WORK, HOME, OWN, "/packages", "/proc", "/dev", "/sys", "/run")
+"""The jail has its own, or must not see the machine's."""
+THREAD_COUNTS: Final = (
+    *(
+        f"{library}_NUM_THREADS"
+        for library in ("OMP", "OPENBLAS", "MKL", "BLIS", "NUMEXPR", "NUMBA", "RAYON")
+    ),
+    *("POLARS_MAX_THREADS", "LOKY_MAX_CPU_COUNT", "PYTHON_CPU_COUNT"),
+)
+ETC: Final = {
+    "passwd": f"noria:x:1000:1000::{HOME}:/bin/sh\n",
+    "group": "noria:x:1000:\n",
+    "hosts": "127.0.0.1 localhost noria\n::1 localhost\n",
+}
+SCRATCH: Final = {"work": WORK, "tmp": "/tmp", "home": HOME}
+"""The writable folders: their names in a jail's folder, and their paths in the jail."""
+_DESCRIBE: Final = (
+    "import json, sys; v = sys.version_info; "
+    "print(json.dumps([v[0], v[1], sys.abiflags, sys._base_executable, sys.base_prefix]))"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Python:
+    """An interpreter outside any virtual environment, with a version such as ``3.12``."""
+
+    version: str
+    program: Path
+    prefix: Path
+
+    @classmethod
+    def find(cls, program: Path | None) -> Python:
+        """Describe the interpreter behind a program, or that of this process. May raise `ValueError`."""
+        facts = [*sys.version_info[:2], sys.abiflags, vars(sys)["_base_executable"], sys.base_prefix]
+        try:
+            if program is not None:
+                command = [str(program), "-I", "-c", _DESCRIBE]
+                facts = json.loads(subprocess.run(command, capture_output=True, timeout=30).stdout)
+            major, minor, flags, base, prefix = facts
+            if (major, minor) >= (3, 11):
+                return cls(f"3.{minor}{'t' * ('t' in flags)}", Path(base).resolve(), Path(prefix).resolve())
+        except (OSError, ValueError, TypeError, subprocess.TimeoutExpired):
+            pass
+        raise ValueError(f"{program} is not Python 3.11 or later: give --native-python an interpreter's path")
+
+
+class View:
+    """The folders and interpreters that jails may read.
+
+    Raises
+    ------
+    ValueError
+        If a folder is missing, or contains a home folder or one of `hidden`.
+    """
+
+    def __init__(self, paths: Sequence[Path], pythons: Sequence[Path], hidden: Sequence[Path]) -> None:
+        self.own = Python.find(None)
+        self.pythons = {python.version: python for python in (self.own, *map(Python.find, pythons))}
+        paths = [Path(os.path.normpath(path.absolute())) for path in paths]
+        homes = [
+            os.environ.get("HOME") or "/home",
+            "/root",
+            *(u.pw_dir for u in pwd.getpwall() if u.pw_uid >= 1000),
+        ]
+        private = [Path(os.path.realpath(path)) for path in (*hidden, "/home", *homes)]
+        self._system = [Path(path) for path in SYSTEM if Path(path).exists()]
+        self._added = [*paths, *(python.prefix for python in (self.own, *self.pythons.values()))]
+        for folder in (*self._system, *self._added):
+            for secret in private:
+                if secret.is_relative_to(folder.resolve()):
+                    raise ValueError(
+                        f"native calls cannot get {folder}, because they could then read {secret}: "
+                        "keep programs in a folder without keys or home folders"
+                    )
+        for folder in paths:
+            if not folder.is_dir():
+                raise ValueError(f"{folder} is not a folder: correct --native-path")
+            real = folder.resolve()
+            if real == Path("/tmp") or any(p.is_relative_to(r) for p in (folder, real) for r in RESERVED):
+                raise ValueError(f"native calls cannot get {folder}: move the programs, for example to /opt")
+        self._search = [str(path / "bin" if (path / "bin").is_dir() else path) for path in paths]
+        self._search += "/usr/local/bin", "/usr/bin", "/bin", str(self.own.program.parent)
+
+    def has_command(self, name: str) -> bool:
+        """Return whether a jail finds this program. A relative path names one of the call's own files."""
+        if "/" in name and not name.startswith("/"):
+            return True
+        if "\0" in name or (found := shutil.which(name, path=":".join(self._search))) is None:
+            return False
+        folders = [form for f in (*self._system, *self._added) for form in (f, f.resolve())]
+        forms = Path(os.path.normpath(found)), Path(found).resolve()
+        return all(any(map(form.is_relative_to, folders)) for form in forms)
+
+    def options(
+        self, folder: Path, python: Python | None, packages: Sequence[Path], cores: int, memory_bytes: int
+    ) -> list[str]:
+        """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on."""
+        words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]
+        words += "--uid", 1000, "--gid", 1000, "--hostname", "noria", "--as-pid-1"
+        words += "--new-session", "--die-with-parent", "--clearenv", "--proc", "/proc", "--dev", "/dev"
+        words += "--size", memory_bytes, "--tmpfs", "/dev/shm", "--ro-bind", folder / "own", OWN
+        for name, path in SCRATCH.items():
+            words += "--bind", folder / name, path
+        # A call must not move or fill the folders that lead to a mount below /tmp.
+        covers = {Path(*path.parts[:3]) for path in self._added if path.is_relative_to("/tmp")}
+        for cover in covers:
+            words += "--tmpfs", cover
+        mounted: list[Path] = []
+        for source in (*self._system, *sorted(self._added)):
+            if not any(map(source.is_relative_to, mounted)):
+                mounted.append(source)
+                is_link = source.parent == Path("/") and source in self._system and source.is_symlink()
+                words += (
+                    ("--symlink", source.readlink(), source) if is_link else ("--ro-bind", source, source)
+                )
+        for index, source in enumerate(packages):
+            words += "--ro-bind", source, f"/packages/{index}"
+        for name in ETC:
+            words += "--symlink", f"{OWN}/{name}", f"/etc/{name}"
+        words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", WORK
+        for fixed in (*covers, "/dev", "/"):
+            words += "--remount-ro", fixed
+        search = self._search if python is None else [str(python.program.parent), *self._search]
+        variables = {"PATH": ":".join(search), "HOME": HOME, "USER": "noria", "LANG": "C.UTF-8"}
+        for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
+            words += "--setenv", name, value
+        return [str(word) for word in words]

@@ -1,0 +1,320 @@
+"""The first process of a jail. It starts each call, ends its processes, and sends what it has made.
+
+This script runs under any Python from 3.11, with only the standard library. A Python call runs in the
+*runner*, a child that keeps its imports and is stopped between calls. No call can signal or read the worker,
+and all processes die with it.
+
+A frame is ``kind u8 ‖ length u32 ‖ data``. The node sends ORDER and the payload. The worker answers
+``STARTED (STDOUT | LOG)* ENDED (FILE CHUNK*)* DONE``.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import importlib
+import json
+import os
+import resource
+import select
+import signal
+import site
+import socket
+import stat
+import struct
+import sys
+import time
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import NoReturn
+
+FRAME = struct.Struct("<BI")
+ORDER, STARTED, STDOUT, LOG, ENDED, FILE, CHUNK, DONE = range(8)
+FRAME_BYTES_MAX = 1 << 20
+LOG_BYTES_MAX = 64 << 10
+LOG_SECONDS = 0.05
+SUCCEEDED, RAISED = "succeeded", "raised"
+"""ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
+WORK, HOME, OWN, FILES = "/job", "/home/noria", "/noria", "/noria/files"
+_GAP = b"\n[...]\n"
+_SET_DUMPABLE = 4
+
+
+def clip(log: bytes) -> bytes:
+    """Return a log, or its start and its end if it is too long."""
+    half = LOG_BYTES_MAX // 2
+    return log if len(log) <= LOG_BYTES_MAX else log[:half] + _GAP + log[len(_GAP) - half :]
+
+
+def empty(folder: str, kept: Collection[str] = ()) -> None:
+    """Remove the content of a folder that no running process can change. Follow no link.
+
+    Subfolders move to the top first, so no depth exhausts the stack or the length of a path.
+    """
+    os.chmod(folder, 0o755)
+    pending = [folder]
+    while pending:
+        current = pending.pop()
+        for name in os.listdir(current):
+            path = f"{current}/{name}"
+            if current == folder and name in kept:
+                continue
+            if stat.S_ISDIR(os.lstat(path).st_mode):
+                os.chmod(path, 0o700)
+                pending.append(f"{folder}/{os.urandom(16).hex()}")
+                os.rename(path, pending[-1])
+            else:
+                os.unlink(path)
+        if current != folder:
+            os.rmdir(current)
+
+
+def send(channel: socket.socket, kind: int, data: bytes = b"") -> None:
+    """Send one frame."""
+    channel.sendall(FRAME.pack(kind, len(data)) + data)
+
+
+def receive(channel: socket.socket, length: int) -> bytes:
+    """Return exactly `length` bytes, or raise `EOFError`."""
+    data = b""
+    while len(data) < length:
+        if not (more := channel.recv(length - len(data), socket.MSG_WAITALL)):
+            raise EOFError
+        data += more
+    return data
+
+
+def link_files(folder: str = "") -> None:
+    """Give the working folder a link to each of the call's files."""
+    for entry in os.scandir(f"{FILES}/{folder}"):
+        path = folder + entry.name
+        if not entry.is_dir():
+            os.symlink(entry.path, path)
+        elif path != ".noria":
+            os.mkdir(path)
+            link_files(path + "/")
+
+
+def new_files() -> Iterator[str]:
+    """Yield the new files and the new empty folders. A link counts if it leads to a regular file."""
+    pending = [""]
+    while pending:
+        folder = pending.pop()
+        if len(folder) > 2048:
+            yield folder + "/"  # The node refuses this name.
+            return
+        os.chmod(folder or ".", 0o755)
+        entries = list(os.scandir(folder or "."))
+        if not entries and not os.path.isdir(f"{FILES}/{folder}"):
+            yield folder
+        for entry in entries:
+            path = folder + entry.name
+            if path == "tmp":
+                continue
+            if entry.is_dir(follow_symlinks=False):
+                pending.append(path + "/")
+            elif entry.is_file(follow_symlinks=False):
+                os.chmod(path, 0o644)
+                yield path
+            elif os.path.isfile(path) and os.readlink(path) != f"{FILES}/{path}" and os.access(path, os.R_OK):
+                yield path
+
+
+def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None:
+    """Be the runner: answer each payload with its stdout on `pipe`, and then with one byte on `channel`."""
+    runner = os.getpid()
+    sys.path.append(f"{OWN}/kit.zip")
+    os.environ["PYTHONPATH"] = ":".join([sys.path[-1], *packages])
+    site.setquit()
+    for folder in packages:
+        site.addsitedir(folder)
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    main = importlib.import_module("noria_kit").main
+    with open(pipe, "wb") as stream:
+        while True:
+            length = int.from_bytes(receive(channel, 8), "little")
+            os.chdir(WORK)
+            stdout, has_succeeded = main(receive(channel, length))
+            for printed in sys.stdout, sys.stderr:
+                with suppress(Exception):
+                    printed.flush()
+            if os.getpid() != runner:
+                return
+            if process := sys.modules.get("multiprocessing.process"):
+                # It remembers a folder in /tmp, which the next call will not find.
+                process.current_process()._config.pop("tempdir", None)
+            stream.write(stdout)
+            stream.flush()
+            del stdout
+            channel.sendall(b"\1" if has_succeeded else b"\0")
+
+
+class Worker:
+    """Runs the calls that arrive on the node's socket, one at a time."""
+
+    def __init__(self, node: socket.socket, packages: list[str]) -> None:
+        self.node = node
+        self.packages = packages
+        self.mounts = os.listdir("/tmp")
+        self.prctl = ctypes.CDLL(None).prctl
+        self.prctl(_SET_DUMPABLE, 0, 0, 0, 0)
+        self.child = 0
+        self.cores: list[int] = []
+        # The handler does nothing, but each signal leaves a byte in the pipe.
+        self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+    def serve(self) -> NoReturn:
+        """Run calls until the node closes its socket."""
+        while True:
+            order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
+            link_files()
+            self.pin(order["cores"])
+            send(self.node, STARTED)
+            if self.child:
+                os.kill(self.child, signal.SIGCONT)
+            else:
+                self.fork(order["command"])
+            if not order["command"]:
+                self.pass_payload(order["length"])
+            code = self.follow()
+            code = SUCCEEDED if order["command"] and code == 0 else code
+            send(self.node, ENDED, str(code).encode())
+            for path in sorted(new_files(), key=os.fsencode) if code == SUCCEEDED else ():
+                self.send_file(path)
+            for folder in WORK, "/tmp", "/dev/shm":
+                empty(folder, self.mounts if folder == "/tmp" else ())
+            send(self.node, DONE)
+
+    def pin(self, cores: list[int]) -> None:
+        """Move the worker and the runner's threads to these cores."""
+        if cores != self.cores:
+            self.cores = cores
+            for thread in ["0", *(os.listdir(f"/proc/{self.child}/task") if self.child else ())]:
+                with suppress(OSError):
+                    os.sched_setaffinity(int(thread), cores)
+
+    def fork(self, command: list[str]) -> None:
+        """Start the command, or the runner if it is empty."""
+        (self.stdout, stdout), (self.log, log) = os.pipe(), os.pipe()
+        self.channel, channel = socket.socketpair()
+        self.child = os.fork()
+        if self.child:
+            channel.close()
+            os.close(stdout)
+            os.close(log)
+            return
+        code = 0
+        try:
+            self.node.close()
+            self.channel.close()
+            self.prctl(_SET_DUMPABLE, 1, 0, 0, 0)
+            os.setsid()
+            os.dup2(stdout if command else log, 1)
+            os.dup2(log, 2)
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            if command:
+                signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+                signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
+                os.execvp(command[0], command)
+            serve_python(channel, stdout, self.packages)
+        except BaseException as error:
+            code = 127 if command else 1
+            if command:
+                os.write(2, f"cannot run {command[0]!r}: {error}\n".encode())
+            else:
+                sys.__excepthook__(type(error), error, error.__traceback__)
+        finally:
+            os._exit(code)
+
+    def pass_payload(self, length: int) -> None:
+        """Copy the payload to the runner. If that has died, `follow` reports it."""
+        with suppress(OSError):
+            self.channel.sendall(length.to_bytes(8, "little"))
+        for at in range(0, length, FRAME_BYTES_MAX):
+            data = receive(self.node, min(FRAME_BYTES_MAX, length - at))
+            with suppress(OSError):
+                self.channel.sendall(data)
+
+    def follow(self) -> int | str | None:
+        """Forward the call's output until it has ended and nothing of it runs. Return its exit code."""
+        sources = [self.stdout, self.log, self.exits, self.channel.fileno()]
+        code: int | str | None = None
+        log, sent = b"", 0.0
+        while True:
+            wait = 0 if code is not None else LOG_SECONDS if log else None
+            ready = select.select(sources, [], [], wait)[0]
+            is_over = code is not None and not ready
+            for source in ready:
+                try:
+                    data = os.read(source, 1 << 16)
+                except ConnectionError:
+                    data = b""
+                if not data:
+                    sources.remove(source)
+                elif source == self.stdout:
+                    send(self.node, STDOUT, data)
+                elif source == self.log:
+                    log = clip(log + data)
+                elif code is None:
+                    code = self.reap() if source == self.exits else SUCCEEDED if data == b"\1" else RAISED
+                    if code is not None:
+                        self.halt(may_keep_runner=source != self.exits)
+            # However much a call prints, the node gets little.
+            if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
+                send(self.node, LOG, log)
+                log, sent = b"", time.monotonic()
+            if is_over:
+                if not self.child:
+                    self.channel.close()
+                    os.close(self.stdout)
+                    os.close(self.log)
+                return code
+
+    def reap(self) -> int | None:
+        """Collect the processes that have ended, and return the child's exit code if it is among them."""
+        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            if ended[0] == self.child:
+                return os.waitstatus_to_exitcode(ended[1])
+        return None
+
+    def halt(self, may_keep_runner: bool) -> None:
+        """Stop the runner if it is alone. Otherwise kill it too, because it may rely on the others."""
+        if may_keep_runner:
+            os.kill(self.child, signal.SIGSTOP)
+            is_stopped = os.WIFSTOPPED(os.waitpid(self.child, os.WUNTRACED)[1])
+            if is_stopped and sum(name.isdigit() for name in os.listdir("/proc")) == 2:
+                return
+        self.child = 0
+        with suppress(ProcessLookupError, ChildProcessError):
+            os.kill(-1, signal.SIGKILL)
+            while True:
+                os.wait()
+
+    def send_file(self, path: str) -> None:
+        """Send a file's size and name, and then its chunks."""
+        size = 0 if path.endswith("/") else os.stat(path).st_size
+        send(self.node, FILE, size.to_bytes(8, "little") + os.fsencode(path))
+        if size:
+            with open(path, "rb") as file:
+                for at in range(0, size, FRAME_BYTES_MAX):
+                    send(self.node, CHUNK, file.read(min(FRAME_BYTES_MAX, size - at)))
+
+
+def main(descriptor: str, tasks: str, *packages: str) -> None:
+    """Give the node the folders in which it measures the jail, and serve it."""
+    node = socket.socket(fileno=int(descriptor))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError):  # The limit is lower already.
+        resource.setrlimit(resource.RLIMIT_NPROC, (int(tasks), int(tasks)))
+    worker = Worker(node, list(packages))
+    folders = [os.open(folder, os.O_RDONLY) for folder in ("/proc", "/dev/shm")]
+    socket.send_fds(node, [b"\0"], folders)
+    with suppress(EOFError):
+        worker.serve()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

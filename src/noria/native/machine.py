@@ -1,0 +1,354 @@
+"""Runs native calls in jails on this machine. See `docs/protocol/native.md`."""
+
+from __future__ import annotations
+
+import itertools
+import queue
+import site
+import sys
+import threading
+from collections.abc import Callable, Hashable, Sequence
+from concurrent.futures import CancelledError, Future
+from contextlib import AbstractContextManager, ExitStack, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final, Protocol
+
+from noria._core import MachineFailure
+from noria.native.calls import MEMORY_BYTES_MIN, Call
+from noria.native.jail import worker
+from noria.native.jail.cores import claim_cores
+from noria.native.jail.exchange import Exchange, LimitReached
+from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folder
+from noria.native.jail.process import JailUnavailable as JailUnavailable
+from noria.native.jail.view import View
+from noria.native.jail.watch import Storage, Watch, out_of_memory
+from noria.primitives.disk.file_lock import try_lock
+from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.source import FolderSource
+from noria.work.receipts import Status
+
+IDLE_SECONDS: Final = 60
+CLOSE_SECONDS: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class MachineSettings:
+    """What a machine gives to native calls.
+
+    Attributes
+    ----------
+    folder
+        Holds the scratch space and the calls' files. One process owns it.
+    paths
+        More folders that calls may read. Their ``bin``, or else they themselves, join ``PATH``.
+    pythons
+        Interpreters beside that of this process.
+    hidden
+        The miner's keys. No folder that calls may read can contain one.
+    """
+
+    folder: Path
+    cores: int
+    memory_bytes: int
+    storage_bytes: int
+    paths: tuple[Path, ...] = ()
+    pythons: tuple[Path, ...] = ()
+    hidden: tuple[Path, ...] = ()
+
+
+class Installer(Protocol):
+    """Provides the packages of Python calls."""
+
+    def use(
+        self, python: Path, requirements: Sequence[str], stop: threading.Event, on_note: Callable[[str], None]
+    ) -> AbstractContextManager[Path]:
+        """Return a folder for ``sys.path``, which stays until the context ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ended:
+    """The paid result of a call. `noria.native.calls` gives the format of its output."""
+
+    status: Status
+    output: bytes
+    log: bytes
+    milliseconds: int
+
+
+class Run(Future[Ended]):
+    """A call. It fails with `MachineFailure`, or is cancelled once `stop` has ended its processes.
+
+    Attributes
+    ----------
+    note
+        What the call waits for, such as an installation; empty while it runs.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.note = ""
+        self.stopping = threading.Event()
+
+    def stop(self) -> None:
+        """Kill the call, unless it has ended."""
+        self.stopping.set()
+
+    def cancel(self) -> bool:
+        """Stop the call. The future is cancelled only when its cores are free."""
+        self.stop()
+        return self.cancelled()
+
+    def check(self) -> None:
+        """Raise `CancelledError` if the call must stop."""
+        if self.stopping.is_set():
+            raise CancelledError
+
+    def settle(self, outcome: Ended | BaseException) -> None:
+        """Complete the future."""
+        if isinstance(outcome, Ended):
+            self.set_result(outcome)
+        elif self.stopping.is_set():
+            super().cancel()
+            self.set_running_or_notify_cancel()
+        else:
+            self.set_exception(outcome)
+
+
+@dataclass(frozen=True, slots=True)
+class _Order:
+    run: Run
+    call: Call
+    payload: memoryview
+    folder: FolderSource | None
+    spool: Path
+
+
+@dataclass(eq=False, slots=True)
+class _Lane:
+    """The thread of one jail. `kind` is what its calls have in common, and `run` is None while it is idle."""
+
+    owner: Hashable
+    kind: Hashable
+    call: Call
+    run: Run | None = None
+    orders: queue.SimpleQueue[_Order | None] = field(default_factory=queue.SimpleQueue)
+    files: bytes = EMPTY_FOLDER.id
+    cores: list[int] = field(default_factory=list)
+
+
+class Machine:
+    """Runs calls in jails, which it reuses. Any thread may call it.
+
+    The caller keeps the cores and the memory of the running calls within the totals. Without `packages`,
+    calls see the packages of this process.
+
+    Raises
+    ------
+    JailUnavailable
+        If no jail starts.
+    ValueError
+        If a setting is invalid, or another process uses the folder.
+    """
+
+    def __init__(self, settings: MachineSettings, packages: Installer | None) -> None:
+        self.settings = settings
+        self._packages = packages
+        self._folder = settings.folder.absolute() / "jails"
+        self._view = View(settings.paths, settings.pythons, (*settings.hidden, self._folder))
+        self.pythons = list(self._view.pythons)
+        self._storage = Storage(self._folder, settings.storage_bytes)
+        self._numbers = itertools.count()
+        self._lock = threading.Lock()
+        self._lanes: list[_Lane] = []
+        self._threads: list[threading.Thread] = []
+        self._is_closed = False
+        with ExitStack() as stack:
+            try:
+                settings.folder.mkdir(parents=True, exist_ok=True)
+                if not try_lock(stack.enter_context((settings.folder / "jails.lock").open("a"))):
+                    raise ValueError(f"another process runs native calls in {settings.folder}: stop it first")
+                remove_folder(self._folder)
+                self._folder.mkdir(0o700)
+                stack.callback(remove_folder, self._folder)
+                (self._folder / "files").mkdir()
+                trial = Call(cores=1, memory_bytes=MEMORY_BYTES_MIN, seconds=1, nonce=b"")
+                Jail(self._folder / "trial", self._view, trial, (), b"").close()
+            except OSError as error:
+                raise JailUnavailable(f"the jail cannot use its folder ({error}): choose another") from None
+            self._owned = stack.pop_all()
+
+    def has_command(self, name: str) -> bool:
+        """Return whether calls can run this program."""
+        return self._view.has_command(name)
+
+    def start(
+        self, owner: Hashable, call: Call, payload: memoryview, folder: FolderSource | None, spool: Path
+    ) -> Run:
+        """Start a call, and return at once. Only calls of one `owner` share a jail.
+
+        `spool` gets the distinct chunks of the new files, as `noria.native.outputs.spooled` expects them.
+        """
+        run = Run()
+        length = 4 + int.from_bytes(payload[:4], "little")
+        kit, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
+        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, kit
+        with self._lock:
+            if self._is_closed:
+                run.settle(MachineFailure("the machine has stopped running native calls"))
+                return run
+            lane = next((lane for lane in self._lanes if lane.run is None and lane.kind == kind), None)
+            if lane is None:
+                self._lanes.append(lane := _Lane(owner, kind, call))
+                thread = threading.Thread(
+                    target=self._serve, args=(lane, kit), name="noria-jail", daemon=True
+                )
+                self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
+                thread.start()
+            lane.run = run
+            lane.orders.put(_Order(run, call, rest, folder, spool))
+            # An idle jail keeps its memory, so it must fit beside the running ones.
+            for idle in [lane for lane in self._lanes if lane.run is None]:
+                if (
+                    sum(lane.call.memory_bytes for lane in self._lanes) > self.settings.memory_bytes
+                    or len(self._lanes) > 2 * self.settings.cores
+                ):
+                    self._retire(idle)
+        return run
+
+    def release(self, owner: Hashable) -> None:
+        """End the idle jails of an owner."""
+        with self._lock:
+            for lane in [lane for lane in self._lanes if lane.run is None and lane.owner == owner]:
+                self._retire(lane)
+
+    def close(self) -> None:
+        """Stop all calls, and remove their files."""
+        with self._lock:
+            self._is_closed = True
+            for lane in list(self._lanes):
+                if lane.run is not None:
+                    lane.run.stop()
+                self._retire(lane)
+        others = [thread for thread in self._threads if thread is not threading.current_thread()]
+        for thread in others:
+            thread.join(CLOSE_SECONDS)
+        # The folder of a jail that has not died is not safe to remove. The next owner does that.
+        with suppress(OSError):
+            self._owned.close()
+
+    def _retire(self, lane: _Lane) -> None:
+        if lane in self._lanes:
+            self._lanes.remove(lane)
+            lane.orders.put(None)
+
+    def _serve(self, lane: _Lane, kit: bytes) -> None:
+        """Run a jail from its start to its end, because bubblewrap dies with the thread that starts it."""
+        order = lane.orders.get()
+        assert order is not None
+        outcome: Ended | BaseException
+        try:
+            with ExitStack() as stack:
+                packages = self._packages_of(order, stack)
+                jail = Jail(self._folder / str(next(self._numbers)), self._view, order.call, packages, kit)
+                stack.callback(self._storage.used.pop, jail, None)
+                stack.callback(jail.close)
+                watch = Watch(jail, self._storage, order.call.memory_bytes)
+                while True:
+                    outcome, is_reusable = self._run(lane, jail, watch, order)
+                    if not is_reusable:
+                        break
+                    with self._lock:
+                        lane.run = None
+                    order.run.settle(outcome)
+                    order = None
+                    del outcome
+                    if (order := self._next_order(lane)) is None:
+                        return
+        except OSError as error:
+            outcome = MachineFailure(f"the machine cannot run the call: {error}")
+        except Exception as error:
+            outcome = error
+        with self._lock:
+            self._retire(lane)
+        if order is not None:
+            if not isinstance(outcome, Ended) or outcome.status != Status.OK:
+                with suppress(OSError):
+                    order.spool.unlink()
+            order.run.settle(outcome)
+
+    def _next_order(self, lane: _Lane) -> _Order | None:
+        with suppress(queue.Empty):
+            return lane.orders.get(timeout=IDLE_SECONDS)
+        with self._lock:
+            if lane.run is None:
+                self._retire(lane)
+        return lane.orders.get()
+
+    def _packages_of(self, order: _Order, stack: ExitStack) -> list[Path]:
+        call, run = order.call, order.run
+        if call.command:
+            return []
+        if (python := self._view.pythons.get(call.python)) is None:
+            raise MachineFailure(f"this machine has no Python {call.python}: add one with --native-python")
+        if self._packages is None:
+            known = {*site.getsitepackages(), site.getusersitepackages()}
+            return [Path(p) for p in sys.path if (p in known or p.endswith("-packages")) and Path(p).is_dir()]
+        if not call.packages:
+            return []
+        use = self._packages.use(python.program, call.packages, run.stopping, partial(setattr, run, "note"))
+        folder = stack.enter_context(use)
+        run.note = ""
+        return [folder.absolute()]
+
+    def _run(self, lane: _Lane, jail: Jail, watch: Watch, order: _Order) -> tuple[Ended, bool]:
+        """Return a call's result, and whether its jail can run another."""
+        call = order.call
+        if call.command and not self.has_command(call.command[0]):
+            name = call.command[0][:100]
+            raise MachineFailure(f"this machine has no command {name!r}: install it, or use --native-path")
+        self._lay_out(lane, jail, order)
+        exchange = Exchange(jail, call)
+
+        def tick() -> None:
+            order.run.check()
+            watch.check(exchange)
+
+        jail.tick = tick
+        kills = _memory_kills()
+        try:
+            with claim_cores(call.cores, lane.cores) as lane.cores:
+                try:
+                    status, output = exchange.run(order.payload, lane.cores, order.spool)
+                except JailBroken:
+                    if _memory_kills() == kills:
+                        raise
+                    raise out_of_memory(call.memory_bytes) from None
+            if status == Status.FAILED and output == b"signal SIGKILL" and _memory_kills() > kills:
+                raise out_of_memory(call.memory_bytes)
+        except LimitReached as limit:
+            return Ended(limit.status, limit.reason.encode(), exchange.log, exchange.milliseconds), False
+        return Ended(status, output, exchange.log, exchange.milliseconds), watch.rest()
+
+    def _lay_out(self, lane: _Lane, jail: Jail, order: _Order) -> None:
+        def check() -> None:
+            order.run.check()
+            if self._storage.free_bytes() < 0 and self._storage.room() < 0:
+                raise MachineFailure("the miner's disk has less than 2 GiB free: free some space")
+
+        check()
+        folder = EMPTY_FOLDER if order.folder is None else order.folder.folder
+        if folder.size > self.settings.storage_bytes:
+            raise MachineFailure("the call's files exceed the miner's space: raise --native-storage")
+        if folder.id != lane.files:
+            lane.files = folder.id
+            worker.empty(str(jail.files))
+            if order.folder is not None:
+                self._storage.inputs.lay_out(order.folder, jail.files, check)
+
+
+def _memory_kills() -> int:
+    """Return how many processes the kernel has killed for lack of memory, if scopes make it do that."""
+    lines = Path("/proc/vmstat").read_text().splitlines() if has_scopes() else []
+    return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))
