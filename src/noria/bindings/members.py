@@ -6,11 +6,16 @@ All functions raise `ChainAccessError` if the chain is unavailable.
 from __future__ import annotations
 
 from itertools import chain
+from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.miner_list import PAGE, read_miner_addresses
+from noria.bindings.sending import SEND_SECONDS, TransactionSender
 from noria.execution.contract import Members
 from noria.primitives.types import Address
+
+VOUCH_GAS: Final = 120_000
+"""Enough for the last of 64 founders. An estimate could miss a write that a pending vote makes necessary."""
 
 
 async def is_member(access: ChainAccess, account: Address) -> bool:
@@ -35,6 +40,14 @@ async def read_founders(access: ChainAccess) -> list[Address] | None:
 async def read_objectors(access: ChainAccess, account: Address) -> list[Address]:
     """Return the founders that have expelled an account."""
     return await _accounts(access, "objectors", account) or []
+
+
+async def vouch(
+    founder: TransactionSender, account: Address, yes: bool | None, *, timeout_seconds: float = SEND_SECONDS
+) -> None:
+    """Send a founder's vote, and wait for its block. None is a yes that replaces no earlier vote."""
+    call = Members.encode("welcome", account) if yes is None else Members.encode("vouch", account, yes)
+    await founder.send_call(Members.address, call, gas=VOUCH_GAS, timeout_seconds=timeout_seconds)
 
 
 async def _accounts(access: ChainAccess, function: str, *arguments: object) -> list[Address] | None:

@@ -1,23 +1,38 @@
-"""Ask the issuer of a group's invitation for money."""
+"""Ask the issuer of a group's invitation for money or membership."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 
 from noria.bindings.access import ChainAccess, ChainAccessError, NotANode, TransactionResult
+from noria.bindings.members import is_member, read_founders
 from noria.client.providers.node_errors import NO_METHOD, CallFailed
 from noria.client.providers.node_socket import NodeSocket
+from noria.client.providers.saved_network import load_network
 from noria.market import sponsorship
 from noria.market.requester.errors import plain_text
-from noria.market.sponsorship import Declined, Outcome, Paid, Pay, Pending, Sponsor, Unconfirmed
+from noria.market.sponsorship import (
+    Admit,
+    Admitted,
+    Declined,
+    Outcome,
+    Paid,
+    Pay,
+    Pending,
+    Sponsor,
+    Unconfirmed,
+)
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.keys import PrivateKey
 from noria.primitives.seals import seal, unseal
 from noria.primitives.types import Address, Wei
 
@@ -32,6 +47,7 @@ _REFUSALS: Final = {
     sponsorship.STORE_UNUSABLE: "cannot read its invitations",
     NO_METHOD: "runs an older noria or a node without a group",
 }
+_Result = Paid | Admitted | Declined | Unconfirmed
 
 
 class PaymentUnconfirmed(ChainAccessError):
@@ -48,15 +64,13 @@ async def ask_sponsor(
     PaymentUnconfirmed
         If the sponsor may have sent the money.
     """
-    body = msgspec.json.encode(Pay(secrets.token_bytes(sponsorship.ID_BYTES), receiver, str(amount)))
-    request = seal(sponsor.key, body, sponsorship.CONTEXT)
-    for url in sponsor.urls:
-        if not isinstance(outcome := await _ask(url, sponsor.key, request), Declined):
-            break
-        if url == sponsor.urls[0]:
-            first = Declined(f"{_name(url)} {plain_text(outcome.reason, 500)}")
-    else:
-        return first
+    url, outcome = await _request(
+        sponsor, Pay(secrets.token_bytes(sponsorship.ID_BYTES), receiver, str(amount))
+    )
+    if isinstance(outcome, Declined):
+        return outcome
+    if isinstance(outcome, Admitted):
+        outcome = Unconfirmed("its answer names no payment")
     if isinstance(outcome, Paid):
         number = outcome.result.block_number
         if (await access.wait_head(number - 1, CONFIRM_SECONDS)).number >= number:
@@ -69,6 +83,35 @@ async def ask_sponsor(
     )
 
 
+async def seek_admission(
+    access: ChainAccess, account: PrivateKey, sponsors: Sequence[Sponsor] | None = None
+) -> str | None:
+    """Redeem invitations for an account, by default the saved network's, until one makes it a member.
+
+    Return None once `access` shows the membership, or else the reason and the remedy.
+    """
+    if await read_founders(access) is None:
+        return "the chain lacks the fork native: run `noria network upgrade` on each member"
+    if sponsors is None:
+        saved = load_network()
+        sponsors = saved.sponsors if saved and saved.genesis_root == access.genesis_root else ()
+    reasons = []
+    for sponsor in sponsors:
+        url, outcome = await _request(sponsor, Admit.signed(account, sponsor.key))
+        if isinstance(outcome, Admitted):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CONFIRM_SECONDS):
+                    head = await access.head()
+                    while not await is_member(access, account.address):
+                        head = await access.wait_head(head.number, CONFIRM_SECONDS)
+            break
+        reasons.append(outcome.reason if isinstance(outcome, Declined) else f"{_name(url)} gave no result")
+    if await is_member(access, account.address):
+        return None
+    shown, why = checksum_address(account.address), f" ({'; '.join(reasons)})" if reasons else ""
+    return f"{shown} is no member{why}: ask a founder to run `noria network admit {shown}`"
+
+
 def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:
     """Decode a sponsor's answer to a request, or raise `NotANode`."""
     try:
@@ -79,7 +122,17 @@ def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:
     return outcome
 
 
-async def _ask(url: str, key: bytes, request: bytes) -> Paid | Declined | Unconfirmed:
+async def _request(sponsor: Sponsor, request: Pay | Admit) -> tuple[str, _Result]:
+    """Try a sponsor's URLs until one does not decline, and return it with its answer."""
+    sealed, refusals = seal(sponsor.key, msgspec.json.encode(request), sponsorship.CONTEXT), []
+    for url in sponsor.urls:
+        if not isinstance(outcome := await _ask(url, sponsor.key, sealed), Declined):
+            return url, outcome
+        refusals.append((url, Declined(f"{_name(url)} {plain_text(outcome.reason, 500)}")))
+    return refusals[0]
+
+
+async def _ask(url: str, key: bytes, request: bytes) -> _Result:
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             socket = await NodeSocket.open(url, ANSWER_SECONDS)

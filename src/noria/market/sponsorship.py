@@ -1,4 +1,4 @@
-"""The messages with which an invitation's holder asks its issuer, the sponsor, for money.
+"""The messages with which an invitation's holder asks its issuer, the sponsor, for money or membership.
 
 The RPC method ``noria_groupPay`` carries them. Both directions are sealed with the invitation's key. A
 request can be repeated: the sponsor pays once for each id, and then reports that payment.
@@ -12,10 +12,13 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from noria.bindings.access import TransactionResult
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import PrivateKey, recover_address
 
 METHOD: Final = "noria_groupPay"
 CONTEXT: Final = METHOD.encode()
 """The context of a request's seal. That of a reply is its request."""
+ADMIT_TAG: Final = b"noria/admit/1"
 WRONG_CODE: Final = -32041
 """The JSON-RPC error code for a request that fails authentication."""
 STORE_UNUSABLE: Final = -32042
@@ -45,6 +48,33 @@ class Pay(Struct, frozen=True, tag=True):
     wei: Digits
 
 
+class Admit(Struct, frozen=True, tag=True):
+    """Asks a founder to make an account a member.
+
+    The seal keeps an eavesdropper from naming another account. The account's signature keeps a holder from
+    naming a stranger, whom the invitation's revocation would expel.
+    """
+
+    account: Annotated[bytes, Meta(min_length=20, max_length=20)]
+    signature: bytes
+
+    @classmethod
+    def signed(cls, account: PrivateKey, invitation_key: bytes) -> Admit:
+        """Return an account's request for one invitation."""
+        return cls(account.address, account.sign(blake3(ADMIT_TAG + invitation_key)))
+
+    def is_signed(self, invitation_key: bytes) -> bool:
+        """Return whether the account has made the request for this invitation."""
+        try:
+            return recover_address(blake3(ADMIT_TAG + invitation_key), self.signature) == self.account
+        except ValueError:
+            return False
+
+
+class Admitted(Struct, frozen=True, tag=True):
+    """The account is a member."""
+
+
 class Paid(Struct, frozen=True, tag=True):
     """The payment is in a block."""
 
@@ -52,7 +82,7 @@ class Paid(Struct, frozen=True, tag=True):
 
 
 class Pending(Struct, frozen=True, tag=True):
-    """The payment waits for a block. Repeat the request."""
+    """The transaction waits for a block. Repeat the request."""
 
 
 class Declined(Struct, frozen=True, tag=True):
@@ -67,4 +97,4 @@ class Unconfirmed(Struct, frozen=True, tag=True):
     reason: Annotated[str, Meta(max_length=1_000)]
 
 
-Outcome = Paid | Pending | Declined | Unconfirmed
+Outcome = Paid | Admitted | Pending | Declined | Unconfirmed

@@ -11,6 +11,7 @@ import typer
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options, notify_if_simulated
 from noria.cli.mining.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
 from noria.cli.mining.jury import JuryOption
+from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.network import NetworkTarget, chain_files, find_target
 from noria.cli.mining.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.cli.mining.oracle import OracleOptions
@@ -38,6 +39,7 @@ EXAMPLES: Final = examples(
     "noria mine --ask-price '0.002 gwei' --cores 4 --dir ./my-miner",
     "noria mine --enclave --no-bond",
     "noria mine --oracle",
+    "noria mine --native-for 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
     "noria mine --network ./network-folder",
     "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
 )
@@ -77,6 +79,7 @@ def mine(
     jury: JuryOption = None,
     enclave: EnclaveOptions,
     oracle: OracleOptions,
+    native: NativeOptions,
     no_bond: Annotated[
         bool,
         typer.Option(
@@ -150,6 +153,7 @@ def mine(
         register_enclave=enclave.register_enclave is not False,
         no_bond=no_bond,
         oracle=oracle.settings(),
+        native=native.settings(folder),
     )
     check_enclave_options(
         enclave=options.enclave, pccs=options.pccs, registers=options.register_enclave, has_bond=not no_bond
@@ -159,6 +163,8 @@ def mine(
         raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
     if no_bond and oracle.oracle:
         raise BadArgument("--oracle needs a bonded miner: remove it or --no-bond")
+    if no_bond and options.native.get("native"):
+        raise BadArgument("--native needs a bonded miner: remove it or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     local = Path(network) if network is not None and has_network(Path(network)) else None

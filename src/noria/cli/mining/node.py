@@ -155,12 +155,12 @@ def node_config(
         bool(target.bootstrap) and all(peer.startswith("/ip4/127.") for peer in target.bootstrap)
     )
     defaults = (LOCAL_LISTEN,) if is_local else NodeConfig().listen
-    oracle: dict[str, Any] = {
+    extras: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value
-        for name, value in with_environment(options.oracle).items()
+        for name, value in {**with_environment(options.oracle), **options.native}.items()
     }
-    if roots := oracle.get("oracle_roots"):
-        oracle["oracle_roots"] = Path(roots)
+    if roots := extras.get("oracle_roots"):
+        extras["oracle_roots"] = Path(roots)
     try:
         return NodeConfig(
             data_dir=home.node,
@@ -179,7 +179,7 @@ def node_config(
             register_enclave=options.register_enclave,
             unbonded_ask=None if options.ask is None else f"{options.ask} wei",
             log_level=log_level,
-            **oracle,
+            **extras,
         )
     except InvalidSetting as error:
         raise BadArgument(error.for_flag()) from None

@@ -32,6 +32,8 @@ class MiningOptions:
         Whether the miner registers only its enclave.
     oracle
         The result of `noria.cli.mining.oracle.OracleOptions.settings`.
+    native
+        The result of `noria.cli.mining.native.NativeOptions.settings`.
     """
 
     ask: int | None = None
@@ -43,6 +45,7 @@ class MiningOptions:
     register_enclave: bool = True
     no_bond: bool = False
     oracle: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    native: Mapping[str, Any] = field(default_factory=dict)
 
 
 def usable_cores(wanted: int) -> int:

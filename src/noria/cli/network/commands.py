@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
@@ -14,8 +15,10 @@ import typer
 from noria.cli.mining.enclave import notify_if_simulated
 from noria.cli.mining.folder import LOG
 from noria.cli.mining.log import last_lines
+from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
-from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder
+from noria.cli.network import members
+from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
 from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
 from noria.cli.network.group.output import note
@@ -40,6 +43,7 @@ from noria.work.runtimes import install_or_warn
 
 app = typer.Typer(help="Run a network on this machine, or on the machines of a group.", no_args_is_help=True)
 app.add_typer(group.app)
+app.add_typer(members.app)
 app.add_typer(network_app)
 WAIT_SECONDS: Final = 180.0
 ENCLAVES_SECONDS: Final = 900.0
@@ -61,6 +65,7 @@ DirOption = Annotated[
     epilog=examples(
         "noria network up --nodes 4",
         "noria network up --science",
+        "noria network up --native",
         "noria network up --enclaves",
         "noria network up --oracle --until panel",
         "noria network up --dir ./net --until finality",
@@ -81,6 +86,7 @@ def up(
     ] = False,
     science: ScienceOption = False,
     oracle: OracleOptions,
+    native: NativeOptions,
     until: Annotated[
         Until,
         typer.Option(help="Milestone that every node must reach before the command returns."),
@@ -116,10 +122,13 @@ def up(
     if member is not None:
         from noria.cli.network.group import process
 
+        member = process.change_native(folder, member, native.settings(folder, member.native))
         process.start(folder, member, foreground=foreground)
         return
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
+    consent = native.settings(folder)
+    is_native = consent.get("native", False)
 
     with NodeLauncher() as launcher:
         if has_network(folder):
@@ -139,13 +148,15 @@ def up(
             install_or_warn("nodes that lack it must fetch it from peers")
             note(f"using the network of {len(network.nodes)} nodes in {folder}")
         else:
-            from noria.node.devnet.creation import NetworkPlan, make_network
+            from noria.node.devnet.creation import NATIVE_DEV_FUNDS, NetworkPlan, make_network
 
             plan = NetworkPlan(units=units) if nodes is None else NetworkPlan(nodes=nodes, units=units)
-            plan = replace(plan, enclaves=enclaves, science=science)
+            plan = replace(
+                plan, enclaves=enclaves, science=science, funds=NATIVE_DEV_FUNDS if is_native else plan.funds
+            )
             network = make_network(folder, plan, lambda what, share: note(f"preparing {what}"))
-        if reporting:
-            stop_nodes(network, change_settings(network, reporting))
+        if reporting or consent:
+            stop_nodes(network, change_settings(network, reporting | consent))
         launcher.start(network, network.nodes)
     for node in network.nodes:
         note(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
@@ -155,11 +166,13 @@ def up(
             f"a panel needs four seats and a draw: wait with `noria network up --dir {folder} --until panel`"
         )
     _save_pointer(network.folder)
-    if until is not Until.NOTHING:
+    if until is not Until.NOTHING or is_native:
         usual_seconds = ENCLAVES_SECONDS if network.has_simulated_enclaves else WAIT_SECONDS
         await_milestone(network, until, wait_seconds or usual_seconds)
         network = load_network(network.folder)
         network.save()
+    if is_native:
+        asyncio.run(members.admit_wallet(network))
     if (used := saved_network.load_network()) is not None:
         note(f"jobs still go to {used.name}: pass --node {folder}, or run `noria network forget`")
     note(f"pages: {network.nodes[0].rpc_url}/ shows the chain, and `noria web` also your jobs")
@@ -188,7 +201,7 @@ def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
 
         operating.user_status(used, as_json=json_output)
         return
-    network = _load(_local_folder(given))
+    network = _load(local_folder(given))
     rows = [node_status(network, node) for node in network.nodes]
     if json_output:
         print(json.dumps({"nodes": rows}, indent=2))
@@ -216,7 +229,7 @@ def down(
         return
     if (used := _used_group(given)) is not None:
         raise CommandError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
-    folder = _local_folder(given)
+    folder = local_folder(given)
     if not has_network(folder):
         raise CommandError(f"{folder.absolute()} holds no network, so there is nothing to stop: check --dir")
     if remove and given is None and folder != DEFAULT_FOLDER:
@@ -244,7 +257,7 @@ def logs(
     """Print the last lines of the nodes' logs."""
     folder, member = find_folder(given)
     if member is None:
-        network = _load(_local_folder(given))
+        network = _load(local_folder(given))
         paths = [network.log(node) for node in ([network.node(name)] if name else network.nodes)]
     elif name:
         raise BadArgument(f"each machine of {member.name} has only its own log: remove {name!r:.80}")
@@ -263,7 +276,7 @@ def kill_node(
 
     Restart it with `noria network up`.
     """
-    network = _load(folder := _local_folder(given))
+    network = _load(folder := local_folder(given))
     node = network.node(name)
     kill(network, node)
     note(f"{node.name} was killed; restart it with `noria network up --dir {folder}`")
@@ -288,7 +301,7 @@ def partition(
     Each node disconnects from the peers listed in the `blocked-peers` file in its folder, and refuses them
     until the list changes.
     """
-    network = _load(_local_folder(given))
+    network = _load(local_folder(given))
     if bool(groups) == heal:
         raise BadArgument("pass either groups of nodes, such as `1,2 3,4`, or --heal")
     chosen = [[network.node(name.strip()) for name in group.split(",")] for group in groups or []]
@@ -318,14 +331,6 @@ def _save_pointer(folder: Path) -> None:
 def _used_group(given: Path | None) -> GroupNetwork | None:
     """Return the group that this user sends jobs to, unless the command means a local network."""
     return None if given is not None or has_network(DEFAULT_FOLDER) else saved_network.load_network()
-
-
-def _local_folder(given: Path | None) -> Path:
-    """Return the folder of the local network that a command means: the one that jobs from here find."""
-    if given is None and not has_network(DEFAULT_FOLDER) and (last := pointed_folder()) and has_network(last):
-        note(f"using the network in {last}")
-        return last
-    return given or DEFAULT_FOLDER
 
 
 def _load(folder: Path) -> Network:

@@ -8,7 +8,8 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.network.group.folder import Member, find_member
-from noria.client.providers.local_network import HERE
+from noria.cli.network.group.output import note
+from noria.client.providers.local_network import HERE, pointed_folder
 from noria.node.devnet.layout import has_network
 
 DEFAULT_FOLDER: Final = Path(HERE)
@@ -25,3 +26,11 @@ def find_folder(given: Path | None) -> tuple[Path, Member | None]:
     """Return the folder that a command means, and its settings if it belongs to a member of a group."""
     folder, member = find_member(given or (DEFAULT_FOLDER if has_network(DEFAULT_FOLDER) else None))
     return (given or DEFAULT_FOLDER, None) if member is None else (folder, member)
+
+
+def local_folder(given: Path | None) -> Path:
+    """Return the folder of the local network that a command means: the one that jobs from here find."""
+    if given is None and not has_network(DEFAULT_FOLDER) and (last := pointed_folder()) and has_network(last):
+        note(f"using the network in {last}")
+        return last
+    return given or DEFAULT_FOLDER

@@ -10,6 +10,7 @@ import typer
 
 from noria.cli.mining.enclave import EnclaveOptions
 from noria.cli.mining.jury import JuryOption
+from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import (
@@ -22,6 +23,7 @@ from noria.cli.shared.node_options import (
     relay_settings,
 )
 from noria.cli.shared.option_groups import with_groups
+from noria.node.config import NodeConfig
 
 EXAMPLES: Final = examples(
     "noria node --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400",
@@ -109,6 +111,7 @@ def node(
     jury: JuryOption = None,
     enclave: EnclaveOptions,
     oracle: OracleOptions,
+    native: NativeOptions,
     unbonded_ask: Annotated[
         str | None,
         typer.Option(
@@ -148,9 +151,10 @@ def node(
     Flags override `NORIA_…` environment variables, which override the configuration file. `noria config show`
     prints the resulting settings.
     """
-    given = {name: value for name, value in locals().items() if name not in ("config", "relay")}
+    given = {name: value for name, value in locals().items() if name not in ("config", "relay", "native")}
     # The fields `enclave` and `oracle` replace the groups of the same names.
-    settings, _ = load_settings(config, given | asdict(enclave) | asdict(oracle) | relay_settings(relay))
+    given |= asdict(enclave) | asdict(oracle) | relay_settings(relay)
+    settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
     from noria.cli.node.serving import serve
 
     serve(settings)

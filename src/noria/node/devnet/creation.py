@@ -41,6 +41,8 @@ START_SECONDS: Final = 1.0
 """Delay from the end of the work to genesis, plus `START_SECONDS_EACH` per node. A late node catches up."""
 START_SECONDS_EACH: Final = 0.5
 DEV_FUNDS: Final = Wei(10_000 * NOR)
+NATIVE_DEV_FUNDS: Final = Wei(10**7 * NOR)
+"""A native job locks 10,000 NOR by default."""
 ACCOUNTS: Final = "accounts"
 KEYSTORE_SCRYPT, KEYSTORE_ROUNDS = 1 << 12, 16_384
 """The password is stored next to the key files, so a costlier key derivation would add no protection."""
@@ -69,6 +71,8 @@ class NetworkPlan:
         The periods and limits of child chains.
     science
         Whether the chain also pins ``python-science``.
+    funds
+        The balance of each development account.
     """
 
     nodes: int = 4
@@ -79,6 +83,7 @@ class NetworkPlan:
     hub: HubParameters = LOCAL_HUB
     oracle: OracleParameters = LOCAL_ORACLE
     science: bool = False
+    funds: Wei = DEV_FUNDS
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -208,7 +213,7 @@ def _specification(
         timestamp=timestamp,
         extra_data=b"noria-devnet",
         parameters=plan.parameters,
-        funds={Address(account.address): DEV_FUNDS for account in dev_accounts()},
+        funds={Address(account.address): plan.funds for account in dev_accounts()},
         simulated_enclaves=plan.enclaves,
         hub=plan.hub,
         oracle=plan.oracle,

@@ -1,4 +1,4 @@
-"""The invitations that a member has issued, and the payments against their allowances.
+"""The invitations that a member has issued, the payments against their allowances, and their accounts.
 
 The member's commands and its node share one SQLite file. It holds the codes' keys, never the codes.
 """
@@ -24,16 +24,22 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.primitives.seals import unseal
 from noria.primitives.times import format_time
-from noria.primitives.types import NOR, Wei
+from noria.primitives.types import NOR, Address, Wei
 
 FILE: Final = "invitations.sqlite"
 LIFE_SECONDS: Final = 30 * 86_400
 ALLOWANCE: Final = Wei(10_000 * NOR)
 """The default: two bonds and some jobs, or about 280 core hours at the lowest price."""
+NATIVE_ALLOWANCE: Final = Wei(10**6 * NOR)
+"""The default in a native group: about 28,000 core hours."""
+ACCOUNTS_MAX: Final = 256
+"""The accounts that one invitation admits. It bounds the file and the fees."""
 INVITATIONS_MAX: Final = 256
 """The node tries each key on a request, so this bounds the work that a stranger can cause."""
 PAYMENTS_MAX: Final = 10_000
 """Per invitation. It bounds the file, and the fees, which the allowance does not include."""
+_REVOKED: Final = ""
+"""The invitation of the accounts that the node has yet to expel."""
 OWN: Final = "own"
 """The id of the invitation that fills the member's own wallet. It has no limits."""
 
@@ -44,6 +50,9 @@ CREATE TABLE IF NOT EXISTS invitations (
 );
 CREATE TABLE IF NOT EXISTS payments (
     invitation TEXT NOT NULL, id BLOB NOT NULL, result BLOB, PRIMARY KEY (invitation, id)
+);
+CREATE TABLE IF NOT EXISTS accounts (
+    invitation TEXT NOT NULL, account BLOB NOT NULL, PRIMARY KEY (invitation, account)
 );
 """
 
@@ -155,11 +164,35 @@ class IssuedInvitations:
             return _read(database, OWN)[0].key
 
     def revoke(self, name: str) -> Issued | None:
-        """Delete an invitation and return it, or None if the id is unknown."""
+        """Delete an invitation and return it, or None if the id is unknown. Its accounts await expulsion."""
         with self._connection() as database, transaction(database):
             found = _read(database, name)
+            query = "UPDATE OR REPLACE accounts SET invitation = ? WHERE invitation = ?"
+            database.execute(query, (_REVOKED, name))
             _delete(database, name)
         return found[0] if found else None
+
+    # ------------------------------------------------------------ accounts
+
+    def redeem(self, issued: Issued, account: Address) -> None:
+        """Record that an account has used an invitation to become a member, or raise `GroupError`."""
+        with self._connection() as database, transaction(database):
+            _still_stored(database, issued)
+            if account in _accounts(database, _REVOKED):
+                raise GroupError("an invitation of the account was revoked")
+            if len({account, *_accounts(database, issued.id)}) > ACCOUNTS_MAX:
+                raise GroupError(f"the invitation has admitted all its {ACCOUNTS_MAX} accounts")
+            database.execute("INSERT OR IGNORE INTO accounts VALUES (?, ?)", (issued.id, account))
+
+    def accounts(self, name: str = _REVOKED) -> list[Address]:
+        """Return the accounts that have redeemed an invitation; by default, those that await expulsion."""
+        with self._connection() as database:
+            return _accounts(database, name)
+
+    def drop_expulsion(self, account: Address) -> None:
+        """Stop an account from awaiting expulsion."""
+        with self._connection() as database:
+            database.execute("DELETE FROM accounts WHERE invitation = ? AND account = ?", (_REVOKED, account))
 
     # ------------------------------------------------------------ payments
 
@@ -178,12 +211,10 @@ class IssuedInvitations:
     def charge(self, issued: Issued, request: Pay) -> None:
         """Count a new request against its allowance on disk, or raise `GroupError`."""
         with self._connection() as database, transaction(database):
-            found = _read(database, issued.id)
-            if not found or found[0].key != issued.key:
-                raise GroupError("the invitation was revoked")
-            found[0].require_cover(int(request.wei))
+            found = _still_stored(database, issued)
+            found.require_cover(int(request.wei))
             database.execute("INSERT INTO payments (invitation, id) VALUES (?, ?)", (issued.id, request.id))
-            _count(database, found[0], int(request.wei), 1)
+            _count(database, found, int(request.wei), 1)
 
     def refund(self, issued: Issued, request: Pay) -> None:
         """Undo the charge for a payment that has never left this machine."""
@@ -226,6 +257,18 @@ def _read(database: sqlite3.Connection, only: str | None = None) -> list[Issued]
     ]
 
 
+def _still_stored(database: sqlite3.Connection, issued: Issued) -> Issued:
+    found = _read(database, issued.id)
+    if not found or found[0].key != issued.key:
+        raise GroupError("the invitation was revoked")
+    return found[0]
+
+
+def _accounts(database: sqlite3.Connection, name: str) -> list[Address]:
+    rows = database.execute("SELECT account FROM accounts WHERE invitation = ? ORDER BY rowid", (name,))
+    return [Address(account) for (account,) in rows]
+
+
 def _count(database: sqlite3.Connection, issued: Issued, wei: int, payments: int) -> None:
     database.execute(
         "UPDATE invitations SET used = ?, payments = ? WHERE id = ?",
@@ -235,4 +278,5 @@ def _count(database: sqlite3.Connection, issued: Issued, wei: int, payments: int
 
 def _delete(database: sqlite3.Connection, name: str) -> None:
     database.execute("DELETE FROM payments WHERE invitation = ?", (name,))
+    database.execute("DELETE FROM accounts WHERE invitation = ?", (name,))
     database.execute("DELETE FROM invitations WHERE id = ?", (name,))

@@ -68,6 +68,8 @@ class Lobby:
         That machine's invitations.
     science
         Whether the chain also pins ``python-science``.
+    native
+        Whether the group uses the native tier.
 
     Attributes
     ----------
@@ -84,9 +86,10 @@ class Lobby:
         issued: IssuedInvitations,
         *,
         science: bool = False,
+        native: bool = False,
     ) -> None:
         self.reason = "the lobby is opening"
-        self._science, self._issued = science, issued
+        self._science, self._native, self._issued = science, native, issued
         self._name, self._keys, self._own, self._tell = name, keys, own, tell
         self._seats: dict[_Guest, Enter] = {}
         self._timestamp: int | None = None
@@ -172,7 +175,15 @@ class Lobby:
     async def _reply(self, guest: _Guest, request: Request) -> Reply:
         if isinstance(request, Hello):
             own, science = self._own.machine, self._science
-            return Welcome(self._name, messages.VERSION, time.time(), own, guest.session, science=science)
+            return Welcome(
+                self._name,
+                messages.VERSION,
+                time.time(),
+                own,
+                guest.session,
+                science=science,
+                native=self._native,
+            )
         if request.session != guest.session:
             raise GroupError("the request belongs to another connection: run this command again")
         if isinstance(request, Poll):

@@ -98,6 +98,8 @@ class Welcome(Struct, frozen=True, tag=True):
     """Whether the lobby's chain will pin ``python-science``."""
     admission: Admission | None = None
     """None for a request with the group's key, which is also that of an invitation from release 0.2."""
+    native: bool = False
+    """Whether the group uses the native tier. It sets defaults, and is never a machine's consent."""
 
 
 class Waiting(Struct, frozen=True, tag=True):

@@ -16,7 +16,8 @@ import structlog
 from noria.bindings.access import ChainAccess, ChainAccessError, InsufficientFunds
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
-from noria.market.sponsorship import Declined, Outcome, Paid, Pay, Pending, Unconfirmed
+from noria.market.sponsorship import Admit, Declined, Outcome, Paid, Pay, Pending, Unconfirmed
+from noria.node.group.admissions import Admissions
 from noria.node.group.errors import GroupError, StoreUnusable
 from noria.node.group.issued import Issued, IssuedInvitations
 from noria.node.group.messages import UNREADABLE
@@ -39,13 +40,17 @@ _log = structlog.get_logger(__name__)
 
 
 class Payer:
-    """Pays from the first of `accounts` that has enough. The last one is the member's own."""
+    """Pays from the first of `accounts` that has enough. The last one is the member's own.
+
+    It passes requests for membership to `admissions`, which shares that account's nonces.
+    """
 
     def __init__(
         self, access: ChainAccess, issued: IssuedInvitations, accounts: Sequence[PrivateKey]
     ) -> None:
         self._access, self._issued = access, issued
         self._senders = [TransactionSender(access, key) for key in accounts]
+        self.admissions = Admissions(access, issued, self._senders[-1])
         self._promised = dict.fromkeys(self._senders, 0)
         self._running: dict[tuple[str, bytes], asyncio.Task[Outcome]] = {}
         self._tasks = BackgroundTasks("invitations")
@@ -59,16 +64,16 @@ class Payer:
         message = message[: sponsorship.MESSAGE_BYTES_MAX]
         issued = await asyncio.to_thread(self._issued.sealer_of, message, sponsorship.CONTEXT)
         try:
-            request = msgspec.json.decode(message[TAG_BYTES:], type=Pay)
+            request: Pay | Admit = msgspec.json.decode(message[TAG_BYTES:], type=Pay | Admit)
         except UNREADABLE:
             outcome: Outcome = Declined("cannot read the request, so its version of noria may differ")
         else:
             outcome = await self._follow(issued, request)
         return seal(issued.key, msgspec.json.encode(outcome), message)
 
-    async def _follow(self, issued: Issued, request: Pay) -> Outcome:
-        """Start a payment unless it runs. It outlives the connection that asked for it."""
-        name = (issued.id, request.id)
+    async def _follow(self, issued: Issued, request: Pay | Admit) -> Outcome:
+        """Start a payment or an admission unless it runs. It outlives the connection that asked for it."""
+        name = (issued.id, request.id if isinstance(request, Pay) else request.account)
         if (task := self._running.get(name)) is None:
             if sum(other == issued.id for other, _ in self._running) >= PENDING_MAX:
                 await asyncio.sleep(ANSWER_SECONDS)
@@ -78,7 +83,9 @@ class Payer:
         await asyncio.wait([task], timeout=ANSWER_SECONDS)
         return task.result() if task.done() and not task.cancelled() else Pending()
 
-    async def _settle(self, issued: Issued, request: Pay) -> Outcome:
+    async def _settle(self, issued: Issued, request: Pay | Admit) -> Outcome:
+        if isinstance(request, Admit):
+            return await self.admissions.admit(issued, request)
         wei = int(request.wei)
         try:
             if (known := await asyncio.to_thread(self._issued.outcome, issued, request)) is not None:

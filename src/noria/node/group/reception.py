@@ -21,8 +21,11 @@ class Reception:
     `keys` are the group's, and `port` is the node's port for peers.
     """
 
-    def __init__(self, node: FullNode, keys: GroupKeys, port: int, issued: IssuedInvitations) -> None:
+    def __init__(
+        self, node: FullNode, keys: GroupKeys, port: int, issued: IssuedInvitations, *, native: bool = False
+    ) -> None:
         self._node, self._keys, self._issued = node, keys, issued
+        self._native = native
         self._machine = Machine(machine_name(), node.transport.peer_id, port)
         self._spec = node.spec.to_json()
 
@@ -47,4 +50,6 @@ class Reception:
             node.chain.rules.genesis_root,
             tuple(addresses[: messages.PEERS_MAX]),
         )
-        return Welcome(node.spec.name, messages.VERSION, time.time(), self._machine, running=running)
+        return Welcome(
+            node.spec.name, messages.VERSION, time.time(), self._machine, running=running, native=self._native
+        )

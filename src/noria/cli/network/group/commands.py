@@ -122,13 +122,20 @@ def invite(
     ] = None,
     allowance: Annotated[
         str | None,
-        typer.Option(help="The most that all its holders get.", metavar="AMOUNT", show_default="10000 NOR"),
+        typer.Option(
+            help="The most that all its holders get.",
+            metavar="AMOUNT",
+            show_default="10000 NOR; 1000000 NOR if native",
+        ),
     ] = None,
     note: Annotated[str | None, typer.Option(help="A reminder of who has it, for --list.")] = None,
     list_issued: Annotated[bool, typer.Option("--list", help="List this member's invitations.")] = False,
     revoke: Annotated[
         str | None,
-        typer.Option(help="Withdraw an invitation, by its id or line; - reads either.", metavar="ID"),
+        typer.Option(
+            help="Withdraw an invitation and expel its accounts. Give its id or line; - reads either.",
+            metavar="ID",
+        ),
     ] = None,
 ) -> None:
     """Issue an invitation to the group, or list or revoke those of this member.
@@ -150,7 +157,7 @@ def invite(
                 "NAME` or `noria network join`"
             )
         warn("only a member can issue an invitation: all holders of this one share its allowance")
-        inviting.print_uses(saved.invitation)
+        inviting.print_uses(saved.invitation, f"noria network join {saved.invitation}")
     elif list_issued:
         inviting.print_issued(path)
     elif revoke is not None:

@@ -56,7 +56,7 @@ def create_member(name: str, machines: int | None, options: MemberOptions, *, sc
             say(f"{name} exists already. To invite other machines, run {command_for('invite', folder)}.")
         else:
             line = member.invitation().line
-            say(f"{name} exists already. Other machines can run: noria network join {line}")
+            say(f"{name} exists already. Other machines can run: {member.join_command(line)}")
     elif machines is None and not sys.stdin.isatty():
         raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
     else:
@@ -88,15 +88,18 @@ async def create_group(home: MineFolder, member: Member, machines: int | None, w
             issued = IssuedInvitations(home.path)
             if (first := first_invitation(home.path, member)) is None:
                 code = new_code()
-                first = issued.add(GroupKeys(code).key, note="printed by `create`")
+                first = issued.add(
+                    GroupKeys(code).key, allowance=member.allowance, note="printed by `create`"
+                )
                 group_key = member.group_key or secrets.token_bytes(KEY_BYTES)
                 own.member = replace(own.member, code=code, group_key=group_key)
             own.save(member.name)
             invitation = own.member.invitation()
-            lobby = Lobby(member.name, own.member.group_keys(), own.seat, say, issued, science=member.science)
+            keys, science = own.member.group_keys(), member.science
+            lobby = Lobby(member.name, keys, own.seat, say, issued, science=science, native=member.is_native)
             async with await lobby.open(own.rpc_listener):
                 say(f"This machine is {invitation.host}. On each other machine of the group, run:")
-                print(f"\n    noria network join {invitation.line}\n", flush=True)
+                print(f"\n    {member.join_command(invitation.line)}\n", flush=True)
                 say(f"{describe(first)} Machines that join before the start share the group's money.")
                 if machines is None:
                     say("Press Enter to start with the machines that have joined; others can join later.")

@@ -20,10 +20,12 @@ from noria.node.group.invitation import (
     Invitation,
     parse_invitation,
 )
+from noria.node.group.issued import ALLOWANCE, NATIVE_ALLOWANCE
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
+from noria.primitives.types import Wei
 
 STATE: Final = "state.json"
 OUTPUT: Final = "crash.log"
@@ -63,6 +65,10 @@ class Member(msgspec.Struct, frozen=True):
         The key that all members share. None if it derives from `code`, as in release 0.2.
     invited_by
         This machine's latest invitation, with its issuer's IP address; empty if it has no issuer.
+    native
+        The result of `noria.cli.mining.native.NativeOptions.settings`. Only it holds the owner's consent.
+    has_native_peers
+        Whether the machine that invited this one called the group native.
     """
 
     name: str
@@ -85,6 +91,8 @@ class Member(msgspec.Struct, frozen=True):
     relay: tuple[str, ...] = ()
     group_key: Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)] | None = None
     invited_by: str = ""
+    native: dict[str, Any] = {}
+    has_native_peers: bool = False
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"
@@ -93,6 +101,25 @@ class Member(msgspec.Struct, frozen=True):
     def url(self) -> str:
         """The node's RPC URL for programs on this machine."""
         return f"http://{'127.0.0.1' if self.host == EVERYWHERE else self.host}:{self.rpc_port}"
+
+    @property
+    def runs_native(self) -> bool:
+        """Whether this machine's owner lets members run native code."""
+        return bool(self.native.get("native"))
+
+    @property
+    def is_native(self) -> bool:
+        """Whether the group uses the native tier, as far as this machine knows."""
+        return self.runs_native or self.has_native_peers
+
+    @property
+    def allowance(self) -> Wei:
+        """The default allowance of this member's invitations."""
+        return NATIVE_ALLOWANCE if self.is_native else ALLOWANCE
+
+    def join_command(self, line: str) -> str:
+        """Return the command with which another machine joins the group."""
+        return f"noria network join {line}{' --native' * self.is_native}"
 
     def group_keys(self) -> GroupKeys:
         """Return the keys with which members greet each other."""

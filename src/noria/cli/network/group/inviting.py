@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.cli.mining.folder import ACCOUNT
+from noria.cli.mining.folder import ACCOUNT, NODE
 from noria.cli.network.group.folder import Member, command_for, has_chain, running_pid
 from noria.cli.network.group.output import say
 from noria.cli.shared.endpoint import Endpoint
@@ -19,10 +20,11 @@ from noria.cli.shared.quantities import parse_seconds
 from noria.execution.accounts import AccountError, Keystore
 from noria.node.group.errors import GroupError, InvalidInvitation, WrongCode
 from noria.node.group.invitation import GroupKeys, Invitation, new_code, parse_invitation
-from noria.node.group.inviter import Inviter
-from noria.node.group.issued import ALLOWANCE, LIFE_SECONDS, OWN, Issued, IssuedInvitations, id_of
+from noria.node.group.inviter import POLL_SECONDS, Inviter
+from noria.node.group.issued import LIFE_SECONDS, OWN, Issued, IssuedInvitations, id_of
 from noria.node.group.old_fund import DUST
 from noria.node.group.ports import EVERYWHERE
+from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.hexes import format_data
@@ -30,6 +32,7 @@ from noria.primitives.times import format_time
 
 LIFE_DAYS_MAX: Final = 3_650
 NOTE_CHARACTERS_MAX: Final = 80
+EXPULSION_SECONDS: Final = 60.0
 
 
 def issue(folder: Path, member: Member, expires: str | None, allowance: str | None, note: str) -> None:
@@ -37,7 +40,7 @@ def issue(folder: Path, member: Member, expires: str | None, allowance: str | No
     seconds = LIFE_SECONDS if expires is None else parse_seconds(expires, "--expires")
     if seconds > LIFE_DAYS_MAX * 86_400:
         raise BadArgument(f"--expires {expires!r:.40} is more than {LIFE_DAYS_MAX}d: choose a shorter time")
-    wei = ALLOWANCE if allowance is None else amount_option(allowance, "--allowance")
+    wei = member.allowance if allowance is None else amount_option(allowance, "--allowance")
     if len(note) > NOTE_CHARACTERS_MAX or not note.isprintable():
         raise BadArgument(f"--note must be one line of at most {NOTE_CHARACTERS_MAX} characters")
     invitation = member.invitation(new_code())
@@ -48,9 +51,11 @@ def issue(folder: Path, member: Member, expires: str | None, allowance: str | No
             _warn_of_money(folder, member, wei)
     elif has_chain(folder):
         warn(f"the invitation works only while this machine's node runs: run {command_for('up', folder)}")
+    if member.is_native and has_chain(folder) and not _is_founder(folder):
+        warn("this member is no founder, so the holders need `noria network admit` on one to run native code")
     say(f"{describe(issued)} Withdraw it with {command_for(f'invite --revoke {issued.id}', folder)}.")
     print()
-    print_uses(invitation.line)
+    print_uses(invitation.line, member.join_command(invitation.line))
 
 
 def describe(issued: Issued) -> str:
@@ -61,9 +66,9 @@ def describe(issued: Issued) -> str:
     )
 
 
-def print_uses(line: str) -> None:
+def print_uses(line: str, join_command: str) -> None:
     """Print the commands that take an invitation."""
-    print(f"To add a machine as a miner:\n\n    noria network join {line}\n")
+    print(f"To add a machine as a miner:\n\n    {join_command}\n")
     print(f"To send jobs from a machine:\n\n    noria network use {line}")
 
 
@@ -105,7 +110,9 @@ def revoke(folder: Path, member: Member, named: str) -> None:
                 "has adopted the forks: run `noria network upgrade` on each member"
             )
         name = id_of(key)
-    if (issued := IssuedInvitations(folder).revoke(name)) is None:
+    store = IssuedInvitations(folder)
+    accounts = store.accounts(name)
+    if (issued := store.revoke(name)) is None:
         raise CommandError(
             f"this member has no invitation {name}: see {command_for('invite --list', folder)}, or revoke it "
             "on the member that issued it"
@@ -114,6 +121,20 @@ def revoke(folder: Path, member: Member, named: str) -> None:
         say(f"This member fills its own wallet no more. {command_for('up', folder)} makes a new key for it.")
     else:
         say(f"Invitation {name} is revoked. It has used {exact_amount(issued.used)}, which its holders keep.")
+    if accounts:
+        listed = " ".join(map(checksum_address, accounts))
+        end = time.monotonic() + EXPULSION_SECONDS
+        while store.accounts() and running_pid(folder) is not None and time.monotonic() < end:
+            time.sleep(POLL_SECONDS)
+        if store.accounts():
+            warn(f"its accounts stay members until this machine's node runs and the chain grows: {listed}")
+        else:
+            say(f"Its accounts are expelled. To take some back, name them: noria network admit {listed}")
+
+
+def _is_founder(folder: Path) -> bool:
+    founders = {miner.address for miner in NodeFolder(folder / NODE).specification(None).miners}
+    return any(account.address in founders for account in Keystore(folder / ACCOUNT).list())
 
 
 def _state(issued: Issued) -> str:

@@ -11,7 +11,7 @@ from noria.cli.network.group import process
 from noria.cli.network.group.candidate import Candidate
 from noria.cli.network.group.folder import Member, find_member, has_chain, require_unused
 from noria.cli.network.group.options import MemberOptions
-from noria.cli.network.group.output import Progress
+from noria.cli.network.group.output import Progress, say
 from noria.cli.network.group.using import replace_invitation
 from noria.cli.shared.output import warn
 from noria.node.group.errors import GroupError, NoAnswer
@@ -64,6 +64,9 @@ async def join_group(home: MineFolder, member: Member, invitation: Invitation, w
             warn(f"{error}; this machine now tries the members that it knows")
             own.save(member.name)
             return own.member
+        if inviter.welcome.native and not own.member.is_native:
+            say("The group runs native code. This machine runs none, unless you repeat this with --native.")
+        own.member = replace(own.member, has_native_peers=inviter.welcome.native)
         if line := inviter.issuer_line():
             own.member = replace(own.member, group_key=inviter.group_keys().key, invited_by=line)
         if inviter.welcome.running is not None:

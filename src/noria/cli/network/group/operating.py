@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from noria.bindings.access import ChainAccessError
+from noria.bindings.members import is_member, read_members
 from noria.cli.mining.folder import NODE, MineFolder
 from noria.cli.mining.report import enclave_line
 from noria.cli.network.group import process, service
@@ -21,9 +23,12 @@ from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.node_access import answering_url
 from noria.cli.shared.output import warn
+from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, forget_network, load_network
+from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.storage.node_folder import NodeFolder
+from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 
 
@@ -31,6 +36,7 @@ def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
     """Print the group's state as this machine's node sees it."""
     pid, state = running_pid(folder), load_state(folder)
     found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
+    found["native"] = member.runs_native
     if not has_chain(folder):
         found["problems"] = ["the network has not started: repeat `create` or `join` unless it is waiting"]
     elif pid is None:
@@ -116,6 +122,7 @@ def _ask(url: str) -> dict[str, Any]:
     return {
         "rpc": url,
         "miners": miners,
+        "members": asyncio.run(_members(url)),
         "peers": sorted(peers),
         "head_height": at["headHeight"],
         "head_root": at["headRoot"],
@@ -129,6 +136,16 @@ def _ask(url: str) -> dict[str, Any]:
         "reachability": at.get("reachability", {}),
         "problems": at["problems"],
     }
+
+
+async def _members(url: str) -> dict[str, Any] | None:
+    """Return the miners that are members and whether the user's wallet is one; None without the fork."""
+    with suppress(ChainAccessError):
+        async with RpcAccess(url) as access:
+            if (miners := await read_members(access)) is not None:
+                has_wallet = (wallet := wallet_address()) is not None and await is_member(access, wallet)
+                return {"miners": list(map(checksum_address, miners)), "wallet": has_wallet}
+    return None
 
 
 def _print(found: dict[str, Any], as_json: bool) -> None:
@@ -145,6 +162,10 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
             say(one_line(f"This machine is {summary}."))
         if (enclave := found["enclave"]) and not enclave["problem"]:
             say(enclave_line(enclave, enclave["registeredUntil"]))
+        if members := found["members"]:
+            own = f" This machine runs {'it' if found['native'] else 'none'}." if found["running"] else ""
+            wallet = " and your wallet" if members["wallet"] else ", but not your wallet"
+            say(f"Members for native code: {count_of(len(members['miners']), 'miner')}{wallet}.{own}")
         if oracle := found["oracle"]:
             say(one_line(f"Oracle: {oracle['reason']}."))
     else:

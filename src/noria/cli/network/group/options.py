@@ -12,6 +12,8 @@ import typer
 from msgspec.structs import replace
 
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options
+from noria.cli.mining.folder import group_folder
+from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.options import CORES_MAX, usable_cores
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.network.group.folder import Member
@@ -82,6 +84,7 @@ class MemberOptions:
     ] = None
     enclave: EnclaveOptions
     oracle: OracleOptions
+    native: NativeOptions
     service: Annotated[
         bool | None,
         typer.Option(
@@ -103,6 +106,7 @@ class MemberOptions:
             cores=self.cores,
             service=self.service,
             oracle=self.oracle.settings() or None,
+            native=self.native.settings(self.folder or group_folder(), member.native),
             **asdict(self.enclave),
             **others,
         )
@@ -126,6 +130,8 @@ def _changed(member: Member, **options: object) -> Member:
         member = replace(member, pccs="")
     if member.oracle.get("oracle") and not member.bond:
         raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
+    if member.runs_native and not member.bond:
+        raise BadArgument("--native needs a bonded miner: pass --bond or --no-native")
     relay_settings(member.relay)
     _check_enclave(member)
     return member

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+
+from msgspec.structs import replace
 
 from noria.cli.mining.log import last_lines
 from noria.cli.network.group import service
@@ -21,10 +24,11 @@ from noria.cli.network.group.folder import (
     has_chain,
     load_state,
     running_pid,
+    save_member,
 )
 from noria.cli.network.group.output import Progress, say
 from noria.cli.network.group.service import Autostart
-from noria.cli.network.group.using import select_own_network
+from noria.cli.network.group.using import admit_own_accounts, select_own_network
 from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.errors import CommandError
 from noria.cli.shared.formatting import count_of
@@ -72,6 +76,8 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
     select_own_network(folder, member, root, node.call("noria_nodes"))
     if state.is_funded and is_ours:
         say(f"Joined {member.name}. The invitation paid the bond. Work can arrive within a minute.")
+    if member.is_native and state.event != "alone":
+        asyncio.run(admit_own_accounts(folder, member))
     _report_relays(node)
     for problem in node.call("noria_status").get("storageProblems", ()):
         warn(problem)
@@ -111,6 +117,17 @@ def stop_for_restart(folder: Path) -> None:
     if running_pid(folder) is not None:
         say("Stopping this machine's node to set it up again.")
         stop(folder)
+
+
+def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Member:
+    """Store a member's native settings, and stop its node if they differ from the saved ones."""
+    if native == member.native:
+        return member
+    if native["native"] and not member.bond:
+        raise CommandError("--native needs a bonded miner: repeat `noria network join` with --bond --native")
+    stop_for_restart(folder)
+    save_member(folder, member := replace(member, native=native))
+    return member
 
 
 def has_peers(folder: Path, member: Member) -> bool:

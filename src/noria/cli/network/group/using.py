@@ -9,8 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from noria.bindings.members import is_member
 from noria.cli.job.quotes import ASKED_MAX, read_offers
-from noria.cli.mining.folder import NODE
+from noria.cli.mining.folder import NODE, read_account
 from noria.cli.network.group.folder import Member
 from noria.cli.network.group.output import Progress, say
 from noria.cli.shared.errors import CommandError
@@ -21,6 +22,7 @@ from noria.client.providers.light.folder import save_folder
 from noria.client.providers.light.nodes import NodesTooOld
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, SavedNetworkError, load_network, save_network
+from noria.client.sponsors import seek_admission
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, faucet, open_wallet
 from noria.market.sponsorship import Sponsor
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
@@ -73,6 +75,19 @@ def replace_invitation(member: Member) -> None:
             save_network(replace(saved, invitation=member.invited_by, sponsor=member.sponsor()))
 
 
+async def admit_own_accounts(folder: Path, member: Member) -> None:
+    """Have a member's miner and this user's wallet admitted, and warn of each one that is no member."""
+    async with RpcAccess(member.url) as access:
+        for name, key, sponsors in (
+            ("this machine's miner", read_account(folder), tuple(filter(None, [member.sponsor()]))),
+            ("your wallet", open_wallet().key, None),
+        ):
+            if not await is_member(access, key.address) and (
+                reason := await seek_admission(access, key, sponsors)
+            ):
+                warn(f"{name} cannot use the native tier: {reason}")
+
+
 async def use_network(invitation: Invitation, wait_seconds: float) -> None:
     """Save a group's folder, have the invitation's issuer fill the wallet, and report the miners."""
     keys = GroupKeys(invitation.code)
@@ -101,6 +116,8 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
         except NodesTooOld:
             warn("the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this")
         access = light or rpc
+        admitting = asyncio.create_task(seek_admission(access, wallet.key, network.sponsors))
+        stack.callback(admitting.cancel)
         if (balance := await access.balance(wallet.address)) < FAUCET_WEI // 2:
             Progress()("the group is filling your wallet")
             # The issuer explains a spent allowance itself.
@@ -113,6 +130,8 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
                 refusal = str(error)
             else:
                 balance, left = Wei(balance + amount), left - amount
+        if (reason := await admitting) and inviter.welcome.native:
+            warn(f"your wallet cannot use the native tier: {reason}")
         offers = (await read_offers(access))[:ASKED_MAX]
         nodes = await rpc.ask("noria_nodes", kind=list[str])
     _save(replace(network, nodes=(url, *nodes), folder=light.url if light else ""))

@@ -1,0 +1,97 @@
+"""The options with which a machine's owner lets members run native code."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from noria.cli.shared.errors import BadArgument, bad_argument
+from noria.cli.shared.node_access import address_option
+from noria.cli.shared.output import warn
+from noria.node.config import JOB_STORAGE_MB_MAX
+from noria.primitives.addresses import checksum_address
+
+WARNING: Final = (
+    "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "
+    "it can then take the miner's keys and bond: keep the kernel updated. --no-native withdraws your consent"
+)
+_option: Final = partial(typer.Option, rich_help_panel="Native code")
+
+
+@dataclass(frozen=True, slots=True)
+class NativeOptions:
+    """The options that give the native settings of `noria.node.config.NodeConfig`."""
+
+    native: Annotated[
+        bool | None,
+        _option("--native/--no-native", help="Run the members' programs in a jail.", show_default="no"),
+    ] = None
+    native_for: Annotated[
+        list[str] | None,
+        _option(metavar="0x…,0x…", help="Like --native, but for these accounts instead of the members."),
+    ] = None
+    native_paths: Annotated[
+        list[Path] | None,
+        _option("--native-path", metavar="FOLDER", help="Let calls read this folder. May be repeated."),
+    ] = None
+    native_pythons: Annotated[
+        list[str] | None,
+        _option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
+    ] = None
+    native_storage: Annotated[
+        int | None,
+        _option(
+            metavar="GIB",
+            min=1,
+            max=JOB_STORAGE_MB_MAX >> 10,
+            help="Disk space for calls' files and packages, in GiB.",
+            show_default="half the free space",
+        ),
+    ] = None
+
+    def settings(self, keys: Path, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """Return the `saved` settings with these options. Consent tries the jail and prints the warning.
+
+        `keys` is the folder that calls must never see. ``--no-native`` resets all settings.
+
+        Raises
+        ------
+        BadArgument, JailUnavailable
+            If an option is invalid, or this machine cannot run a jail.
+        """
+        listed = [part.strip() for text in self.native_for or () for part in text.split(",")]
+        given: dict[str, Any] = {
+            "native_for": [checksum_address(address_option(each, "--native-for")) for each in listed],
+            "native_paths": [str(path.expanduser().absolute()) for path in self.native_paths or ()],
+            "native_pythons": [_interpreter(name) for name in self.native_pythons or ()],
+            "native_storage_mb": self.native_storage and self.native_storage << 10,
+        }
+        if self.native is False or not (self.native or listed):
+            if any(given.values()):
+                raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
+            return dict(saved or {}) if self.native is None else {"native": False, **given}
+        settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
+        _try_jail(settings, keys.absolute())
+        warn(WARNING)
+        return settings
+
+
+def _interpreter(name: str) -> str:
+    if (found := shutil.which(Path(name).expanduser())) is None:
+        raise BadArgument(f"--native-python {name!r:.80} is not a program: give a path like /usr/bin/python3")
+    return str(Path(found).absolute())
+
+
+def _try_jail(settings: Mapping[str, Any], keys: Path) -> None:
+    from noria.native.machine import Machine, MachineSettings
+
+    paths, pythons = (tuple(map(Path, settings.get(name, ()))) for name in ("native_paths", "native_pythons"))
+    with tempfile.TemporaryDirectory(prefix="noria-") as folder, bad_argument(ValueError):
+        Machine(MachineSettings(Path(folder), 1, 1 << 30, 1 << 30, paths, pythons, (keys,)), None).close()

@@ -1,0 +1,76 @@
+"""A founder's votes on the accounts that redeem its invitations."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import structlog
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.members import is_member, read_founders, read_objectors, vouch
+from noria.bindings.sending import TransactionSender
+from noria.market import sponsorship
+from noria.market.sponsorship import Admit, Admitted, Declined
+from noria.node.group.errors import GroupError
+from noria.node.group.issued import Issued, IssuedInvitations
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import Address
+
+POLL_SECONDS: Final = 2.0
+"""Time between two looks at the store, in which a command revokes invitations."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Admissions:
+    """Admits the holders of a member's invitations, and expels those of the revoked ones."""
+
+    def __init__(self, access: ChainAccess, issued: IssuedInvitations, sender: TransactionSender) -> None:
+        self._access, self._issued, self._sender = access, issued, sender
+
+    async def admit(self, issued: Issued, request: Admit) -> Admitted | Declined:
+        """Make an account a member, unless a founder has expelled it."""
+        account = Address(request.account)
+        try:
+            issued.require_current()
+            if not request.is_signed(issued.key):
+                raise GroupError("the account has not signed the request")
+            if (founders := await read_founders(self._access)) is None:
+                raise GroupError("its chain lacks the fork native")
+            if self._sender.address not in founders:
+                raise GroupError("it is no founder, so its invitations admit nobody")
+            if account not in founders:
+                # The record comes first, so that a revocation cannot miss the account.
+                await asyncio.to_thread(self._issued.redeem, issued, account)
+                await self._welcome(issued, account)
+        except (GroupError, ChainAccessError) as error:
+            return Declined(f"refuses: {error!s:.500}")
+        return Admitted()
+
+    async def _welcome(self, issued: Issued, account: Address) -> None:
+        if not (await is_member(self._access, account) or await read_objectors(self._access, account)):
+            _log.info("invitation_admits", invitation=issued.id, account=checksum_address(account))
+            await vouch(self._sender, account, None, timeout_seconds=sponsorship.PAYMENT_SECONDS)
+        if not await is_member(self._access, account):
+            raise GroupError("a founder has expelled the account")
+
+    async def keep_expelling(self) -> None:
+        """Expel the accounts of revoked invitations, also of those revoked while the node was off."""
+        reported = ""
+        while True:
+            try:
+                if accounts := await asyncio.to_thread(self._issued.accounts):
+                    results = await asyncio.gather(*map(self._expel, accounts), return_exceptions=True)
+                    for error in filter(None, results):
+                        raise error
+            except (GroupError, ChainAccessError) as error:
+                if str(error) != reported:
+                    _log.warning("expulsion_delayed", reason=str(error))
+                reported = str(error)
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _expel(self, account: Address) -> None:
+        await vouch(self._sender, account, False)
+        await asyncio.to_thread(self._issued.drop_expulsion, account)
+        _log.info("account_expelled", account=checksum_address(account))
