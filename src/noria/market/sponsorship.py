@@ -11,6 +11,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from noria._core import InvalidKey
 from noria.bindings.access import TransactionResult
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey, recover_address
@@ -67,7 +68,7 @@ class Admit(Struct, frozen=True, tag=True):
         """Return whether the account has made the request for this invitation."""
         try:
             return recover_address(blake3(ADMIT_TAG + invitation_key), self.signature) == self.account
-        except ValueError:
+        except InvalidKey:
             return False
 
 
