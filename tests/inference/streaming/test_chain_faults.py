@@ -84,7 +84,7 @@ async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(
     cap = PRICE * AnswerUnit(answer).fuel_bound_at(40 * RECORD.size)
     miner, job = await world.miner(), await world.job(2 * cap)
     with monkeypatch.context() as patch:
-        patch.setattr("noria.inference.streaming.job.RAISE_RETRY_SECONDS", 1000.0)
+        patch.setattr("noria.market.requester.directed.job.RAISE_RETRY_SECONDS", 1000.0)
         patch.setattr(job._chain, "raise_cap", refuse)
         with pytest.raises(MinerLost, match="used up"):
             await ask(job, miner.address, answer).result()

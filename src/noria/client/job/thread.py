@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 import msgspec
 
@@ -29,6 +29,7 @@ from noria.client.job.runtime_download import download_program, obtain_runtime
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import (
     Connected,
+    JobProgram,
     connect,
     court_terms,
     fund,
@@ -55,6 +56,7 @@ from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
+from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
@@ -91,6 +93,23 @@ class _Submission:
     owner: AnyNetworkFuture
 
 
+class _Runner(Protocol):
+    """What a `JobRunner` and a native job have in common."""
+
+    is_closed_on_chain: bool
+
+    @property
+    def state(self) -> str: ...
+    @property
+    def row(self) -> int | None: ...
+    def add(self, unit: WorkUnit, /) -> None: ...
+    def stop(self, unit: WorkUnit, /) -> None: ...
+    def view(self) -> JobView: ...
+    async def run(self) -> None: ...
+    async def top_up(self, amount: int, /) -> None: ...
+    async def close(self, *, hurry: bool = False) -> None: ...
+
+
 class JobThread:
     """One job and the thread that runs it. While `is_paused` returns True, the job orders no further unit.
 
@@ -113,7 +132,7 @@ class JobThread:
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
         self._none_left = threading.Condition(self._lock)
-        self._runner: JobRunner | None = None
+        self._runner: _Runner | None = None
         self._running: asyncio.Task[None] | None = None
         self._transport: Transport | None = None
         self._local_runs: PoolExecution | None = None
@@ -131,11 +150,14 @@ class JobThread:
             )
             self.url, self.facts = self._connected.access.url, self._connected.access.facts
             self.has_wages = self._threads.ask(self._connected.has_wages(), CONNECT_SECONDS)
-            self.program = job_program(self.facts, settings.program, settings.runtime, self._obtain_runtime)
+            self.program = self._find_program()
         except BaseException:
             self._end_threads()
             raise
         _OPEN.add(self)
+
+    def _find_program(self) -> JobProgram:
+        return job_program(self.facts, self.settings.program, self.settings.runtime, self._obtain_runtime)
 
     def use_runtime(self, name: str) -> None:
         """Change the runtime before the first unit, or raise `ProgramUnknown` or `RuntimeMissing`."""
@@ -286,31 +308,7 @@ class JobThread:
             self._journal = self._journal or JobJournal()
             await fund(connected, self.wallet, settings.budget)
             self._transport = self._transport or await connected.transport()
-            self._local_runs = local_execution_for(self.program.source, self.job_key)
-            config = await job_config(connected, self.program, settings)
-            self.has_wages = await connected.has_wages()
-            if config.audit and config.cover is None and config.court is None:
-                cause = "has no court" if self.program.is_pinned else "does not pin the program"
-                self._warn(f"this chain {cause}, so a liar loses no bond: two replicas are safer", NotCovered)
-            if settings.rule is not None and self.job_key is not None:
-                search = EnclaveSearch(EnclaveVerifier(connected.access), self._transport, self._warn_network)
-                banned = self._journal.bans(connected.access.genesis_root)
-                config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
-            self._runner = JobRunner(
-                connected.job_contract(self.wallet),
-                self._transport,
-                config,
-                local_runs=self._local_runs,
-                journal=self._journal,
-                estimates=self.estimates,
-                warn_budget=lambda message: self._warn(message, BudgetRunsOut),
-                warn_cover=lambda message: self._warn(message, BudgetExceedsCover),
-                warn_replicas=lambda message: self._warn(message, NotCovered),
-                warn_machine=lambda message: self._warn(message, MachineTrouble),
-                warn_waiting=self._warn_waiting,
-                warn_miners=self._warn_network,
-                is_paused=self._is_paused,
-            )
+            self._runner, config = await self._new_runner(self._transport, self._journal)
         except Exception as error:
             self._error = error
             failure = error if isinstance(error, JobError) else JobError(str(error) or repr(error))
@@ -326,13 +324,42 @@ class JobThread:
         with guarded(self.wallet, config, self._journal):
             await self._runner.run()
 
-    async def _compile(self, runner: JobRunner, local_runs: PoolExecution) -> None:
+    async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[_Runner, JobConfig]:
+        settings, connected = self.settings, self._connected
+        self._local_runs = local_execution_for(self.program.source, self.job_key)
+        config = await job_config(connected, self.program, settings)
+        self.has_wages = await connected.has_wages()
+        if config.audit and config.cover is None and config.court is None:
+            cause = "has no court" if self.program.is_pinned else "does not pin the program"
+            self._warn(f"this chain {cause}, so a liar loses no bond: two replicas are safer", NotCovered)
+        if settings.rule is not None and self.job_key is not None:
+            search = EnclaveSearch(EnclaveVerifier(connected.access), transport, self._warn_network)
+            banned = journal.bans(connected.access.genesis_root)
+            config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
+        runner = JobRunner(
+            connected.job_contract(self.wallet),
+            transport,
+            config,
+            local_runs=self._local_runs,
+            journal=journal,
+            estimates=self.estimates,
+            warn_budget=lambda message: self._warn(message, BudgetRunsOut),
+            warn_cover=lambda message: self._warn(message, BudgetExceedsCover),
+            warn_replicas=lambda message: self._warn(message, NotCovered),
+            warn_machine=lambda message: self._warn(message, MachineTrouble),
+            warn_waiting=self._warn_waiting,
+            warn_miners=self._warn_network,
+            is_paused=self._is_paused,
+        )
+        return runner, config
+
+    async def _compile(self, runner: _Runner, local_runs: PoolExecution) -> None:
         """Compile the program in the background: at once for a sample, otherwise after the first result."""
-        while not (self.settings.choice.sample or runner.scheduler.counts.done):
+        while not (self.settings.choice.sample or runner.view().done):
             await asyncio.sleep(POLL_SECONDS)
         await local_runs.prepare()
 
-    def _add_early(self, runner: JobRunner) -> None:
+    def _add_early(self, runner: _Runner) -> None:
         # In `_run_job`, the loop's variable would keep a dropped executor alive, and so its job open.
         for unit in self._take_early():
             runner.add(unit)

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
 from noria.market import messages
-from noria.market.messages import Allow, Follow, Followed, Ordered, Partial, Position, Result, Welcome
-from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
+from noria.market.messages import Allow, Follow, Followed, Ordered, Partial, Position, Result
 from noria.market.requester.assignment.state import (
     APPROVAL_WAIT_MILLISECONDS,
-    FINAL_REFUSALS,
     IDLE_WAIT_MILLISECONDS,
 )
 from noria.market.requester.budget import AssignmentBudget
+from noria.market.requester.directed.assignment import DirectedAssignment
 from noria.market.requester.errors import MinerLost, UnitCancelled, plain_text
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.journal_writer import JournalWriter
@@ -37,19 +36,9 @@ HEARTBEAT_MILLISECONDS: Final = 500
 AVOID_SECONDS: Final = 60.0
 """How long other miners are preferred to one that has not finished a unit."""
 
-LOGGER: Final = logging.getLogger("noria.jobs")
 
-
-class StreamingAssignment:
-    """One miner's units, receipts and vouchers. The ``on_`` methods raise `InvalidClaim` at a miner's fault.
-
-    Attributes
-    ----------
-    state, reason
-        See `AssignmentView`.
-    has_orders, has_news, ended
-        Tell the session to send an order, to poll at once, and to stop.
-    """
+class StreamingAssignment(DirectedAssignment):
+    """One miner's streamed units and their vouchers."""
 
     def __init__(
         self,
@@ -59,18 +48,9 @@ class StreamingAssignment:
         writer: JournalWriter,
         on_change: Callable[[], None],
     ) -> None:
-        self.claimant, self.terms, self.budget = claimant, terms, budget
-        self._writer, self._on_change = writer, on_change
-        self.state, self.reason = "finding", ""
-        self.has_orders, self.has_news, self.ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        super().__init__(claimant, terms, budget, writer, on_change)
         self.units: dict[int, UnitStream] = {}
-        self.started = 0
-        self._receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
-        self._to_acknowledge: set[int] = set()
-        self._clock = asyncio.get_running_loop().time
-        self._answered_at = self._avoided_until = self._clock()
-        self._workers = self._sent_total = self._committed = self._paid = 0
-        self._wants_flush = False
+        self._avoided_until = self._clock()
 
     # ------------------------------------------------------------ queries
 
@@ -101,25 +81,8 @@ class StreamingAssignment:
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""
-        return AssignmentView(
-            k=self.claimant.k,
-            miner=checksum_address(self.claimant.miner),
-            price=str(self.budget.price),
-            cap=str(self.budget.cap),
-            state=self.state,
-            allowed=str(self.budget.allowed),
-            earned=str(self.budget.received),
-            committed=str(self._committed),
-            paid=str(self._paid),
-            reason=self.reason,
-            workers=self._workers,
-            window=UNITS_MAX,
-            ordered=len(self.units),
-            running=sum(bool(unit.output) for unit in self.units.values()),
-            done=self.budget.units,
-            fuel=self.budget.fuel,
-            silent_seconds=round(self._clock() - self._answered_at, 1),
-        )
+        running = sum(bool(unit.output) for unit in self.units.values())
+        return replace(super().view(), window=UNITS_MAX, ordered=len(self.units), running=running)
 
     # ------------------------------------------------------------ commands from the job
 
@@ -150,12 +113,6 @@ class StreamingAssignment:
                 unit.abandon(self._lost("it has stalled" if unit.output else "it did not begin in time"))
             is_first = False
 
-    def set_cap(self, cap: int) -> None:
-        """Adopt the cap on chain. After a reorganisation, it can be lower than the voucher."""
-        if cap != self.budget.cap:
-            self.budget.cap = cap
-            self.has_news.set()
-
     def flush(self, error: Exception) -> None:
         """Abandon all running units with `error`, and ask for a batch once they have ended."""
         self._wants_flush = True
@@ -163,25 +120,6 @@ class StreamingAssignment:
             if not unit.is_cancelled:
                 unit.abandon(error)
         self._wake()
-
-    def close(self, reason: str, state: str = "closed") -> None:
-        """End the assignment, unless it has ended."""
-        self._set_down(reason, state)
-        self.ended.set()
-
-    def ban(self, reason: str) -> None:
-        """End the assignment and store the ban. The miner gets no further voucher or approval."""
-        if self.budget.is_banned:
-            return
-        miner = self.claimant.miner
-        LOGGER.warning("miner %s of job %s is banned: %s", checksum_address(miner), self.terms.job, reason)
-        self.close(f"it is banned: {reason}")
-        self.budget.is_banned, self.state, self.reason = True, "banned", reason
-        self._writer.ban(miner, reason)
-
-    def _wake(self) -> None:
-        self.has_orders.set()
-        self.has_news.set()
 
     def _lost(self, reason: str) -> MinerLost:
         self._avoided_until = self._clock() + AVOID_SECONDS
@@ -191,42 +129,16 @@ class StreamingAssignment:
 
     # ------------------------------------------------------------ connection state
 
-    def on_welcome(self, welcome: Welcome) -> None:
-        """Become ready, and forget the abandoned units that the miner has lost."""
-        if welcome.miner != self.claimant.miner:
-            raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
-        if self.ended.is_set():
-            return
-        self.units = {number: unit for number, unit in self.units.items() if number in welcome.known}
+    def _on_back(self, known: Container[int]) -> None:
+        """Forget the abandoned units that the miner has lost."""
+        self.units = {number: unit for number, unit in self.units.items() if number in known}
         for unit in self.units.values():
             unit.is_accepted = True
-        self.state, self.reason, self._workers, self._sent_total = "ready", "", welcome.workers, 0
-        self._on_change()
 
-    def on_refused(self, name: str, message: str) -> None:
-        """Close the assignment if the refusal is final, else greet again."""
-        # A directed job cannot hire a replacement, so it waits for a miner that restarts.
-        if name in FINAL_REFUSALS and name != "not-mining":
-            self.close(message)
-        else:
-            self._set_down(message, "greeting")
-
-    def on_disconnected(self, reason: str) -> None:
-        """Wait for the miner to come back."""
-        self._set_down(reason, "silent" if self.state == "ready" else "unreachable")
-
-    def on_invalid_claim(self, reason: str) -> None:
-        """Ban the miner."""
-        self.ban(reason)
-
-    def _set_down(self, reason: str, state: str) -> None:
+    def _on_down(self, reason: str) -> None:
         """Abandon all units, so that other miners can continue them at once."""
-        if self.ended.is_set():
-            return
-        self.state, self.reason = state, plain_text(reason)
         for unit in self.units.values():
             unit.abandon(self._lost(reason))
-        self._on_change()
 
     # ------------------------------------------------------------ orders
 
@@ -253,10 +165,7 @@ class StreamingAssignment:
         budget = self.budget
         if min(budget.cap, self.due(AHEAD_RECORDS // 2)) > budget.allowed and not self.ended.is_set():
             budget.allow(self.due())
-        if budget.allowed <= self._sent_total:
-            return None
-        self._sent_total = budget.allowed
-        return self.terms.voucher(self.claimant.k, budget.allowed)
+        return self._unsent_voucher()
 
     # ------------------------------------------------------------ polls
 
@@ -278,10 +187,8 @@ class StreamingAssignment:
 
     def on_followed(self, poll: Follow, answer: Followed) -> None:
         """Apply the answer to a poll, after `on_result` has had its results."""
-        collected, self._answered_at = answer.collected, self._clock()
-        self._committed, self._paid = int(collected.committed), int(collected.paid)
-        self._to_acknowledge.difference_update(poll.taken)
-        self._receipts.acknowledge(poll.approvals)
+        collected = answer.collected
+        self._on_answer(poll, collected)
         for each in answer.partials:
             if (unit := self._find(each.number)) is not None:
                 if unit.order.fuel_bound is None:
@@ -290,9 +197,6 @@ class StreamingAssignment:
         for failure in collected.failures:
             self._on_failure(failure.number, failure.reason, failure.message)
             self._to_acknowledge.add(failure.number)
-        for offer in collected.offers:
-            if self._receipts.consider(offer):
-                self.has_news.set()
         if answer.partials or collected.results or collected.failures:
             self.has_news.set()
 
@@ -301,10 +205,7 @@ class StreamingAssignment:
         if self._find(result.number) is not None:
             self._check_length(result.output_bytes)
             return True
-        self._to_acknowledge.add(result.number)
-        if result.index >= self.budget.units:
-            # An honest miner does this if an order from before a disconnection reaches it very late.
-            self.close(f"it charged for unit {result.number}, which had ended")
+        self._on_repeated(result)
         return False
 
     def on_result(self, result: Result, output: bytes) -> None:
@@ -332,10 +233,7 @@ class StreamingAssignment:
             find_proof=partial(self._receipts.find_proof, result.index),
         )
         self._receive(unit, _last_partial(unit, result, output, is_shortened=is_shortened))
-        self._receipts.receive(signed.receipt)
-        self._receipts.verified(result.index)
-        self.budget.receive(result.fuel)
-        self.budget.verify(result.fuel)
+        self._count(signed)
         del self.units[result.number]
         self._to_acknowledge.add(result.number)
         unit.fuel = result.fuel
@@ -362,10 +260,6 @@ class StreamingAssignment:
         if self.budget.received + part.fuel * self.budget.price > self.budget.allowed:
             raise InvalidClaim(f"it claimed more fuel for unit {part.number} than its voucher covers")
         unit.receive(part)
-
-    def _check_length(self, output_bytes: int) -> None:
-        if output_bytes > self.terms.rules.output_bytes_max:
-            raise InvalidClaim(f"its output is too long: {output_bytes} bytes")
 
     def _find(self, number: int) -> UnitStream | None:
         if number > self.started:

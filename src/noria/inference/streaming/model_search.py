@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.market.views import read_eligible_price, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.inference.models.transfer import is_local_peer
 from noria.market.messages import MalformedWorkMessage, ModelList, Models
@@ -23,7 +22,8 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
     WorkTransport,
 )
-from noria.market.requester.confidential.enclave_search import ASKED_AT_ONCE, ASKED_MAX
+from noria.market.requester.confidential.enclave_search import ASKED_MAX
+from noria.market.requester.directed.search import groups, hiring_terms
 from noria.market.requester.errors import NoMiners, plain_text
 from noria.network.peers import PeerId
 from noria.primitives.types import Address
@@ -91,19 +91,21 @@ class ModelSearch:
         miners = list(dict.fromkeys(named or await read_miner_addresses(self._access)))
         answers: dict[Address, ModelOffer | str] = {}
         capacities: dict[Address, int] = {}
-        for group in _groups(miners):
-            terms = await asyncio.gather(*(self._capacity(miner, max_price, banned) for miner in group))
+        for group in groups(miners):
+            terms = await asyncio.gather(
+                *(hiring_terms(self._access, miner, max_price, banned) for miner in group)
+            )
             for miner, found in zip(group, terms, strict=True):
                 if isinstance(found, str):
                     answers[miner] = found
                 else:
-                    capacities[miner] = found
+                    capacities[miner] = found.capacity
         waiting = draw_order(capacities, random.SystemRandom())[:ASKED_MAX]
         loop = asyncio.get_running_loop()
         deadline, has_notified = loop.time() + INSTALL_SECONDS, False
         offers: list[ModelOffer] = []
         while True:
-            for group in _groups(waiting):
+            for group in groups(waiting):
                 answers.update(zip(group, await asyncio.gather(*map(self._ask, group)), strict=True))
                 offers = [each for each in answers.values() if isinstance(each, ModelOffer)]
                 if len(offers) >= count:
@@ -123,18 +125,6 @@ class ModelSearch:
             "ask a miner to add it with `noria model install` or `noria model import`"
         )
 
-    async def _capacity(self, miner: Address, max_price: int | None, banned: Container[Address]) -> int | str:
-        """Return the capacity of a miner that can be hired, or else the reason."""
-        if miner in banned:
-            return "banned for invalid results"
-        price, terms = (
-            await read_eligible_price(self._access, miner),
-            await read_miner_terms(self._access, miner),
-        )
-        if price is None or terms is None:
-            return "without a bond or in jail"
-        return terms.capacity if max_price is None or price <= max_price else "above the maximum price"
-
     async def _ask(self, miner: Address) -> ModelOffer | str:
         if (contact := await self._access.contact(miner)) is None:
             return "no longer registered"
@@ -153,7 +143,3 @@ class ModelSearch:
         if answer.installing and self._request.install and is_local_peer(self._transport.peers(), peer):
             return INSTALLING
         return f"unable to run it: {plain_text(answer.problem)}" if answer.problem else WITHOUT_MODEL
-
-
-def _groups(miners: list[Address]) -> list[list[Address]]:
-    return [miners[first : first + ASKED_AT_ONCE] for first in range(0, len(miners), ASKED_AT_ONCE)]

@@ -153,6 +153,8 @@ class JobView(msgspec.Struct, frozen=True):
         For how many blocks after its opening the job can be assigned; 0 if unknown.
     replicated
         In a job with audits, the units that ran on two miners instead, because the court does not cover them.
+    is_native
+        Whether the units run in jails, so that no result is verified.
     """
 
     state: str
@@ -191,6 +193,7 @@ class JobView(msgspec.Struct, frozen=True):
     lacks_units: bool = False
     assign_blocks: int = 0
     replicated: int = 0
+    is_native: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,6 +265,7 @@ def closing_lines(view: JobView) -> list[str]:
     return [
         line,
         *confidentiality(view.confidential),
+        *native_lines(view),
         *shortfalls(view),
         *audit_lines(view),
         *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
@@ -332,13 +336,22 @@ def confidentiality(protection: str) -> list[str]:
     return ["confidential, in attested enclaves" if protection == "attested" else SIMULATED_NOTICE]
 
 
+def native_lines(view: JobView) -> list[str]:
+    """Return the line that says that a native job's results are not verified; none for another job."""
+    if not view.is_native:
+        return []
+    compared = f", only compared between {view.replicas} miners" if view.replicas > 1 else ""
+    return [f"native results are not verified{compared}"]
+
+
 def _summary(view: JobView) -> str:
     name = "The job" if view.job is None else f"Job {view.job}"
     units = f"{view.done} of {view.units} units done" if view.units else "no units yet"
     if view.lacks_units:
         units = f"at least {units}" if view.units else "no record of its units"
     money = f"{_money(view.spent)} of {_money(view.budget)} spent"
-    return "; ".join([f"{name} is {view.state}: {units}, {money}", *confidentiality(view.confidential)]) + "."
+    marks = [*confidentiality(view.confidential), *native_lines(view)]
+    return "; ".join([f"{name} is {view.state}: {units}, {money}", *marks]) + "."
 
 
 def _reasons(view: JobView) -> Iterator[Reason]:
@@ -440,6 +453,8 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
     miner = f"Miner {assignment.miner} (assignment {assignment.k})"
     if assignment.state in _NOT_READY:
         name, words = _NOT_READY[assignment.state]
+        if view.is_native:
+            words = words.replace("go to others", "go to others if it stays away")
         because = f": {assignment.reason}" if assignment.reason else ""
         yield Reason(name, f"{miner} {words.format(because=because)}.")
         return

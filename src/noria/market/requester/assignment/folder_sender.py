@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final
 
 from noria.market.messages import FOLDER_REFUSED, NO_ROOM, MalformedWorkMessage, missing_chunks
 from noria.market.requester.assignment.connection import FOLDER_KIND, Connection, MinerRefused, put_blob
 from noria.market.requester.assignment.state import AssignmentState
+from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.background import loop_time, stop_tasks
+from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.ids import BlobId
 
@@ -21,12 +25,69 @@ SLOW_SECONDS: Final = 1.0
 CHUNK_SECONDS: Final = 25.0
 
 
+class ChunkTransfer:
+    """Moves chunks to or from one miner, as many at once as the line carries."""
+
+    def __init__(self, connection: Connection, claimant: Claimant) -> None:
+        self._connection, self._claimant = connection, claimant
+        self._window = 2
+
+    async def open(self, folder: Folder, *, asks_first: bool) -> dict[BlobId, int]:
+        """Upload a manifest, and return the sizes of the chunks that the miner lacks."""
+        stored = await put_blob(
+            self._connection,
+            self._claimant,
+            folder.id,
+            folder.manifest,
+            CHUNK_SECONDS,
+            FOLDER_KIND,
+            asks_first=asks_first,
+        )
+        return {chunk: folder.chunks[chunk] for chunk in missing_chunks(folder.chunks, stored)}
+
+    async def put(self, source: FolderSource, chunk: BlobId) -> None:
+        """Upload a chunk, or raise `ChunkUnavailable`."""
+        data = await asyncio.to_thread(source.read, chunk)
+        await put_blob(self._connection, self._claimant, chunk, data, CHUNK_SECONDS, asks_first=False)
+
+    async def run(
+        self,
+        chunks: Mapping[BlobId, int],
+        move: Callable[[BlobId], Awaitable[None]],
+        on_moved: Callable[[BlobId], object],
+        is_needed: Callable[[], bool],
+    ) -> bool:
+        """Call `move` for each chunk of these sizes. Return False as soon as they are no longer needed."""
+        missing = deque(chunks.items())
+        moving: dict[asyncio.Task[BlobId], int] = {}
+        try:
+            while missing or moving:
+                if not is_needed():
+                    return False
+                while missing and len(moving) < self._window and sum(moving.values()) < IN_FLIGHT_BYTES_MAX:
+                    chunk, size = missing.popleft()
+                    moving[asyncio.create_task(self._timed(move, chunk))] = size
+                done, _ = await asyncio.wait(moving, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    on_moved(task.result())
+                    del moving[task]
+        finally:
+            await stop_tasks(moving)
+        return True
+
+    async def _timed(self, move: Callable[[BlobId], Awaitable[None]], chunk: BlobId) -> BlobId:
+        began = loop_time()
+        await move(chunk)
+        is_slow = loop_time() - began > SLOW_SECONDS
+        self._window = max(1, self._window // 2) if is_slow else min(IN_FLIGHT_MAX, self._window + 1)
+        return chunk
+
+
 class FolderSender:
     """Uploads the folders of one assignment, one at a time, and hands the outcome back to it."""
 
     def __init__(self, assignment: AssignmentState, connection: Connection) -> None:
-        self._assignment, self._connection = assignment, connection
-        self._window = 2
+        self._assignment, self._transfer = assignment, ChunkTransfer(connection, assignment.claimant)
 
     async def send(self, source: FolderSource) -> None:
         """Upload a folder, for as long as a unit waits for it. A failure of the session is raised."""
@@ -50,39 +111,14 @@ class FolderSender:
             folders.sent_bytes = folders.total_bytes = 0
 
     async def _upload(self, source: FolderSource) -> None:
-        assignment, folder = self._assignment, source.folder
-        stored = await put_blob(
-            self._connection,
-            assignment.claimant,
-            folder.id,
-            folder.manifest,
-            CHUNK_SECONDS,
-            FOLDER_KIND,
-            asks_first=assignment.folders.lacks_room,  # A miner without room has kept the manifest.
-        )
-        missing = deque(missing_chunks(folder.chunks, stored))
-        assignment.folders.total_bytes = sum(folder.chunks[chunk] for chunk in missing)
-        sizes: dict[asyncio.Task[None], int] = {}
-        began = loop_time()
-        try:
-            while missing or sizes:
-                if not assignment.needs(folder):
-                    return
-                while missing and len(sizes) < self._window and sum(sizes.values()) < IN_FLIGHT_BYTES_MAX:
-                    chunk = missing.popleft()
-                    sizes[asyncio.create_task(self._put(source, chunk))] = folder.chunks[chunk]
-                done, _ = await asyncio.wait(sizes, return_when=asyncio.FIRST_COMPLETED)
-                for task in done:
-                    task.result()
-                    assignment.on_chunk(folder, sizes.pop(task))
-        finally:
-            await stop_tasks(sizes)
-        assignment.on_folder_uploaded(folder, loop_time() - began)
-
-    async def _put(self, source: FolderSource, chunk: BlobId) -> None:
-        data = await asyncio.to_thread(source.read, chunk)
-        began = loop_time()
-        claimant = self._assignment.claimant
-        await put_blob(self._connection, claimant, chunk, data, CHUNK_SECONDS, asks_first=False)
-        is_slow = loop_time() - began > SLOW_SECONDS
-        self._window = max(1, self._window // 2) if is_slow else min(IN_FLIGHT_MAX, self._window + 1)
+        assignment, transfer, folder = self._assignment, self._transfer, source.folder
+        # A miner without room has kept the manifest.
+        missing = await transfer.open(folder, asks_first=assignment.folders.lacks_room)
+        assignment.folders.total_bytes, began = sum(missing.values()), loop_time()
+        if await transfer.run(
+            missing,
+            partial(transfer.put, source),
+            lambda chunk: assignment.on_chunk(folder, missing[chunk]),
+            partial(assignment.needs, folder),
+        ):
+            assignment.on_folder_uploaded(folder, loop_time() - began)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from noria.market.messages import Collect, Collected, Result
 from noria.market.requester.assignment.connection import (
@@ -14,20 +14,34 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
     fetch_output,
 )
-from noria.market.requester.assignment.state import AssignmentState
-from noria.market.requester.verification.claim_checks import InvalidClaim
+from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.background import BackgroundTasks, stop_tasks
 
 POLLS_MAX: Final = 4
 """Maximum number of polls in flight. The miner answers all but the newest immediately."""
 
 
+class _Assignment(Protocol):
+    """What an `AssignmentState` and the assignment of a native job have in common."""
+
+    claimant: Claimant
+
+    def poll_delay(self) -> float: ...
+    def next_poll(self) -> Collect: ...
+    def on_collected(self, request: Collect, answer: Collected, /) -> Iterable[Result]: ...
+    def on_output(self, result: Result, output: bytes, /) -> None: ...
+    def end_download(self, result: Result, /) -> None: ...
+    def on_invalid_claim(self, reason: str, /) -> None: ...
+
+
 class ResultPoller:
     """Asks the assignment for its next poll, sends it and hands back the answer."""
 
-    def __init__(self, assignment: AssignmentState, connection: Connection) -> None:
+    def __init__(
+        self, assignment: _Assignment, connection: Connection, woken: asyncio.Event | None = None
+    ) -> None:
         self._assignment, self._connection = assignment, connection
-        self._woken = asyncio.Event()
+        self._woken = woken or asyncio.Event()
         self._downloads = BackgroundTasks("assignment", expected=(NotReachable, MinerRefused, InvalidClaim))
 
     def wake(self) -> None:
