@@ -1,13 +1,20 @@
-"""Tells whether this machine has a working jail."""
+"""Runs scripts in jails, if this machine has them."""
 
+import ast
+import io
 import os
 import tempfile
+import zipfile
 from functools import cache
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
-from noria.native.machine import JailUnavailable, Machine, MachineSettings
+from noria.native.calls import Call
+from noria.native.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
+from noria.native.outputs import split_output, spooled
+from noria.work.receipts import Status
 
 
 @cache
@@ -24,3 +31,50 @@ def require_jail() -> None:
     """Skip the test if no jail starts. Only CI insists on one."""
     if problem := _problem():
         (pytest.fail if os.environ.get("CI") else pytest.skip)(problem)
+
+
+KIT_SOURCE = """
+def main(rest):
+    names = {"__name__": "call"}
+    exec(rest, names)
+    return repr(names.get("result")).encode(), names.get("has_succeeded", True)
+"""
+
+
+class Bench:
+    """A machine that runs shell scripts, and Python source that sets ``result``."""
+
+    def __init__(self, folder: Path, storage_bytes: int = 1 << 30, **settings) -> None:
+        require_jail()
+        self.folder = folder
+        self.spool = folder / "spool"
+        self.machine = Machine(MachineSettings(folder, 2, 4 << 30, storage_bytes, **settings), None)
+
+    def start(self, script: str, *, is_python=False, files=None, owner=0, **limits) -> Run:
+        limits = {"cores": 1, "memory_bytes": 512 << 20, "seconds": 120, "nonce": b""} | limits
+        if not is_python:
+            call = Call(**{"command": ("sh", "-c", script)} | limits)
+            return self.machine.start(owner, call, memoryview(b""), files, self.spool)
+        kit = io.BytesIO()
+        with zipfile.ZipFile(kit, "w") as archive:
+            archive.writestr(zipfile.ZipInfo("noria_kit.py"), KIT_SOURCE)
+        payload = len(kit.getvalue()).to_bytes(4, "little") + kit.getvalue() + dedent(script).encode()
+        call = Call(python=self.machine.pythons[0], **limits)
+        return self.machine.start(owner, call, memoryview(payload), files, self.spool)
+
+    def run(self, script: str, **options) -> Ended:
+        return self.start(script, **options).result(150)
+
+    def stdout(self, script: str, **options) -> str:
+        ended = self.run(script, **options)
+        assert ended.status == Status.OK, ended
+        return split_output(ended.output)[0].decode()
+
+    def value(self, source: str, **options):
+        return ast.literal_eval(self.stdout(source, is_python=True, **options))
+
+    def new_files(self, script: str, **options) -> dict[str, bytes]:
+        ended = self.run(script, **options)
+        assert ended.status == Status.OK, ended
+        source = spooled(split_output(ended.output)[1], self.spool)
+        return {entry.path: b"".join(map(source.read, entry.chunks)) for entry in source.folder.entries}

@@ -23,7 +23,7 @@ def test_every_check_has_a_name_and_a_result(tmp_path: Path) -> None:
     port = free_port()
     results = doctor.run_checks(data_dir=tmp_path / "not" / "yet", ports=[port])
     assert [result.name for result in results] == [
-        "versions", "clock", f"port {port}", "disk", "memory", "open files", "processor",
+        "versions", "clock", f"port {port}", "disk", "memory", "open files", "processor", "jail",
     ]  # fmt: skip
     by_name = {result.name: result for result in results}
     assert by_name["versions"].status == "ok", by_name["versions"].detail
@@ -40,6 +40,13 @@ def test_a_processor_without_fma_gets_a_warning(
     result = doctor.check_processor()
     assert result.status == status
     assert ("python-science" in result.detail) == (status == "warn")
+
+
+def test_a_missing_jail_is_only_a_warning(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    result = doctor.check_jail()
+    assert result.status == "warn"
+    assert "apt install bubblewrap" in result.advice
 
 
 def test_a_taken_port_fails() -> None:

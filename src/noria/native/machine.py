@@ -176,7 +176,7 @@ class Machine:
                 trial = Call(cores=1, memory_bytes=MEMORY_BYTES_MIN, seconds=1, nonce=b"")
                 Jail(self._folder / "trial", self._view, trial, (), b"").close()
             except OSError as error:
-                raise JailUnavailable(f"the jail cannot use its folder ({error}): choose another") from None
+                raise JailUnavailable(f"the jail cannot use its folder ({error})", "choose another") from None
             self._owned = stack.pop_all()
 
     def has_command(self, name: str) -> bool:
@@ -231,10 +231,8 @@ class Machine:
                 if lane.run is not None:
                     lane.run.stop()
                 self._retire(lane)
-        others = [thread for thread in self._threads if thread is not threading.current_thread()]
-        for thread in others:
+        for thread in set(self._threads) - {threading.current_thread()}:
             thread.join(CLOSE_SECONDS)
-        # The folder of a jail that has not died is not safe to remove. The next owner does that.
         with suppress(OSError):
             self._owned.close()
 
@@ -252,7 +250,7 @@ class Machine:
             with ExitStack() as stack:
                 packages = self._packages_of(order, stack)
                 jail = Jail(self._folder / str(next(self._numbers)), self._view, order.call, packages, kit)
-                stack.callback(self._storage.used.pop, jail, None)
+                stack.callback(self._storage.forget, jail)
                 stack.callback(jail.close)
                 watch = Watch(jail, self._storage, order.call.memory_bytes)
                 while True:
@@ -264,7 +262,7 @@ class Machine:
                     order.run.settle(outcome)
                     order = None
                     del outcome
-                    if (order := self._next_order(lane)) is None:
+                    if (order := self._next_order(lane, watch)) is None:
                         return
         except OSError as error:
             outcome = MachineFailure(f"the machine cannot run the call: {error}")
@@ -278,9 +276,13 @@ class Machine:
                     order.spool.unlink()
             order.run.settle(outcome)
 
-    def _next_order(self, lane: _Lane) -> _Order | None:
-        with suppress(queue.Empty):
-            return lane.orders.get(timeout=IDLE_SECONDS)
+    def _next_order(self, lane: _Lane, watch: Watch) -> _Order | None:
+        # A runner could have set a timer that wakes it, so the limits hold for an idle jail too.
+        with suppress(LimitReached, MachineFailure, OSError):
+            for _ in range(IDLE_SECONDS):
+                with suppress(queue.Empty):
+                    return lane.orders.get(timeout=1)
+                watch.check()
         with self._lock:
             if lane.run is None:
                 self._retire(lane)
@@ -313,7 +315,8 @@ class Machine:
 
         def tick() -> None:
             order.run.check()
-            watch.check(exchange)
+            exchange.check_time()
+            watch.check(exchange.spooled_bytes)
 
         jail.tick = tick
         kills = _memory_kills()
@@ -344,8 +347,8 @@ class Machine:
         if folder.id != lane.files:
             lane.files = folder.id
             worker.empty(str(jail.files))
-            if order.folder is not None:
-                self._storage.inputs.lay_out(order.folder, jail.files, check)
+            source = order.folder or FolderSource(folder, {})
+            self._storage.small_files[jail] = self._storage.inputs.lay_out(source, jail.files, check)
 
 
 def _memory_kills() -> int:

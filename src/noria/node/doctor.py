@@ -54,6 +54,7 @@ def run_checks(
         ("memory", check_memory),
         ("open files", check_open_files),
         ("processor", check_processor),
+        ("jail", check_jail),
     ]
     return [_guarded(name, check) for name, check in checks]
 
@@ -206,6 +207,20 @@ def check_processor() -> CheckResult:
             "use a newer processor; in a virtual machine, choose the host's processor type",
         )
     return CheckResult("processor", "ok", f"{machine} with {kernel.upper()} and FMA")
+
+
+def check_jail() -> CheckResult:
+    """Check that a jail for native calls starts. A node needs one only with ``--native``."""
+    from noria.native.jail.process import has_scopes
+    from noria.native.machine import JailUnavailable, Machine, MachineSettings
+
+    with tempfile.TemporaryDirectory(prefix="noria-doctor-") as folder:
+        try:
+            Machine(MachineSettings(Path(folder), 1, GIB, GIB), None).close()
+        except JailUnavailable as error:
+            return CheckResult("jail", "warn", error.problem, f"for native calls, {error.remedy}")
+    keeper = "systemd and the miner enforce" if has_scopes() else "without systemd, only the miner enforces"
+    return CheckResult("jail", "ok", f"bubblewrap works; {keeper} the limits of native calls")
 
 
 def check_reachability(read_status: Callable[[], Any]) -> CheckResult:

@@ -39,8 +39,9 @@ def doctor(
 ) -> None:
     """Check that this machine can run a node.
 
-    Checks the clock, ports, disk, memory, resource limits and versions, and suggests a fix for each problem.
-    If a miner runs, also shows how others reach it. The exit code is 1 if a check fails.
+    Checks the clock, ports, disk, memory, resource limits, versions and the jail for native calls, and
+    suggests a fix for each problem. If a miner runs, also shows how others reach it.
+    The exit code is 1 if a check fails.
     """
     node = Endpoint(url) if (url := rpc or miner_url()) else None
     # The port of the user's own node is rightly in use.

@@ -25,8 +25,11 @@ class Inputs:
         self._writing: set[Path] = set()
         self._changed = threading.Condition()
 
-    def lay_out(self, source: FolderSource, target: Path, check: Callable[[], None]) -> None:
-        """Fill the empty folder `target`. Call `check`, which may raise, between chunks."""
+    def lay_out(self, source: FolderSource, target: Path, check: Callable[[], None]) -> int:
+        """Fill the empty folder `target`, and return the bytes that it does not share.
+
+        `check` is called between chunks, and may raise.
+        """
         for entry in source.folder.entries:
             folder = target
             for name in entry.path.split("/")[:-1]:
@@ -37,6 +40,7 @@ class Inputs:
                 self._link(source, entry, target / entry.path, check)
             elif not entry.path.endswith("/"):
                 _assemble(source, entry, target / entry.path, check)
+        return sum(entry.size for entry in source.folder.entries if entry.size < SHARED_BYTES_MIN)
 
     def trim(self, bytes_max: int) -> int:
         """Drop files that no jail uses until at most `bytes_max` remain. Return the bytes that remain."""

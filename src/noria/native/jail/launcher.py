@@ -33,7 +33,7 @@ def expose(command: list[str]) -> None:
 
 def main(command: list[str]) -> None:
     """Replace this process with the command."""
-    os.nice(19)
+    os.nice(10)
     os.umask(0o022)
     with open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")

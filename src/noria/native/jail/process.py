@@ -37,7 +37,15 @@ ALLOW_NAMESPACES: Final = (
 
 
 class JailUnavailable(MachineFailure):
-    """No jail starts on this machine. The message names the remedy."""
+    """No jail starts on this machine. The message names the problem and its remedy."""
+
+    def __init__(self, problem: str, remedy: str) -> None:
+        super().__init__(problem, remedy)
+        self.problem = problem
+        self.remedy = remedy
+
+    def __str__(self) -> str:
+        return f"{self.problem}: {self.remedy}"
 
 
 class JailBroken(MachineFailure):
@@ -59,6 +67,7 @@ def _scope(*limits: str) -> list[str]:
         "--scope",
         "--quiet",
         "--collect",
+        "--property=CPUWeight=10",
         *(f"--property={x}" for x in limits),
         "--",
     ]
@@ -171,9 +180,9 @@ class Jail:
 
     def _start(self, view: View, call: Call, packages: Sequence[Path]) -> None:
         if sys.platform != "linux" or platform.machine() not in ARCHITECTURES:
-            raise JailUnavailable("native calls need Linux on x86-64 or AArch64: use another machine")
+            raise JailUnavailable("native calls need Linux on x86-64 or AArch64", "use another machine")
         if (bubblewrap := shutil.which("bwrap")) is None:
-            raise JailUnavailable(f"native calls need a jail: {INSTALL}")
+            raise JailUnavailable("the jail's program is missing", INSTALL)
         python = view.pythons.get(call.python)
         (self.folder / "filter").write_bytes(build_filter(platform.machine()))
         self._socket, inner = socket.socketpair()
@@ -208,7 +217,9 @@ class Jail:
         try:
             folders = socket.recv_fds(self._socket, 1, 2)[1]
         except TimeoutError:
-            raise JailUnavailable(f"the jail has not started in {START_SECONDS} s: lower the load") from None
+            raise JailUnavailable(
+                f"the jail has not started in {START_SECONDS} s", "lower the load"
+            ) from None
         for descriptor in folders:
             os.set_inheritable(descriptor, False)
             self._stack.callback(os.close, descriptor)
@@ -219,6 +230,6 @@ class Jail:
                 remedy = INSTALL
             elif any(sign in words for sign in ("namespace", "uid map", "not permitted")):
                 remedy = ALLOW_NAMESPACES
-            raise JailUnavailable(f"the jail does not start ({words}): {remedy}")
+            raise JailUnavailable(f"the jail does not start ({words})", remedy)
         self._meter = Meter(*folders)
         self._socket.settimeout(TICK_SECONDS)

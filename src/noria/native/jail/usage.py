@@ -30,28 +30,26 @@ class Meter:
         """Return the ids of the call's processes, which excludes the worker."""
         return [name for name in os.listdir(self.proc) if name.isdigit() and name != "1"]
 
-    def threads_and_memory(self, unnamed_bytes: int, limit: int) -> tuple[int, int]:
-        """Return the number of threads and the bytes of memory, which are too high only below `limit`."""
-        tasks = [self._living_task(process) for process in self.processes()]
+    def threads_and_memory(self, unnamed_bytes: int, *, is_exact: bool) -> tuple[int, int]:
+        """Return the number of threads and the bytes of memory.
+
+        Forked processes share pages. The exact count divides these among them, which is slow.
+        """
+        threads = private = shared = 0
+        for task, fields in map(self._living_task, self.processes()):
+            threads += fields.get(b"Threads", 0)
+            if is_exact and b"Pss_Anon" in (exact := self._fields(f"{task}/smaps_rollup")):
+                private += exact[b"Pss_Anon"] + exact[b"SwapPss"]
+                shared += exact[b"Pss_Shmem"]
+                continue
+            if is_exact:  # The process has ended, or hides its maps.
+                fields = self._fields(f"{task}/status")
+            private += fields.get(b"RssAnon", 0) + fields.get(b"VmSwap", 0)
+            shared += fields.get(b"RssShmem", 0)
         shm = os.fstatvfs(self.shm)
         files = (shm.f_blocks - shm.f_bfree) * shm.f_frsize + (shm.f_files - shm.f_ffree) * 1024
-
-        def total(rows: list[tuple[int, int]]) -> int:
-            # Mapped shared memory is mostly that of these files, so the sum would count it twice.
-            return sum(row[0] for row in rows) + max(sum(row[1] for row in rows), files + unnamed_bytes)
-
-        rows = [
-            ((f.get(b"RssAnon", 0) + f.get(b"VmSwap", 0)) << 10, f.get(b"RssShmem", 0) << 10)
-            for _, f in tasks
-        ]
-        if total(rows) > limit:
-            # Forked processes share pages. Dividing these among them is slow, so it happens only here.
-            for index, (task, _) in enumerate(tasks):
-                if b"Pss_Anon" in (f := self._fields(f"{task}/smaps_rollup")):
-                    rows[index] = (f[b"Pss_Anon"] + f[b"SwapPss"]) << 10, f[b"Pss_Shmem"] << 10
-                elif b"RssAnon" not in self._fields(f"{task}/status"):
-                    rows[index] = 0, 0
-        return sum(fields.get(b"Threads", 0) for _, fields in tasks), total(rows)
+        # Mapped shared memory is mostly that of these files, so the sum would count it twice.
+        return threads, (private << 10) + max(shared << 10, files + unnamed_bytes)
 
     def unnamed_files(self, disk: int) -> tuple[int, int]:
         """Return the bytes of the open files without a name: on the device `disk`, and in memory."""

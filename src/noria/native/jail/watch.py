@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
-from noria.native.jail.exchange import Exchange, LimitReached
+from noria.native.jail.exchange import LimitReached
 from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import THREADS_MAX, TICK_SECONDS, Jail
 from noria.native.jail.usage import TOO_MUCH, disk_bytes
@@ -18,8 +18,9 @@ from noria.work.receipts import Status
 FREE_BYTES_MIN: Final = 2 << 30
 BLAMED_BYTES_MIN: Final = 64 << 20
 """A smaller call is not the reason why a disk is full."""
+HOME_BYTES_MAX: Final = 256 << 20
 PAUSE_FACTOR: Final = 200
-"""A count of the files is followed by a pause this many times as long, unless the disk fills."""
+MEMORY_PAUSE_SECONDS_MAX: Final = 5
 DISK_REASON: Final = "it wrote more files or bytes than the miner allows"
 
 
@@ -37,62 +38,78 @@ class Storage:
         self.bytes_max = bytes_max
         self.inputs = Inputs(folder / "files", bytes_max // 2)
         self.used: dict[Jail, int] = {}
+        self.small_files: dict[Jail, int] = {}
 
     def free_bytes(self) -> int:
         """Return how much may be written before the disk is too full."""
         return shutil.disk_usage(self.folder).free - FREE_BYTES_MIN
 
-    def room(self, wanted: int = 0) -> int:
-        """Return the bytes that remain after `wanted` more, having dropped unused files if necessary."""
-        left = self.bytes_max - sum(self.used.copy().values()) - wanted
-        kept = self.inputs.trim(left if self.free_bytes() >= wanted else 0)
-        return min(left - kept, self.free_bytes() - wanted)
+    def room(self) -> int:
+        """Return the bytes that remain, having dropped unused files if necessary."""
+        left = self.bytes_max - sum(self.used.copy().values()) - sum(self.small_files.copy().values())
+        kept = self.inputs.trim(left if self.free_bytes() >= 0 else 0)
+        return min(left - kept, self.free_bytes())
+
+    def forget(self, jail: Jail) -> None:
+        """Note that a jail's folder is gone."""
+        self.used.pop(jail, None)
+        self.small_files.pop(jail, None)
 
 
 class Watch:
-    """Checks one jail."""
+    """Checks one jail. A slow count is followed by a long pause, unless a quick one shows danger."""
 
     def __init__(self, jail: Jail, storage: Storage, memory_bytes: int) -> None:
         self._jail = jail
         self._storage = storage
         self._memory_bytes = memory_bytes
         self._device = jail.folder.stat().st_dev
-        self._due = self._count_due = time.monotonic() + TICK_SECONDS
-        self._scratch_bytes = self._unnamed_bytes = self._count_below = 0
+        self._due = time.monotonic() + TICK_SECONDS
+        self._disk_due = self._memory_due = 0.0
+        self._scratch_bytes = self._safe_free_bytes = self._safe_memory_bytes = 0
 
-    def check(self, exchange: Exchange) -> None:
-        """Raise `LimitReached` if the call must end. Most calls of this method only read the clock."""
-        exchange.check_time()
-        if (now := time.monotonic()) < self._due:
-            return
-        self._due = now + 0.9 * TICK_SECONDS
-        meter, storage = self._jail.meter, self._storage
-        is_counting = now >= self._count_due or storage.free_bytes() < self._count_below
-        if is_counting:
-            began = time.thread_time()
-            deleted, self._unnamed_bytes = meter.unnamed_files(self._device)
-            self._scratch_bytes = deleted + disk_bytes([self._jail.folder / name for name in SCRATCH])
-            self._count_due = now + PAUSE_FACTOR * (time.thread_time() - began)
-        threads, memory = meter.threads_and_memory(self._unnamed_bytes, self._memory_bytes)
+    def check(self, spooled_bytes: int = 0) -> None:
+        """Raise `LimitReached` if the jail must end. Most calls of this method only read the clock."""
+        if (now := time.monotonic()) >= self._due:
+            self._due = now + 0.9 * TICK_SECONDS
+            deleted_bytes, unnamed_bytes = self._jail.meter.unnamed_files(self._device)
+            self._check_memory(now, unnamed_bytes)
+            self._check_disk(now, deleted_bytes, spooled_bytes)
+
+    def rest(self) -> bool:
+        """Note that a call has ended, and return whether the jail's home is small enough to keep."""
+        self._disk_due = self._memory_due = 0
+        self._storage.used.pop(self._jail, None)
+        return disk_bytes([self._jail.folder / "home"]) < min(HOME_BYTES_MAX, self._storage.bytes_max // 8)
+
+    def _check_memory(self, now: float, unnamed_bytes: int) -> None:
+        threads, rough = self._jail.meter.threads_and_memory(unnamed_bytes, is_exact=False)
         if threads > THREADS_MAX:
             raise LimitReached(Status.FAILED, "it started too many processes or threads")
-        if memory > self._memory_bytes:
-            raise out_of_memory(self._memory_bytes)
-        if self._scratch_bytes >= TOO_MUCH:
-            raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)
+        if rough > self._memory_bytes and (now >= self._memory_due or rough > self._safe_memory_bytes):
+            began = time.thread_time()
+            exact = self._jail.meter.threads_and_memory(unnamed_bytes, is_exact=True)[1]
+            self._memory_due = now + min(
+                MEMORY_PAUSE_SECONDS_MAX, PAUSE_FACTOR * (time.thread_time() - began)
+            )
+            self._safe_memory_bytes = rough + self._memory_bytes - exact
+            if exact > self._memory_bytes:
+                raise out_of_memory(self._memory_bytes)
+
+    def _check_disk(self, now: float, deleted_bytes: int, spooled_bytes: int) -> None:
+        storage, free = self._storage, self._storage.free_bytes()
+        if is_counting := now >= self._disk_due or free < self._safe_free_bytes:
+            began = time.thread_time()
+            self._scratch_bytes = disk_bytes([self._jail.folder / name for name in SCRATCH])
+            self._disk_due = now + PAUSE_FACTOR * (time.thread_time() - began)
+            if self._scratch_bytes >= TOO_MUCH:
+                raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)
         # The spool is a copy of files that are about to go, so only the larger of the two counts.
-        used = storage.used[self._jail] = max(self._scratch_bytes, exchange.spooled_bytes)
+        used = storage.used[self._jail] = max(self._scratch_bytes + deleted_bytes, spooled_bytes)
         room = storage.room()
         if is_counting:
-            self._count_below = storage.free_bytes() - max(0, room)
+            self._safe_free_bytes = free - max(0, room)
         if room < 0 and used >= max(storage.used.copy().values()):
             if used < min(BLAMED_BYTES_MIN, storage.bytes_max // 2):
                 raise MachineFailure("the miner's disk is full: free some space, or raise --native-storage")
             raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)
-
-    def rest(self) -> bool:
-        """Note that a call has ended, and return whether the jail's home is small enough to keep."""
-        self._scratch_bytes = self._unnamed_bytes = 0
-        self._count_due = 0
-        self._storage.used.pop(self._jail, None)
-        return disk_bytes([self._jail.folder / "home"]) < min(BLAMED_BYTES_MIN, self._storage.bytes_max // 8)

@@ -24,17 +24,19 @@ import struct
 import sys
 import time
 from collections.abc import Collection, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from itertools import islice
 from typing import NoReturn
 
 FRAME = struct.Struct("<BI")
 ORDER, STARTED, STDOUT, LOG, ENDED, FILE, CHUNK, DONE = range(8)
 FRAME_BYTES_MAX = 1 << 20
+FILES_MAX = 16_384
 LOG_BYTES_MAX = 64 << 10
 LOG_SECONDS = 0.05
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
-WORK, HOME, OWN, FILES = "/job", "/home/noria", "/noria", "/noria/files"
+WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
 
@@ -158,6 +160,7 @@ class Worker:
         self.prctl = ctypes.CDLL(None).prctl
         self.prctl(_SET_DUMPABLE, 0, 0, 0, 0)
         self.child = 0
+        self.pipes = ExitStack()
         self.cores: list[int] = []
         # The handler does nothing, but each signal leaves a byte in the pipe.
         self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -171,6 +174,8 @@ class Worker:
             order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
             link_files()
             self.pin(order["cores"])
+            if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
+                self.halt(may_keep_runner=False)
             send(self.node, STARTED)
             if self.child:
                 os.kill(self.child, signal.SIGCONT)
@@ -181,7 +186,8 @@ class Worker:
             code = self.follow()
             code = SUCCEEDED if order["command"] and code == 0 else code
             send(self.node, ENDED, str(code).encode())
-            for path in sorted(new_files(), key=os.fsencode) if code == SUCCEEDED else ():
+            paths = islice(new_files(), FILES_MAX + 1 if code == SUCCEEDED else 0)
+            for path in sorted(paths, key=os.fsencode):
                 self.send_file(path)
             for folder in WORK, "/tmp", "/dev/shm":
                 empty(folder, self.mounts if folder == "/tmp" else ())
@@ -197,8 +203,12 @@ class Worker:
 
     def fork(self, command: list[str]) -> None:
         """Start the command, or the runner if it is empty."""
+        self.pipes.close()
         (self.stdout, stdout), (self.log, log) = os.pipe(), os.pipe()
         self.channel, channel = socket.socketpair()
+        self.pipes.enter_context(self.channel)
+        self.pipes.callback(os.close, self.stdout)
+        self.pipes.callback(os.close, self.log)
         self.child = os.fork()
         if self.child:
             channel.close()
@@ -208,9 +218,9 @@ class Worker:
         code = 0
         try:
             self.node.close()
-            self.channel.close()
+            self.pipes.close()
             self.prctl(_SET_DUMPABLE, 1, 0, 0, 0)
-            os.setsid()
+            os.setpgid(0, 0)
             os.dup2(stdout if command else log, 1)
             os.dup2(log, 2)
             signal.set_wakeup_fd(-1)
@@ -267,10 +277,6 @@ class Worker:
                 send(self.node, LOG, log)
                 log, sent = b"", time.monotonic()
             if is_over:
-                if not self.child:
-                    self.channel.close()
-                    os.close(self.stdout)
-                    os.close(self.log)
                 return code
 
     def reap(self) -> int | None:
@@ -309,6 +315,9 @@ def main(descriptor: str, tasks: str, *packages: str) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError):  # The limit is lower already.
         resource.setrlimit(resource.RLIMIT_NPROC, (int(tasks), int(tasks)))
+    # Where the kernel shares the processor between sessions, only the session's priority counts.
+    with suppress(OSError), open("/proc/self/autogroup", "w") as session:
+        session.write("10")
     worker = Worker(node, list(packages))
     folders = [os.open(folder, os.O_RDONLY) for folder in ("/proc", "/dev/shm")]
     socket.send_fds(node, [b"\0"], folders)

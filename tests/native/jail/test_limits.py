@@ -1,0 +1,112 @@
+"""A call that exceeds a limit ends, and nothing else does. Every runaway here is bounded by itself too."""
+
+import pytest
+
+from noria._core import MachineFailure
+from noria.native.jail import watch
+from noria.work.receipts import Status
+
+pytestmark = pytest.mark.slow
+MIB = 1 << 20
+WAIT = "\nimport time; time.sleep(100)"
+
+
+def assert_ends(bench, source, status, reason, **limits):
+    ended = bench.run(source + WAIT, is_python=True, **limits)
+    assert (ended.status, ended.output.decode()) == (status, reason), ended.log
+    assert [path.name for path in (bench.folder / "jails").iterdir()] == ["files"]
+    assert bench.stdout("echo alive") == "alive\n"
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "kept = b'x' * (100 << 20)",
+        "import os; os.fork(); os.fork(); kept = b'x' * (25 << 20)",
+        "import mmap; kept = mmap.mmap(-1, 100 << 20)\nfor _ in range(100): kept.write(bytes(1 << 20))",
+        "with open('/dev/shm/a', 'wb') as file:\n for _ in range(100): file.write(bytes(1 << 20))",
+        "import os; kept = os.memfd_create('a')\nfor _ in range(100): os.write(kept, bytes(1 << 20))",
+    ],
+    ids=["heap", "children", "shared", "/dev/shm", "memfd"],
+)
+def test_runaway_memory_ends_the_call(new_bench, source):
+    reason = "it used more than 64 MiB of memory"
+    assert_ends(new_bench(), source, Status.MEMORY_LIMIT, reason, memory_bytes=64 * MIB)
+
+
+def test_pages_that_processes_share_count_once(bench):
+    source = """
+        import os, time
+        kept = b"x" * (60 << 20)
+        for _ in range(3):
+            if not os.fork():
+                time.sleep(100)
+        time.sleep(0.8)
+        result = len(kept)
+    """
+    assert bench.value(source, memory_bytes=128 * MIB) == 60 * MIB
+
+
+def test_runaway_processes_end_only_their_call(new_bench, monkeypatch):
+    monkeypatch.setattr("noria.native.jail.process.THREADS_MAX", 8)
+    monkeypatch.setattr(watch, "THREADS_MAX", 8)
+    bench = new_bench()
+    neighbour = bench.start("until test -e ~/go; do sleep 0.1; done", owner="neighbour")
+    assert bench.value("import resource; result = resource.getrlimit(resource.RLIMIT_NPROC)") == (40, 40)
+    ended = bench.run("for i in $(seq 20); do sleep 100 & done; wait")
+    assert (ended.status, ended.output) == (Status.FAILED, b"it started too many processes or threads")
+    for home in bench.folder.glob("jails/*/home"):
+        (home / "go").touch()
+    assert neighbour.result(100).status == Status.OK
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "open('a', 'wb').write(bytes(9 << 20))",
+        "open('/.home/a', 'wb').write(bytes(9 << 20))",
+        "import tempfile; kept = tempfile.TemporaryFile(); kept.write(bytes(9 << 20))",
+        "for n in range(2500): open(f'/tmp/{n}', 'w').close()",
+        "import os; os.mkdir('a'); file = open('a/b', 'wb'); os.chmod('a', 0); file.write(bytes(9 << 20))",
+        "import os\nfor _ in range(1100): os.mkdir('deep'); os.chdir('deep')",
+    ],
+    ids=["file", "home", "deleted", "inodes", "locked", "deep"],
+)
+def test_runaway_files_end_the_call(new_bench, source):
+    assert_ends(new_bench(storage_bytes=8 * MIB), source, Status.OUTPUT_LIMIT, watch.DISK_REASON)
+
+
+def test_a_disk_that_others_have_filled_is_the_machines_fault(new_bench, monkeypatch):
+    bench = new_bench()
+    monkeypatch.setattr(watch, "FREE_BYTES_MIN", 1 << 60)
+    with pytest.raises(MachineFailure, match="free some space"):
+        bench.run("true")
+
+
+def test_the_time_limit_ends_the_call(bench):
+    ended = bench.run("sleep 100", seconds=1)
+    assert (ended.status, ended.output) == (Status.OUT_OF_FUEL, b"it ran for more than 1 s")
+    assert ended.milliseconds == 1000
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("head -c 70000000 /dev/zero", "its output exceeded 64 MiB"),
+        ("truncate -s 17G sparse", "its new files exceeded 16 GiB or 16,384 files"),
+        ("touch \"$(printf '\\377')\"", "is not UTF-8"),
+    ],
+)
+def test_an_output_that_cannot_travel_ends_the_call(bench, script, reason):
+    ended = bench.run(script)
+    assert ended.status == Status.OUTPUT_LIMIT
+    assert reason in ended.output.decode()
+    assert not bench.spool.exists()
+
+
+def test_a_long_log_keeps_its_start_and_its_end(bench):
+    log = bench.run("seq 300000 >&2").log
+    assert len(log) == 64 << 10
+    assert log.startswith(b"1\n2\n")
+    assert log.endswith(b"299999\n300000\n")
+    assert log.count(b"[...]") == 1
