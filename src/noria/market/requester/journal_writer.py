@@ -101,7 +101,8 @@ class JournalWriter:
         if label != result.label:
             result = replace(result, label=label)
         self._receipts.extend((signed, log) for signed in result.replicas)
-        output = result.output if result.folder is None else stdout_of(result.output)
+        is_framed = result.folder is not None or self._config.rules.is_native
+        output = stdout_of(result.output) if is_framed else result.output
         if (raised := exception_of(output)) is not None:
             traceback = raised[2].encode()[-LOG_BYTES_MAX:]
             self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)

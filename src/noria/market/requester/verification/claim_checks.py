@@ -31,12 +31,15 @@ class ClaimRules:
         Whether the chain pins the job's program, and whether the job is public.
     output_bytes_max
         Maximum length of an output.
+    is_native
+        Whether the units run in jails, for which `check_fuel` has other rules.
     """
 
     weight: WeightRules
     pinned: bool
     public: bool
     output_bytes_max: int
+    is_native: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +112,7 @@ def check_result(
     except ReceiptError as error:
         raise InvalidClaim(f"the receipt of unit {result.number} is invalid: {error}") from None
     try:
-        check_fuel(receipt, fuel_limit)
+        check_fuel(receipt, fuel_limit, is_native=rules.is_native)
     except FuelMismatch as error:
         raise InvalidClaim(str(error)) from None
     is_pinned = rules.pinned and not has_folder

@@ -1,0 +1,480 @@
+"""The requester's state for one miner of a native job. `session` carries its messages."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import secrets
+from collections import deque
+from collections.abc import Callable, Container
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from noria.market.messages import (
+    FOLDER_MISSING,
+    NO_ROOM,
+    NOT_MEMBER,
+    REASON_CHARACTERS_MAX,
+    UNIT_NUMBERS_MAX,
+    Allow,
+    Collect,
+    Collected,
+    NativeOffer,
+    Result,
+)
+from noria.market.requester.assignment.state import APPROVAL_WAIT_MILLISECONDS
+from noria.market.requester.budget import AssignmentBudget
+from noria.market.requester.directed.assignment import DirectedAssignment
+from noria.market.requester.errors import plain_text
+from noria.market.requester.job_config import JobTerms
+from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.status import AssignmentView
+from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
+from noria.native.calls import Call
+from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.result import NativeResult
+from noria.native.client.search import lacks
+from noria.native.outputs import split_output, spooled
+from noria.work.files.manifest import FolderId
+from noria.work.receipts import Status
+from noria.work.results.decode import MalformedResult
+
+HEARTBEAT_MILLISECONDS: Final = 1_000
+"""Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""
+UNITS_MAX: Final = 64
+"""Most calls at one miner, which starts no more than that before it is paid."""
+REPEATS_MAX: Final = 3
+"""How often a miner may lose one call or its input."""
+RETRY_SECONDS: Final = 1.0
+SETUP_SECONDS: Final = 3_600.0
+"""How long a miner may install packages and copy files, on top of a call's time limit."""
+
+
+class NativeAssignment(DirectedAssignment):
+    """One miner's calls, its room for more, and the vouchers that release its results.
+
+    `on_change` gets the unit whose attempts have changed, if any. Without a `spool_folder`, no files arrive.
+
+    Attributes
+    ----------
+    attempts
+        The orders without a complete result, by number. A cancelled one stays until the miner confirms that.
+    has_files
+        Tells the session to download chunks.
+    uploaded, folder
+        The ids of the blobs that the miner has, and of the folder that it got last.
+    disk_problem
+        Why this machine cannot store returned files at present.
+    """
+
+    def __init__(
+        self,
+        claimant: Claimant,
+        terms: JobTerms,
+        budget: AssignmentBudget,
+        writer: JournalWriter,
+        machine: NativeOffer,
+        spool_folder: Path | None,
+        on_change: Callable[[NativeUnit | None], None],
+    ) -> None:
+        super().__init__(claimant, terms, budget, writer, partial(on_change, None))
+        self.machine, self.kept, self._spool_folder = machine, set(machine.kept), spool_folder
+        self._on_unit = on_change
+        self.attempts: dict[int, Attempt] = {}
+        self.has_files = asyncio.Event()
+        self.uploaded: set[bytes] = set()
+        self.folder: FolderId | None = None
+        self.sent_bytes = self.upload_bytes = 0
+        self.disk_problem = self._note = ""
+        self._unsaved: set[int] = set()
+        self._fetching: set[int] = set()
+        self._fresh_polls: deque[Collect] = deque(maxlen=16)
+        """The polls since the last cancellation. An older answer may ask the price of a cancelled call."""
+        self._running = self._queued = self._held = self._needed = 0
+        self._retry_at, self.lacks_room = 0.0, False
+
+    # ------------------------------------------------------------ queries
+
+    @property
+    def pending(self) -> list[Attempt]:
+        """The attempts that may still cost money, the oldest first."""
+        return [each for each in self.attempts.values() if each.result is None and not each.is_cancelled]
+
+    @property
+    def reserved(self) -> int:
+        """The price in wei of the whole limits of the pending attempts."""
+        return self.budget.price * sum(each.unit.work.fuel_limit for each in self.pending)
+
+    @property
+    def slack(self) -> int:
+        """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
+        return self.budget.cap + self.budget.raising - self.budget.received - self.reserved
+
+    @property
+    def is_cancelling(self) -> bool:
+        """Whether the miner has yet to confirm a cancellation."""
+        return any(each.is_cancelled and not each.is_released for each in self.attempts.values())
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the miner has all cancellations, acknowledgements and approvals, or cannot get them."""
+        is_open = self.attempts or self._to_acknowledge or not self._receipts.is_complete
+        return self.state != "ready" or not is_open
+
+    @property
+    def is_working(self) -> bool:
+        """Whether the miner says that it runs or installs a call of this job."""
+        return self.state == "ready" and self._running > 0 and bool(self.pending)
+
+    @property
+    def is_answering(self) -> bool:
+        """Whether the miner has answered the latest polls."""
+        return self.state == "ready" and self._clock() - self._answered_at < 3 * HEARTBEAT_MILLISECONDS / 1000
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a call of this job waits there for other people's calls."""
+        return any(each.queued_seconds for each in self.pending)
+
+    @property
+    def is_downloading(self) -> bool:
+        """Whether files of a paid result have not arrived."""
+        return any(each.missing for each in self.attempts.values())
+
+    def room(self) -> tuple[int, int]:
+        """Return the cores and the memory that further calls may take."""
+        downloads = sum(bool(each.missing) for each in self.attempts.values())
+        if self.state != "ready" or len(self.attempts) >= UNITS_MAX or downloads > self.machine.cores:
+            return 0, 0
+        calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
+        # The miner does not say which results it holds, so the smallest calls count as finished.
+        cores = sorted(call.cores for call in calls)[self._held :]
+        memory = sorted(call.memory_bytes for call in calls)[self._held :]
+        return self.machine.cores - sum(cores), self.machine.memory_bytes - sum(memory)
+
+    def objection(self, unit: NativeUnit) -> str:
+        """Return why the miner cannot run a unit; empty if it may."""
+        if self.ended.is_set():
+            return f"has left the job: {self.reason}"
+        return lacks(self.machine, unit.call, unit.work)
+
+    def has_room(self, call: Call) -> bool:
+        """Return whether the miner could start the call now, as far as this job knows."""
+        cores, memory = self.room()
+        return call.cores <= cores and call.memory_bytes <= memory
+
+    def view(self) -> AssignmentView:
+        """Return a snapshot."""
+        return replace(
+            super().view(),
+            workers=self._workers and self.machine.cores,
+            window=UNITS_MAX,
+            ordered=sum(not each.is_cancelled for each in self.attempts.values()),
+            running=self._running,
+            queued=self._queued,
+            held=self._held,
+            note=self._note,
+            sent_bytes=self.sent_bytes,
+            upload_bytes=self.upload_bytes,
+            lacks_room=self.lacks_room and bool(self.pending),
+        )
+
+    # ------------------------------------------------------------ commands from the job
+
+    def start(self, unit: NativeUnit) -> None:
+        """Queue a unit. Its order leaves once the cap covers its whole limit."""
+        self.started += 1
+        attempt = Attempt(unit, self, self.started, unit.work.unit_id in self.kept)
+        self.kept.discard(unit.work.unit_id)
+        self.attempts[attempt.number] = attempt
+        unit.attempts.append(attempt)
+        self.has_orders.set()
+
+    def cancel(self, attempt: Attempt) -> None:
+        """Withdraw an attempt. It is free unless the miner has released its result."""
+        attempt.unit.attempts.remove(attempt)
+        attempt.is_cancelled = True
+        if attempt.result is not None:
+            self._writer.keep(dataclasses.replace(attempt.result, is_counted=False))
+        if attempt.result is not None or not attempt.is_sent:
+            self.attempts.pop(attempt.number, None)
+            attempt.delete_spool()
+            if not (attempt.unit.is_over and attempt.unit.call.is_resumable):
+                self.acknowledge(attempt)  # Otherwise, a later job gets the paid result for free.
+        else:
+            self._needed = 0
+            self._fresh_polls.clear()
+            self.has_news.set()
+
+    def acknowledge(self, attempt: Attempt) -> None:
+        """Let the miner forget a result."""
+        if attempt.number in self._unsaved:
+            self._unsaved.remove(attempt.number)
+            self._to_acknowledge.add(attempt.number)
+            self.has_news.set()
+
+    def give_up(self, attempt: Attempt, problem: str) -> None:
+        """Withdraw an attempt, and keep its unit away from this miner."""
+        if not attempt.is_cancelled:
+            self.cancel(attempt)
+            attempt.unit.problems[self.claimant.miner] = problem
+            self._on_unit(attempt.unit)
+
+    def flush(self, error: Exception) -> None:
+        """Ask for a batch. The job has ended its units."""
+        self._wants_flush = True
+        self.has_news.set()
+
+    def set_cap(self, cap: int) -> None:
+        """Adopt the cap on chain, for which orders may wait."""
+        super().set_cap(cap)
+        self.has_orders.set()
+
+    def watch(self, seconds: float, *, is_online: bool) -> None:
+        """Let time pass for the calls. `is_online` says whether any miner is connected."""
+        self.has_orders.set()
+        if self.state != "ready":
+            for attempt in self.attempts.values():
+                attempt.away_seconds += seconds * is_online
+            return
+        queued = self._queued
+        for attempt in reversed([each for each in self.pending if not each.is_released]):
+            if attempt.is_accepted:
+                waits = queued > 0 and not attempt.is_kept
+                queued -= waits
+                attempt.ran_seconds += seconds * (not waits)
+            else:
+                waits = self.lacks_room
+            attempt.queued_seconds = attempt.queued_seconds + seconds if waits else 0.0
+            if attempt.ran_seconds > attempt.unit.call.seconds + SETUP_SECONDS:
+                self.give_up(attempt, "has not ended the call long after its time limit")
+
+    # ------------------------------------------------------------ connection state
+
+    def on_refused(self, name: str, message: str) -> None:
+        """Close the assignment if the miner runs no native code for this account, else as usual."""
+        if name in (NOT_MEMBER, "no-native"):
+            self.close(message)
+        else:
+            super().on_refused(name, message)
+
+    def _on_back(self, known: Container[int]) -> None:
+        self.uploaded, self.folder = set(), None
+        self._to_acknowledge = {number for number in self._to_acknowledge if number in known}
+        for number, attempt in list(self.attempts.items()):
+            attempt.away_seconds = 0.0
+            if number in known:
+                attempt.is_sent = attempt.is_accepted = True
+            elif attempt.is_cancelled:
+                del self.attempts[number]
+            elif attempt.result is not None:
+                self.give_up(attempt, "has lost the call's files")
+            else:
+                # The number stays, so that the call runs once even if the first order arrives late.
+                self._order_again(attempt, "restarts during the call" if attempt.is_accepted else "")
+
+    def _on_down(self, reason: str) -> None:
+        self._running = self._queued = self._held = self._needed = 0
+        self._note = ""
+
+    def _order_again(self, attempt: Attempt, problem: str) -> None:
+        attempt.is_sent = attempt.is_accepted = attempt.is_released = False
+        attempt.ran_seconds = 0.0
+        attempt.repeats += bool(problem)
+        if attempt.repeats > REPEATS_MAX:
+            self.give_up(attempt, f"{problem} again and again")
+        self.has_orders.set()
+
+    # ------------------------------------------------------------ orders
+
+    def next_order(self) -> Attempt | None:
+        """Return the oldest attempt that has not been sent, if the cap covers it and all older ones."""
+        if self._clock() < self._retry_at:
+            return None
+        total = self.budget.received
+        for attempt in self.pending:
+            total += attempt.unit.work.fuel_limit * self.budget.price
+            if not attempt.is_sent:
+                return attempt if total <= self.budget.cap else None
+        return None
+
+    def on_accepted(self, attempt: Attempt) -> None:
+        """Record that the miner has taken an order."""
+        attempt.is_accepted, self.lacks_room = True, False
+        if attempt.is_cancelled:
+            self.has_news.set()
+
+    def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:
+        """Apply the miner's refusal of an order or an upload."""
+        attempt.is_sent = False
+        if attempt.is_cancelled:
+            self.attempts.pop(attempt.number, None)
+        elif reason in (NO_ROOM, "busy", "full", "unpaid"):
+            self._retry_at, self.lacks_room = self._clock() + RETRY_SECONDS, True
+        elif reason in (FOLDER_MISSING, "blob-missing"):
+            self.uploaded, self.folder = set(), None
+            self._order_again(attempt, "loses the call's input")
+        else:
+            self.give_up(attempt, _failure(reason, message))
+        if reason == "closing":
+            self.close(f"{reason}: {message}")
+
+    def next_voucher(self) -> Allow | None:
+        """Return a voucher for a held result, but none that a cancelled call could use."""
+        if self.is_cancelling or self.ended.is_set():
+            return None
+        if self._needed <= self._payable():
+            self.budget.allow(self._needed)
+        return self._unsent_voucher()
+
+    def _payable(self) -> int:
+        fuel = sum(each.unit.work.fuel_limit for each in self.pending if each.is_sent)
+        return min(self.budget.cap, self.budget.received + fuel * self.budget.price)
+
+    # ------------------------------------------------------------ polls
+
+    def poll_delay(self) -> float:
+        """Return 0, because an idle core costs more than a message."""
+        return 0.0
+
+    def next_poll(self) -> Collect:
+        """Return a poll with all pending confirmations, cancellations and approvals."""
+        approvals = [] if self.budget.is_banned else self._receipts.approvals()
+        taken = sorted(self._to_acknowledge)[:UNIT_NUMBERS_MAX]
+        poll = Collect(
+            self.terms.job,
+            self.claimant.k,
+            APPROVAL_WAIT_MILLISECONDS if approvals or taken else HEARTBEAT_MILLISECONDS,
+            taken=taken,
+            cancel=[
+                number for number, each in self.attempts.items() if each.is_cancelled and each.is_accepted
+            ],
+            allow=self.next_voucher(),
+            approvals=approvals,
+            flush=self._wants_flush and not self.attempts,
+        )
+        self._fresh_polls.append(poll)
+        return poll
+
+    def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
+        """Apply the answer to a poll, and return the results whose output must be downloaded."""
+        if self.ended.is_set():
+            return []
+        self._running, self._queued, self._held = answer.running, answer.queued, answer.held
+        self._note = plain_text(answer.note)
+        downloads = [result for result in answer.results if self._on_result(result)]
+        self._on_answer(poll, answer)
+        for failure in answer.failures:
+            self._on_failure(failure.number, failure.reason, failure.message)
+        if any(each is poll for each in self._fresh_polls) and not self.is_cancelling:
+            self._needed = int(answer.needed)
+            if self.budget.allowed < self._needed <= self._payable():
+                self.has_news.set()
+        self._on_change()
+        return downloads
+
+    def _find(self, number: int) -> Attempt | None:
+        if number > self.started:
+            raise InvalidClaim(f"it reported unit {number}, which was never ordered")
+        return self.attempts.get(number)
+
+    def _on_failure(self, number: int, reason: str, message: str) -> None:
+        attempt = self._find(number)
+        if attempt is not None:
+            if reason == FOLDER_MISSING and not attempt.is_released:
+                # The miner remembers the failure under this number, so another order needs a new one.
+                self.started += 1
+                attempt.number = self.started
+                self.attempts[attempt.number] = self.attempts.pop(number)
+            elif reason != "closing":
+                reason, message = "machine", message or reason
+            self.on_not_taken(attempt, reason, message)
+        self._to_acknowledge.add(number)
+        self.has_news.set()
+
+    def _on_result(self, result: Result) -> bool:
+        attempt = self._find(result.number)
+        if result.number in self._unsaved or result.number in self._fetching:
+            return False
+        if attempt is None:
+            self._on_repeated(result)
+            return False
+        self._check_length(result.output_bytes)
+        attempt.is_released = attempt.is_accepted = True
+        if result.output is None:
+            self._fetching.add(result.number)
+            return True
+        self.on_output(result, result.output)
+        return False
+
+    def end_download(self, result: Result) -> None:
+        """Record that a download has ended. After a failure, the next answer starts another."""
+        self._fetching.discard(result.number)
+
+    def on_output(self, result: Result, output: bytes) -> None:
+        """Check a result against its order, count its price, and note the chunks of its files."""
+        if (attempt := self.attempts.get(result.number)) is None or self.ended.is_set():
+            return
+        unit, work = attempt.unit, attempt.unit.work
+        signed = check_result(
+            result,
+            output,
+            self.claimant,
+            self.terms.rules,
+            unit=work.unit_id,
+            fuel_limit=work.fuel_limit,
+            input_bytes=work.input_bytes,
+            seal=None,
+            price=self.budget.price,
+            find_proof=partial(self._receipts.find_proof, result.index),
+        )
+        try:
+            folder = split_output(output)[1] if signed.receipt.status is Status.OK else None
+        except MalformedResult as error:
+            raise InvalidClaim(f"the output of unit {result.number} is invalid: {error}") from None
+        self._count(signed)
+        self._unsaved.add(result.number)
+        files = None
+        if folder is not None and self._spool_folder is not None:
+            attempt.spool = self._spool_folder / secrets.token_hex(16)
+            attempt.missing, files = dict(folder.chunks), spooled(folder, attempt.spool)
+        attempt.result = NativeResult(
+            unit_id=work.unit_id,
+            program=work.program,
+            input_id=work.input_id,
+            fuel_limit=work.fuel_limit,
+            status=signed.receipt.status,
+            output=output,
+            fuel=result.fuel,
+            log=result.log,
+            replicas=(signed,),
+            own_run=False,
+            cost=signed.price,
+            seconds=self._clock() - (unit.began_at or 0.0),
+            label=work.label,
+            folder=work.folder_id,
+            files=files,
+        )
+        if attempt.is_cancelled:
+            # An earlier voucher has released it. The job uses it if it can, so that it pays no other.
+            for other in [each for each in unit.attempts if each.assignment is self]:
+                self.cancel(other)
+            attempt.is_cancelled = False
+            unit.attempts.append(attempt)
+        self.on_progress(attempt)
+
+    def on_progress(self, attempt: Attempt) -> None:
+        """Tell the job that a result, or the last of its chunks, has arrived."""
+        if attempt.missing:
+            self.has_files.set()
+        else:
+            self.attempts.pop(attempt.number, None)
+        self._on_unit(attempt.unit)
+
+
+def _failure(reason: str, message: str) -> str:
+    lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
+    return "could not run it: " + "\n    ".join(lines)

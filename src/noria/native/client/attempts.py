@@ -1,0 +1,110 @@
+"""A unit of a native job, and its attempts at single miners."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import Call
+from noria.native.client.result import NativeResult
+from noria.primitives.types import Address
+from noria.work.ids import BlobId
+
+if TYPE_CHECKING:
+    from noria.native.client.assignment import NativeAssignment
+
+MOVE_SECONDS: Final = 2.0
+"""How long a call waits at a busy miner before it tries another. The time doubles with each move."""
+AWAY_SECONDS: Final = (15.0, 600.0)
+"""A call waits for an unreachable miner for as long as it has run, within these bounds."""
+
+
+@dataclass(slots=True, eq=False)
+class NativeUnit:
+    """A unit that has been submitted.
+
+    Attributes
+    ----------
+    attempts
+        Those that count as its replicas.
+    problems
+        Why miners do not get the unit again, the latest last.
+    moves
+        How often it has left a busy miner.
+    """
+
+    work: WorkUnit
+    call: Call
+    attempts: list[Attempt] = field(default_factory=list)
+    problems: dict[Address, str] = field(default_factory=dict)
+    moves: int = 0
+    began_at: float | None = None
+    is_over: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Attempt:
+    """The order of a unit at one miner.
+
+    Attributes
+    ----------
+    is_kept
+        Whether the miner runs or has run the unit for an earlier job, so that it needs no room.
+    is_sent, is_accepted, is_cancelled, is_released
+        Whether the order has left, the miner has confirmed it, the job has withdrawn it, and the miner has
+        shown a result.
+    repeats
+        How often the miner has lost the call or its input.
+    ran_seconds, queued_seconds, away_seconds
+        How long the call has run, has waited for other people's calls, and has been out of reach.
+    result
+        The paid result, whose files may not have arrived yet.
+    spool, missing
+        The file that takes its chunks, and the sizes of those that it lacks.
+    """
+
+    unit: NativeUnit
+    assignment: NativeAssignment
+    number: int
+    is_kept: bool
+    is_sent: bool = False
+    is_accepted: bool = False
+    is_cancelled: bool = False
+    is_released: bool = False
+    repeats: int = 0
+    ran_seconds: float = 0.0
+    queued_seconds: float = 0.0
+    away_seconds: float = 0.0
+    result: NativeResult | None = None
+    spool: Path | None = None
+    missing: dict[BlobId, int] = field(default_factory=dict)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the result and its files are on this machine."""
+        return self.result is not None and not self.missing
+
+    @property
+    def grace_seconds(self) -> float:
+        """How long the call waits for its miner to come back."""
+        return min(max(AWAY_SECONDS[0], self.ran_seconds), AWAY_SECONDS[1])
+
+    @property
+    def should_move(self) -> bool:
+        """Whether the call has waited long enough for a busy or unreachable miner."""
+        if self.is_cancelled:
+            return False
+        if self.assignment.state == "ready":
+            return not self.is_released and self.queued_seconds > MOVE_SECONDS * 2**self.unit.moves
+        if self.is_released:
+            return self.away_seconds > AWAY_SECONDS[1]  # It is paid.
+        return self.away_seconds > (self.grace_seconds if self.is_sent or self.is_kept else MOVE_SECONDS)
+
+    def delete_spool(self) -> None:
+        """Delete the chunks of the result."""
+        if self.spool is not None:
+            with suppress(OSError):
+                self.spool.unlink()

@@ -1,0 +1,440 @@
+"""A job whose calls run in its miners' jails: which miner gets which call, and the money for it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from concurrent.futures import CancelledError
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from noria.bindings.access import ChainAccessError
+from noria.market.messages import NativeOffer
+from noria.market.requester.assignment.connection import Connection, WorkTransport
+from noria.market.requester.budget import AssignmentBudget
+from noria.market.requester.directed.job import DirectedJob, Exchange
+from noria.market.requester.errors import (
+    BudgetSpent,
+    JobClosed,
+    JobError,
+    JobNotOpened,
+    JobStalled,
+    NoAgreement,
+)
+from noria.market.requester.job import PAUSED
+from noria.market.requester.job_config import JobConfig, JobTerms
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.status import JobView, explain, rough_duration
+from noria.market.requester.units import UnitCounts, WorkUnit
+from noria.market.requester.verification.claim_checks import Claimant
+from noria.native.calls import split_input
+from noria.native.client.assignment import NativeAssignment
+from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.result import NativeResult
+from noria.native.client.search import no_machine
+from noria.native.client.session import NativeSession
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Address, Wei
+
+LOOKAHEAD_UNITS: Final = 64
+"""How many waiting units are searched for one that fits a miner with room."""
+TICK_SECONDS_MAX: Final = 1.0
+"""A longer tick counts as this long, because the process has slept."""
+OFFLINE_SECONDS: Final = 86_400.0
+"""How long a job waits while it sees neither miners nor blocks. Miners keep results for as long."""
+BLOCK_SECONDS_MAX: Final = 30.0
+"""A job that sees no miner and no block for this long takes its own machine to be offline."""
+WARN_SECONDS: Final = 30.0
+LACKS_MONEY: Final = "calls wait, because each reserves its whole time limit: lower that, or raise the budget"
+
+
+class NativeDisagreement(NoAgreement):
+    """The replicas of a native unit differ. `results` holds each miner's; all are paid and none is banned."""
+
+    def __init__(self, message: str, results: tuple[NativeResult, ...] = ()) -> None:
+        super().__init__(message)
+        self.results = results
+
+
+class NativeJob(DirectedJob[NativeAssignment]):
+    """Runs native units on the `machines` that `config.plan` names, with the interface of `JobRunner`.
+
+    Returned files arrive in `spool_folder`; without it, none are downloaded.
+    """
+
+    def __init__(
+        self,
+        chain: JobContract,
+        transport: WorkTransport,
+        config: JobConfig,
+        machines: Mapping[Address, NativeOffer],
+        *,
+        journal: JobJournal | None = None,
+        spool_folder: Path | None = None,
+        warn_machine: Callable[[str], None] = lambda _: None,
+        warn_waiting: Callable[[str], None] = lambda _: None,
+        is_paused: Callable[[], bool] = bool,
+    ) -> None:
+        super().__init__(chain, transport, config, journal=journal, warn=warn_machine)
+        self._machines, self._spool_folder, self._is_paused = machines, spool_folder, is_paused
+        self._warn_machine, self._warn_waiting, self._warned = warn_machine, warn_waiting, set[object]()
+        self._loop = asyncio.get_running_loop()
+        self._close_seconds += chain.confirmation_wait_seconds
+        self._units: dict[WorkUnit, NativeUnit] = {}
+        self._waiting: dict[NativeUnit, None] = {}
+        """The units that no miner has got yet, the oldest first."""
+        self._urgent: dict[NativeUnit, None] = {}
+        """The units that go before them: those that have lost a miner, and those that a miner has kept."""
+        self._connections: list[Connection] = []
+        self._counts, self._lacks_money = UnitCounts(), False
+        self._kept = {unit for machine in machines.values() for unit in machine.kept}
+        self._ticked_at, self._stalled_seconds, self._offline_seconds = self._clock(), 0.0, 0.0
+        self._progress: object = None
+        self._seen_head, self._over = 0, asyncio.Event()
+
+    @property
+    def state(self) -> str:
+        """See `JobView`."""
+        return self._state
+
+    @property
+    def row(self) -> int | None:
+        """The job's row in the journal."""
+        return self._writer.row
+
+    # ------------------------------------------------------------ life cycle
+
+    async def run(self) -> None:
+        """Open the job, and place its units until it ends."""
+        try:
+            await self.open()
+            while not self._ended.is_set():
+                self._changed.clear()
+                self._fill()
+                await self._changed.wait()
+        except (JobError, ChainAccessError, JournalError) as error:
+            self._problem = str(error)
+            self._fail_all(error if isinstance(error, JobError) else JobError(str(error)))
+            self._end(str(error))
+        finally:
+            try:
+                self._end("the job was closed")
+                await super().close()
+            finally:
+                self._over.set()
+
+    async def close(self, *, hurry: bool = False) -> None:
+        """Cancel the remaining units and close the job. Start `run` first."""
+        self._end("the job was closed")
+        await self._over.wait()
+
+    def _end(self, reason: str) -> None:
+        super()._end(reason)
+        self._fail_all(JobClosed(self._end_reason))
+
+    async def top_up(self, amount: int) -> None:
+        """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""
+        if self._opened is None:
+            raise JobNotOpened("the job is not open yet: submit the first call, then try again")
+        await self._chain.top_up(self.number, amount)
+        self._total += amount
+        self._changed.set()
+
+    def _hire(
+        self, claimant: Claimant, terms: JobTerms, budget: AssignmentBudget, connection: Connection
+    ) -> tuple[NativeAssignment, Exchange]:
+        machine = self._machines[claimant.miner]
+        assignment = NativeAssignment(
+            claimant, terms, budget, self._writer, machine, self._spool_folder, self._on_change
+        )
+        self._connections.append(connection)
+        return assignment, NativeSession(assignment, connection, self._fail).exchange
+
+    # ------------------------------------------------------------ units
+
+    def add(self, work: WorkUnit) -> None:
+        """Schedule a unit whose first part is its header."""
+        unit = self._units[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
+        self._counts.units += 1
+        (self._urgent if work.unit_id in self._kept else self._waiting)[unit] = None
+        if self._ended.is_set():
+            self._fail(unit, JobClosed(self._end_reason))
+        self._changed.set()
+
+    def stop(self, work: WorkUnit) -> None:
+        """Cancel a unit, even if it is running."""
+        if (unit := self._units.get(work)) is not None:
+            self._fail(unit, CancelledError())
+
+    def _fail_all(self, error: Exception) -> None:
+        for unit in list(self._units.values()):
+            self._fail(unit, error)
+
+    def _fail(self, unit: NativeUnit, error: Exception) -> None:
+        if unit.is_over:
+            return
+        is_stopped = isinstance(error, CancelledError) or not self._begin(unit)
+        self._remove(unit)
+        self._counts.stopped += is_stopped
+        self._counts.failed += not is_stopped
+        for attempt in list(unit.attempts):
+            attempt.assignment.cancel(attempt)
+        unit.work.on_error(CancelledError() if is_stopped else error)
+
+    def _begin(self, unit: NativeUnit) -> bool:
+        """Return False if the user has cancelled a unit that has not begun."""
+        if unit.began_at is not None:
+            return True
+        unit.began_at = self._clock()
+        return unit.work.on_start()
+
+    def _remove(self, unit: NativeUnit) -> None:
+        unit.is_over = True
+        del self._units[unit.work]
+        self._waiting.pop(unit, None)
+        self._urgent.pop(unit, None)
+        self._changed.set()
+
+    def _on_change(self, unit: NativeUnit | None) -> None:
+        """Deliver a unit that has all its results, or queue one that has lost a miner."""
+        self._changed.set()
+        if unit is None:
+            return
+        replicas = 0 if unit.is_over else self._config.replicas
+        for attempt in sorted(unit.attempts, key=lambda each: each.result is None)[replicas:]:
+            attempt.assignment.cancel(attempt)
+        if len(unit.attempts) < replicas:
+            self._urgent[unit] = None
+        elif replicas and all(each.is_complete for each in unit.attempts):
+            self._deliver(unit)
+
+    def _deliver(self, unit: NativeUnit) -> None:
+        self._remove(unit)
+        attempts = list(unit.attempts)
+        results = [each.result for each in attempts if each.result is not None]
+        if len({(each.status, each.output) for each in results}) == 1:
+            result = replace(
+                results[0],
+                replicas=tuple(each.replicas[0] for each in results),
+                cost=Wei(sum(each.cost for each in results)),
+                release=partial(self._release, attempts),
+            )
+            self._writer.keep(result)
+            self._counts.done += 1
+            unit.work.on_result(result)
+            return
+        for attempt, result in zip(attempts, results, strict=True):
+            self._writer.keep(replace(result, is_counted=False))
+            attempt.assignment.acknowledge(attempt)
+        self._counts.failed += 1
+        miners = " and ".join(checksum_address(each.assignment.claimant.miner) for each in attempts)
+        message = (
+            f"{miners} returned different results, and both are paid. Honest machines differ too, "
+            "as in rounding or in a file's dates: compare the error's `results`, or use replicas=1"
+        )
+        kept = (
+            replace(result, release=each.delete_spool) for each, result in zip(attempts, results, strict=True)
+        )
+        unit.work.on_error(NativeDisagreement(message, tuple(kept)))
+
+    def _release(self, attempts: list[Attempt]) -> None:
+        """Any thread may call this, also after the loop has closed."""
+        for attempt in attempts:
+            attempt.delete_spool()
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(attempt.assignment.acknowledge, attempt)
+
+    # ------------------------------------------------------------ placing
+
+    def _fill(self) -> None:
+        if not self._assignments:
+            return
+        for assignment in (*self._assignments.values(), *self._superseded.values()):
+            if assignment.ended.is_set():
+                for attempt in list(assignment.attempts.values()):
+                    assignment.give_up(attempt, assignment.objection(attempt.unit))
+        if not self._is_paused():
+            self._move()
+            self._lacks_money, promised = False, set[NativeAssignment]()
+            ready = [each for each in self._assignments.values() if each.state == "ready"]
+            for unit in [*self._urgent, *islice(self._waiting, LOOKAHEAD_UNITS)]:
+                self._place(unit, promised)
+                if unit in self._waiting and promised.issuperset(ready):
+                    break
+        for assignment in self._assignments.values():
+            self._fund(assignment)
+
+    def _candidates(self, unit: NativeUnit) -> tuple[list[NativeAssignment], dict[Address, str]]:
+        """Return the miners that could run one more replica of a unit, and why the others cannot."""
+        problems = {}
+        for miner, each in self._assignments.items():
+            if miner not in unit.problems and (problem := each.objection(unit)):
+                problems[miner] = problem
+        problems |= unit.problems
+        taken = problems.keys() | {each.assignment.claimant.miner for each in unit.attempts}
+        return [each for miner, each in self._assignments.items() if miner not in taken], problems
+
+    def _place(self, unit: NativeUnit, promised: set[NativeAssignment]) -> None:
+        """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
+        count = self._config.replicas - len(unit.attempts)
+        fitting, problems = self._candidates(unit)
+        if len(fitting) < count:
+            self._fail(unit, no_machine(problems, self._config.replicas))
+            return
+        keepers = [each for each in fitting if unit.work.unit_id in each.kept]
+        others = [each for each in fitting if each not in keepers]
+        roomy = self._by_preference(unit, [each for each in others if each not in promised])
+        chosen = self._payable(unit, [*keepers, *roomy], count)
+        # Another miner would run a kept call again, so it waits while its keeper's money is only reserved.
+        if len(chosen) < count or any(each.pending and each not in chosen for each in keepers[:count]):
+            self._wait(unit, count, fitting, promised)
+        elif not self._begin(unit):
+            self._fail(unit, CancelledError())
+        else:
+            for assignment in chosen:
+                assignment.start(unit)
+            self._waiting.pop(unit, None)
+            self._urgent.pop(unit, None)
+            self._changed.set()
+
+    def _wait(
+        self, unit: NativeUnit, count: int, fitting: list[NativeAssignment], promised: set[NativeAssignment]
+    ) -> None:
+        if len(self._payable(unit, fitting, count)) < count:
+            if not any(each.pending for each in self._assignments.values()):
+                price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
+                message = (
+                    f"{exact_amount(self.spent)} of {exact_amount(self._total)} is spent, and no miner's "
+                    f"share of the rest covers the {exact_amount(price)} that the call reserves: raise the "
+                    "budget, or lower the time limit"
+                )
+                self._fail(unit, BudgetSpent(message))
+                return
+            self._lacks_money = True
+        # Otherwise, smaller calls would take each core that becomes free.
+        ready = [each for each in fitting if each.state == "ready" and each not in promised]
+        promised.update(sorted(ready, key=NativeAssignment.room, reverse=True)[:count])
+
+    def _by_preference(self, unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:
+        """Return the miners with room: first those that are idle and need no higher cap, and the emptiest."""
+        return sorted(
+            (each for each in miners if each.has_room(unit.call)),
+            key=lambda each: (
+                each.is_busy,
+                each.slack < unit.work.fuel_limit * each.budget.price,
+                -each.room()[0],
+            ),
+        )
+
+    def _payable(
+        self, unit: NativeUnit, miners: list[NativeAssignment], count: int
+    ) -> list[NativeAssignment]:
+        """Return the first `count` miners whose caps cover the unit's limit, or can be raised to do so."""
+        spare, found = self._spare, list[NativeAssignment]()
+        for each in miners:
+            missing = max(0, unit.work.fuel_limit * each.budget.price - max(0, each.slack))
+            if len(found) < count and missing <= spare:
+                spare -= missing
+                found.append(each)
+        return found
+
+    def _move(self) -> None:
+        """Move the calls that wait at a busy or unreachable miner, if another has room for them."""
+        for assignment in self._assignments.values():
+            for attempt in [each for each in assignment.attempts.values() if each.should_move]:
+                unit = attempt.unit
+                idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
+                for target in self._payable(unit, self._by_preference(unit, idle), 1):
+                    unit.moves += assignment.state == "ready"
+                    attempt.assignment.cancel(attempt)
+                    target.start(unit)
+
+    # ------------------------------------------------------------ money
+
+    @property
+    def _spare(self) -> int:
+        """The free wei that no queued order needs."""
+        return max(0, self._free + sum(min(0, each.slack) for each in self._assignments.values()))
+
+    def _fund(self, assignment: NativeAssignment) -> None:
+        """Raise a cap that is too low, or soon will be. Most of the free money stays free for others."""
+        budget, slack, reserved = assignment.budget, assignment.slack, assignment.reserved
+        if budget.raising or 4 * slack >= reserved or not reserved or self._clock() < self._raise_at:
+            return
+        ahead = min(max(reserved, budget.received), self._spare // (2 * len(self._assignments) - 1))
+        if slack < 0 or 4 * ahead >= reserved:
+            budget.raising = min(self._free, max(0, -slack) + ahead)
+            if budget.raising:
+                self._tasks.spawn(self._raise_cap(assignment))
+
+    # ------------------------------------------------------------ time
+
+    def _on_tick(self) -> None:
+        seconds, self._ticked_at = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at), self._clock()
+        assignments = self._assignments.values()
+        is_online = any(each.is_answering for each in assignments)
+        for assignment in assignments:
+            assignment.watch(seconds, is_online=is_online)
+        self._changed.set()
+        if (problem := self._disk_problem) and problem != PAUSED:
+            self._warn_once(self._warn_machine, problem)
+        progress = self._counts.done, self._counts.failed, sum(each.pieces for each in self._connections)
+        if (
+            progress != self._progress
+            or problem
+            or not self._units
+            or any(each.is_working for each in assignments)
+        ):
+            self._progress, self._stalled_seconds, self._offline_seconds = progress, 0.0, 0.0
+            return
+        # This machine may be the one that is cut off, unless it reaches a miner or sees new blocks.
+        self._offline_seconds += seconds
+        if is_online or self._head != self._seen_head:
+            self._stalled_seconds += self._offline_seconds * (self._offline_seconds <= BLOCK_SECONDS_MAX)
+            self._offline_seconds, self._seen_head = 0.0, self._head
+        away = [
+            each
+            for unit in self._units.values()
+            for each in unit.attempts
+            if each.assignment.state != "ready"
+        ]
+        limit = self._config.patience + self._chain.confirmation_wait_seconds
+        limit += max((each.grace_seconds for each in away), default=0.0)
+        if self._stalled_seconds > limit or self._offline_seconds > OFFLINE_SECONDS:
+            waited = rough_duration(max(self._stalled_seconds, self._offline_seconds))
+            advice = f"no call has run for {waited}: raise `patience` to wait longer"
+            self._fail_all(JobStalled(f"{advice}. {explain(self.view())}"))
+        elif self._stalled_seconds > WARN_SECONDS:
+            self._warn_once(self._warn_waiting, str(explain(self.view())))
+
+    def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
+        if warn not in self._warned:
+            self._warned.add(warn)
+            warn(message)
+
+    @property
+    def _disk_problem(self) -> str:
+        problems = (each.disk_problem for each in self._assignments.values() if each.is_downloading)
+        return PAUSED if self._is_paused() else next(filter(None, problems), "")
+
+    def view(self) -> JobView:
+        """Return a snapshot of the job."""
+        view, counts = super().view(), self._counts
+        return msgspec.structs.replace(
+            view,
+            is_native=True,
+            units=counts.units,
+            done=counts.done,
+            failed=counts.failed,
+            stopped=counts.stopped,
+            waiting=len(self._waiting) + len(self._urgent),
+            problem=view.problem or self._disk_problem or (LACKS_MONEY if self._lacks_money else ""),
+        )

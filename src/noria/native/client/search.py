@@ -1,0 +1,116 @@
+"""Find the miners that can run a native call, before a job locks any money."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from noria.bindings.access import ChainAccess
+from noria.market.messages import NOT_MEMBER, MalformedWorkMessage, Native, NativeOffer, native_digest
+from noria.market.protocol import work_protocol
+from noria.market.requester.assignment.connection import (
+    ANSWER_SECONDS,
+    Connection,
+    MinerRefused,
+    NotReachable,
+    WorkTransport,
+)
+from noria.market.requester.confidential.enclave_search import ASKED_MAX
+from noria.market.requester.directed.search import groups, hiring_terms
+from noria.market.requester.errors import NoMachine, plain_text
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import Call
+from noria.primitives.addresses import checksum_address
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
+
+LISTED_MAX: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class MinerOffer:
+    """A miner's ask price in wei per fuel, and its machine."""
+
+    price: int
+    machine: NativeOffer
+
+
+def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
+    """Say what a machine lacks for a unit, apart from its command; empty if it fits."""
+    found = []
+    if call.python and call.python not in machine.pythons:
+        versions = plain_text(", ".join(machine.pythons)) or "none"
+        found.append(f"lacks Python {call.python} (it has {versions}; --native-python adds one)")
+    if call.cores > machine.cores:
+        found.append(f"has {machine.cores} of {call.cores} cores")
+    files = 0 if unit.folder is None else unit.folder.folder.size
+    for name, offered, needed in (
+        ("memory", machine.memory_bytes, call.memory_bytes),
+        ("storage", machine.storage_bytes, files),
+    ):
+        if needed > offered:
+            found.append(f"has {offered >> 20:,} of {-(-needed >> 20):,} MiB of {name}")
+    return ", ".join(found)
+
+
+def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
+    """Return the error that lists why miners cannot run a call."""
+    lines = [f"{checksum_address(miner)} {problem}" for miner, problem in problems.items()]
+    who = "no miner" if replicas == 1 else f"fewer than {replicas} miners"
+    listed = lines[-LISTED_MAX:] or ["the network has too few miners that are members"]
+    return NoMachine("\n  ".join([f"{who} can run this call:", *listed]))
+
+
+class NativeSearch:
+    """Asks miners for their offers to the account of `key`."""
+
+    def __init__(self, access: ChainAccess, transport: WorkTransport, key: PrivateKey) -> None:
+        self._access, self._transport = access, transport
+        self._signature = key.sign(native_digest(access.genesis_root, transport.peer_id))
+
+    async def ask(
+        self,
+        miners: Sequence[Address],
+        call: Call,
+        unit: WorkUnit,
+        max_price: int,
+        banned: Container[Address],
+    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
+        """Return the offers that fit a unit, the most useful first, and what the other miners lack."""
+
+        async def answer(miner: Address) -> MinerOffer | str:
+            terms = await hiring_terms(self._access, miner, max_price, banned)
+            if isinstance(terms, str):
+                return f"is {terms}"
+            machine = await self._ask(miner, call.command[0] if call.command else "")
+            if isinstance(machine, str):
+                return machine
+            problems = [lacks(machine, call, unit)]
+            if call.command and not machine.has_command:
+                problems.append(f"lacks the command {call.command[0]!r} (install it, or use --native-path)")
+            return ", ".join(filter(None, problems)) or MinerOffer(terms.price, machine)
+
+        answers: dict[Address, MinerOffer | str] = {}
+        for group in groups(list(dict.fromkeys(miners))[:ASKED_MAX]):
+            answers.update(zip(group, await asyncio.gather(*map(answer, group)), strict=True))
+        offers = [(miner, each) for miner, each in answers.items() if isinstance(each, MinerOffer)]
+        offers.sort(key=lambda pair: (not pair[1].machine.kept, pair[1].price, -pair[1].machine.cores))
+        return dict(offers), {miner: each for miner, each in answers.items() if isinstance(each, str)}
+
+    async def _ask(self, miner: Address, command: str) -> NativeOffer | str:
+        if (contact := await self._access.contact(miner)) is None:
+            return "is not registered"
+        connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
+        try:
+            await connection.connect(contact)
+            request = Native(self._signature, command[:4096])
+            return await connection.ask(request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
+        except MinerRefused as refusal:
+            if refusal.name == "malformed":
+                return "runs an older release, which has no native tier"
+            verb = "serves only members" if refusal.name == NOT_MEMBER else "runs no native code"
+            return f"{verb}: {plain_text(str(refusal).partition(':')[2], 300) or plain_text(refusal.name)}"
+        except (NotReachable, MalformedWorkMessage) as error:
+            return f"is unreachable: {plain_text(str(error))}"

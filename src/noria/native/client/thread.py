@@ -1,0 +1,126 @@
+"""Hire the miners of a native job, and run it in a background thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from noria.bindings.members import is_member, read_members
+from noria.client.job.settings import JobThreadSettings
+from noria.client.job.setup import JobProgram, job_config
+from noria.client.job.thread import JobThread
+from noria.client.job.warnings import MachineTrouble
+from noria.client.sponsors import seek_admission
+from noria.market.messages import NATIVE_DETAILS
+from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.status import JobView
+from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
+from noria.native.client.job import NativeJob
+from noria.native.client.search import MinerOffer, NativeSearch, no_machine
+from noria.network.transport import Transport
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Address, Wei
+
+
+def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call: Call) -> JobConfig:
+    """Direct a job to these miners, with caps that suit its first call; raise `BudgetSpent` if none can."""
+    plan, count = config.plan, len(offers)
+    limits = sorted(call.fuel_limit * offer.price for offer in offers.values())
+    if (needed := sum(limits[: plan.replicas])) > plan.budget:
+        raise BudgetSpent(
+            f"one call reserves {exact_amount(needed)} for its whole time limit, but the budget is "
+            f"{exact_amount(plan.budget)}: raise the budget, or lower the time limit"
+        )
+    # Money in a cap cannot move, so half of it stays free, unless every call runs on every miner.
+    most = plan.budget // (count if count == plan.replicas else 2 * count)
+    share = min(most, 2 * limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values()))
+    return replace(
+        config,
+        plan=replace(
+            plan,
+            details=NATIVE_DETAILS,
+            public=False,
+            named=tuple(offers),
+            miners=count,
+            share=Wei(share if share >= limits[-1] else 0),
+        ),
+        rules=replace(config.rules, public=False, output_bytes_max=OUTPUT_BYTES_MAX, is_native=True),
+    )
+
+
+class NativeJobThread(JobThread):
+    """A `JobThread` for native units, whose results are `NativeResult`. The first unit chooses the miners.
+
+    Returned files arrive in `spool_folder`; without it, none are downloaded.
+    """
+
+    def __init__(
+        self,
+        settings: JobThreadSettings,
+        is_paused: Callable[[], bool] = bool,
+        spool_folder: Path | None = None,
+    ) -> None:
+        self._spool_folder = spool_folder
+        super().__init__(settings, is_paused)
+
+    def _find_program(self) -> JobProgram:
+        return JobProgram(PROGRAM, False, None)
+
+    async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
+        settings, access = self.settings, self._connected.access
+        config = await job_config(self._connected, self.program, settings)
+        miners = settings.named or await self._members()
+        if not self._early:
+            raise JobClosed("all calls were cancelled before the job opened")
+        first = self._early[0]
+        call, _ = split_input(first.parts[0].data)
+        royalty = await self._connected.royalty(PROGRAM)
+        offers, problems = await NativeSearch(access, transport, self.wallet.key).ask(
+            miners, call, first, config.plan.max_price - royalty, journal.bans(access.genesis_root)
+        )
+        if len(offers) < config.replicas:
+            raise no_machine(problems, config.replicas)
+        for miner, problem in problems.items() if settings.named else ():
+            self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
+        offers = {
+            miner: replace(offer, price=offer.price + royalty)
+            for miner, offer in list(offers.items())[: settings.miners]
+        }
+        config = native_config(config, offers, call)
+        job = NativeJob(
+            self._connected.job_contract(self.wallet),
+            transport,
+            config,
+            {miner: offer.machine for miner, offer in offers.items()},
+            journal=journal,
+            spool_folder=self._spool_folder,
+            warn_machine=partial(self._warn, kind=MachineTrouble),
+            warn_waiting=self._warn_waiting,
+            is_paused=self._is_paused,
+        )
+        return job, config
+
+    async def _members(self) -> list[Address]:
+        """Return the miners that are members, or raise `NoMachine` if the wallet cannot be one."""
+        access = self._connected.access
+        if (members := await read_members(access)) is None:
+            raise NoMachine(
+                "this network has no members, so no miner runs native code for the others: use a group from "
+                "`noria network create --native`, or name miners that run `noria mine --native-for`"
+            )
+        if not await is_member(access, self.wallet.address) and (
+            reason := await seek_admission(access, self.wallet.key)
+        ):
+            raise NoMachine(reason)
+        return members
+
+    def view(self) -> JobView:
+        """Return the job's snapshot."""
+        return msgspec.structs.replace(super().view(), is_native=True)
