@@ -80,6 +80,10 @@ class Remote(Pickled):
             return restore_guest.restore_object(content.data, content.code, is_host=True)
         except Exception as error:
             cause = printable(f"{type(error).__name__}: {error}"[:300])
+            if content.is_native:
+                raise CannotLoad(
+                    f"{self!r} cannot be loaded ({cause}); install the call's packages"
+                ) from error
             if isinstance(error, ImportError | AttributeError):
                 why = f"it needs the packages of the runtime {content.runtime}: install the same versions"
             else:
@@ -164,20 +168,11 @@ class Remote(Pickled):
 
     def _ask(self, action: object, /, *positional: Any, **named: Any) -> tuple[str, Any]:
         """Run `restore_guest.use_object` in a local unit."""
-        others = [one for one in (*positional, *named.values()) if isinstance(one, Remote)]
-        packages = {name for one in (self, *others) for name in one._current().packages}
         arguments = self, action, positional, named, ITEMS_MAX
-        # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
-        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE, (arguments, {}), UnitFiles())
-        try:
-            if future.exception() is None or future.record is not None:
-                print(future.log, end="")
-        except BaseException:
-            future.stop()
-            raise
+        outcome = self._use(arguments, (*positional, *named.values()))
         label = f".{positional[0]}" if action is getattr else f"{getattr(action, '__name__', action)}()"
         files: list[Any] = [one for one in (*positional, *named.values()) if type(one) in MEMORY_FILES]
-        match future.result():
+        match outcome:
             case ("changed", *_):
                 raise TypeError(f"{label} changes {self!r}, and the change would be lost; {CHANGE_REMEDY}")
             case ("argument", *_):
@@ -194,6 +189,21 @@ class Remote(Pickled):
                     self._lent.share(answer)
                     return form, self._lent.lend(answer, paths, arguments, f"{label} of {self!r}")
         raise MalformedResult(f"malformed result: {self!r} gave no answer")
+
+    def _use(self, arguments: tuple[Any, ...], given: tuple[Any, ...]) -> Any:
+        others = [one for one in given if isinstance(one, Remote)]
+        packages = {
+            name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
+        }
+        # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
+        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE, (arguments, {}), UnitFiles())
+        try:
+            if future.exception() is None or future.record is not None:
+                print(future.log, end="")
+        except BaseException:
+            future.stop()
+            raise
+        return future.result()
 
 
 def _in_form(form: str, answer: Any) -> Any:

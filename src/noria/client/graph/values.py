@@ -29,7 +29,7 @@ OPEN_BASES: Final = (object, tuple, SimpleNamespace, ABC, Generic)
 def copied(value: Any, done: dict[int, Any]) -> Any:
     """Return a deep copy that shares only immutable values and exceptions. `done` has the copies by `id`."""
     kind: Any = type(value)
-    if kind in IMMUTABLE or issubclass(kind, BaseException):
+    if kind in IMMUTABLE or issubclass(kind, BaseException | Remote):
         return value
     if id(value) in done:
         return done[id(value)]

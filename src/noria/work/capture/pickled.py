@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from noria.work.capture.graph import FunctionCapture
 
 RESTORE: Final = guest_function(restore_guest.restore_object)
+NATIVE_RUNTIME: Final = "native"
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -29,6 +30,11 @@ class Pickle:
     """The user's functions and classes that the pickle refers to."""
     runtime: str
     packages: tuple[str, ...]
+
+    @property
+    def is_native(self) -> bool:
+        """Whether a native call returned it. `packages` then names the modules that this call imported."""
+        return self.runtime == NATIVE_RUNTIME
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +75,11 @@ class Pickled:
 def visit_pickled(graph: FunctionCapture, value: Pickled, needed_by: str) -> int:
     """Add the steps that unpickle the object in the sandbox, and return its step number."""
     pickle = value._current()
+    if pickle.is_native:
+        remedy = "pass it to a NativeExecutor, or pass its data"
+        raise CannotTravel(
+            repr(value), "a native call made it, and the sandbox cannot open it", remedy, needed_by
+        )
     if pickle.runtime == SCIENCE_RUNTIME and not graph.guest.is_science:
         raise CannotTravel(repr(value), f"it needs the runtime {SCIENCE_RUNTIME}", "use that one", needed_by)
     # The call needs its own random stream, because the closed object may draw from it.

@@ -1,0 +1,146 @@
+"""Convert function calls to the payloads of native units."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import sysconfig
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from noria.client.maps.call_kinds import kind_of
+from noria.client.random_streams import RandomStreams, generator_states
+from noria.native.calls import HEADER_BYTES_MAX
+from noria.native.client.imports import Needs, needs_of
+from noria.native.client.kit import packed_kit
+from noria.native.client.pickling import Parcel
+from noria.native.client.requirements import named
+from noria.native.client.results import decode_output
+from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.capture.origins import CannotTravel
+from noria.work.guest.container import MAX_ARCHIVE_BYTES
+from noria.work.guest.encoder import SCALARS
+
+PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py_GIL_DISABLED') else ''}"
+PAYLOAD_BYTES_MAX: Final = MAX_ARCHIVE_BYTES - HEADER_BYTES_MAX - 4
+
+
+@dataclass(frozen=True, slots=True)
+class NativeCall:
+    """One call, or a chunk of calls."""
+
+    python: str
+    packages: tuple[str, ...]
+    pieces: tuple[bytes, ...]
+    """The payload: the kit, the user's modules, the function and the arguments. Calls share three."""
+    decode: Callable[[bytes], Any]
+    """Returns the value in a unit's stdout, or raises its exception. It holds none of the pieces."""
+
+
+class _Packed(NamedTuple):
+    parcel: Parcel
+    imports: frozenset[str]
+    needs: Needs
+    sources: bytes
+
+
+class NativeFunction:
+    """A function that is pickled once for many calls.
+
+    Parameters
+    ----------
+    fn
+        The function to run in a jail.
+    packages
+        Further packages: the names of installed or own ones, or ``name==version``.
+    trusts
+        Whether to unpickle returned objects on arrival.
+    streams
+        Warns if calls get copies of one random generator.
+
+    Raises
+    ------
+    CannotTravel
+        If the function or, in a method, an argument cannot be sent.
+    ArchiveTooLarge
+        If the function and its arguments are too large together.
+    """
+
+    def __init__(
+        self,
+        fn: Callable[..., Any],
+        packages: Sequence[str] = (),
+        *,
+        trusts: bool = False,
+        streams: RandomStreams | None = None,
+    ) -> None:
+        if not callable(fn):
+            raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
+        self.name = str(getattr(fn, "__qualname__", None) or type(fn).__qualname__)
+        self.kind = kind_of(fn)
+        self._fn, self._trusts, self._streams = fn, trusts, streams
+        modules, self._pins = named(packages)
+        self._found: dict[tuple[frozenset[str], frozenset[str]], tuple[Needs, bytes]] = {}
+        self._function = self._pack(fn, self.name, frozenset(f"{name}.*" for name in modules))
+        self._generators = generator_states(self._function.parcel.variables)
+
+    @property
+    def objects(self) -> list[object]:
+        """The objects that are sent with the function."""
+        return [
+            value for _, value in self._function.parcel.memo.copy().values() if type(value) not in SCALARS
+        ]
+
+    def freeze(self) -> None:
+        """Do nothing: the function and its data are copied already."""
+
+    def call(
+        self, positional: Sequence[object], named: Mapping[str, object] | None = None, *, index: int = 0
+    ) -> NativeCall:
+        """Encode one call."""
+        return self._unit([tuple(positional)], dict(named or {}), is_chunk=False)
+
+    def chunk(self, calls: list[tuple[Any, ...]], first: int, chunksize: int) -> NativeCall:
+        """Encode calls of a map, from position `first`. With `chunksize` 1, the unit returns no list."""
+        return self._unit(calls, {}, is_chunk=chunksize > 1)
+
+    def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
+        function, value, what = self._function, (calls, named, is_chunk), f"an argument of {self.name}"
+        arguments = self._pack(value, what, function.imports, function)
+        while not function.parcel.copied.isdisjoint(arguments.needs.sources):
+            function = self._pack(self._fn, self.name, arguments.imports)
+            arguments = self._pack(value, what, function.imports, function)
+        if self._streams is not None:
+            for call in calls[:2]:
+                states = self._generators | generator_states((*call, *named.values()))
+                self._streams.check_generators(self.name, states)
+        pins = arguments.needs.pins | self._pins
+        pieces = packed_kit(), arguments.sources, function.parcel.data, arguments.parcel.data
+        if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
+            raise ArchiveTooLarge(
+                f"{self.name} and its arguments have {size:,} bytes, and a call has at most "
+                f"{PAYLOAD_BYTES_MAX:,}: pass large data as a Path, or split the work"
+            )
+        code = [*function.parcel.code.values(), *arguments.parcel.code.values()]
+        imports, sourced = tuple(sorted(arguments.imports)), tuple(arguments.needs.sources)
+        decode = partial(decode_output, code=code, imports=imports, sourced=sourced, trusts=self._trusts)
+        return NativeCall(PYTHON, tuple(sorted(pins.values())), pieces, decode)
+
+    def _pack(
+        self, value: object, what: str, imports: frozenset[str], base: _Packed | None = None
+    ) -> _Packed:
+        """Pickle a value until nothing travels both by value and as source."""
+        sourced = base.needs.sources if base else {}
+        while True:
+            parcel = Parcel(value, what, sourced, base.parcel if base else None)
+            imports |= parcel.imports
+            key = imports, frozenset(parcel.words | (base.parcel.words if base else set()))
+            if key not in self._found:
+                needs = needs_of(*key)
+                is_same = base is not None and needs.sources == base.needs.sources
+                self._found[key] = needs, base.sources if base and is_same else pickle.dumps(needs.sources)
+            sourced = self._found[key][0].sources
+            if parcel.copied.isdisjoint(sourced):
+                return _Packed(parcel, imports, *self._found[key])

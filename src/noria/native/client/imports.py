@@ -1,0 +1,157 @@
+"""Follow a call's imports to the source of the user's own modules and to the packages that miners install."""
+
+from __future__ import annotations
+
+import ast
+import dis
+import pickle
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import is_dataclass
+from functools import lru_cache
+from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.util import decode_source, resolve_name
+from pathlib import Path
+from types import CodeType
+from typing import Final, NamedTuple
+
+from noria.native.client.requirements import Installed, pinned, places, providers
+from noria.native.kit.modules import Source
+from noria.work.capture.origins import CannotTravel
+from noria.work.guest.encoder import WRITERS
+
+PRESENT: Final = sys.stdlib_module_names | {"__main__", "cloudpickle", "noria"}
+"""The top-level modules that every jail has."""
+DATA: Final = frozenset({"ndarray", "DataFrame", "Series", "SimpleNamespace", "Namespace", "defaultdict"})
+NEVER_TRUE: Final = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
+
+
+class Needs(NamedTuple):
+    """What a call needs beside its pickles."""
+
+    sources: dict[str, Source]
+    pins: dict[str, str]
+
+
+def needs_of(imports: Iterable[str], words: Iterable[str]) -> Needs:
+    """Follow these imports. ``name.*`` means a whole package, and `words` are the names that the code reads.
+
+    Raises
+    ------
+    CannotTravel
+        If a module is compiled or unreadable, and does not come from an index.
+    """
+    waiting, used, seen = set(imports), set(words), set[str]()
+    files: dict[str, tuple[Path, str]] = {}
+    roots: dict[str, list[Installed]] = {}
+    while True:
+        while waiting:
+            seen.add(name := waiting.pop())
+            if (top := name.partition(".")[0]) in PRESENT:
+                continue
+            if top not in roots:
+                roots[top] = providers(top)
+            for module, file in () if roots[top] else _files(name):
+                if module not in files:
+                    text, more, read = _read(module, file)
+                    files[module] = file, text
+                    waiting |= more - seen
+                    used |= read
+        pins, unpinned = pinned(one for found in roots.values() for one in found)
+        if not (waiting := {f"{name}.*" for name in unpinned} - seen):
+            break
+    return Needs(
+        {
+            name: Source(str(file), file.name == "__init__.py", text, _data(name, used))
+            for name, (file, text) in sorted(files.items())
+        },
+        pins,
+    )
+
+
+@lru_cache(maxsize=4096)
+def scan(code: CodeType, package: str) -> tuple[frozenset[str], frozenset[str]]:
+    """Return what a function imports, and the names that it reads."""
+    imports, words = set[str](), set(code.co_names)
+    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
+        if step.opname == "IMPORT_NAME":
+            imports.update(_imported("." * level.argval + step.argval, names.argval or (), package))
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            more, read = scan(inner, package)
+            imports, words = imports | more, words | read
+    return frozenset(imports), frozenset(words)
+
+
+def _imported(module: str, names: Iterable[str], package: str) -> Iterator[str]:
+    with suppress(ImportError):
+        yield (module := resolve_name(module, package))
+        yield from (f"{module}.{name}" for name in names if name != "*")
+
+
+def _files(name: str) -> Iterator[tuple[str, Path]]:
+    """Yield the files of a module and of the packages around it. That of a namespace does not exist."""
+    top, *rest = name.split(".")
+    found, module = [*map(Path, places(top))], top
+    while found:
+        yield module, found[0] / "__init__.py" if found[0].is_dir() else found[0]
+        if not rest:
+            return
+        if (part := rest.pop(0)) == "*":
+            for inner in {path.name.partition(".")[0] for one in found for path in one.glob("*")}:
+                if inner.isidentifier() and inner != "tests" and not inner.startswith("__"):
+                    yield from _files(f"{module}.{inner}.*")
+            return
+        folders = [one / part for one in found if (one / part).is_dir()]
+        modules = [one / (part + end) for one in found for end in (".py", *EXTENSION_SUFFIXES)]
+        found = (
+            [one for one in folders if (one / "__init__.py").exists()]
+            or [*filter(Path.exists, modules)]
+            or folders
+        )
+        module += f".{part}"
+
+
+def _read(module: str, file: Path) -> tuple[str, set[str], set[str]]:
+    try:
+        if file.suffix != ".py":
+            raise ValueError("it is compiled, and does not come from an index")
+        is_package = file.name == "__init__.py"
+        text = "" if is_package and not file.exists() else decode_source(file.read_bytes())
+        return text, *_parsed(text, module if is_package else module.rpartition(".")[0])
+    except (OSError, SyntaxError, ValueError) as error:
+        remedy = "use plain Python files, or publish a wheel on the miners' index and install it from there"
+        raise CannotTravel(f"module {module}", str(error), remedy, "") from None
+
+
+@lru_cache(maxsize=1024)
+def _parsed(text: str, package: str) -> tuple[set[str], set[str]]:
+    """Return what a module imports, and the names that it reads."""
+    imports, words = set[str](), set[str]()
+    nodes: list[ast.AST] = [ast.parse(text)]
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            imports.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            names = [alias.name for alias in node.names]
+            imports.update(_imported("." * node.level + (node.module or ""), names, package))
+            words.update(names)
+        elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
+            words.add(node.id if isinstance(node, ast.Name) else node.attr)
+        is_skipped = isinstance(node, ast.If) and ast.unparse(node.test) in NEVER_TRUE
+        nodes += node.orelse if is_skipped else ast.iter_child_nodes(node)  # type: ignore[attr-defined]
+    return imports, words
+
+
+def _data(module: str, used: set[str]) -> dict[str, bytes]:
+    """Pickle the variables of a loaded module that hold data and that some code reads."""
+    data = {}
+    for name, value in list(getattr(sys.modules.get(module), "__dict__", {}).items()):
+        kind = type(value)
+        is_data = kind in WRITERS or kind.__name__ in DATA or kind.__module__ == "numpy" or is_dataclass(kind)
+        if is_data and name in used and not name.startswith("__") and not callable(value):
+            with suppress(Exception):
+                data[name] = pickle.dumps(value, 5)
+    return data

@@ -1,0 +1,89 @@
+"""The `Remote` of a native call, which only this machine's jail opens."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import tempfile
+import threading
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from noria.client.errors import ProgramFailed
+from noria.client.remote import Remote
+from noria.native.calls import Call
+from noria.work.capture.pickled import Pickle
+from noria.work.receipts import Status
+from noria.work.restore_guest import use_object
+from noria.work.results.decode import printable
+
+if TYPE_CHECKING:
+    from noria.native.machine import Machine, MachineSettings
+
+SECONDS: Final = 3600
+
+_LOCK: Final = threading.Lock()
+
+
+class NativeRemote(Remote):
+    """A `Remote` whose methods run natively, with this process's packages."""
+
+    __slots__ = ()
+    # `CALL_METHOD`, whose text unit ids cover, recognises a `Remote` by its module.
+    __module__ = Remote.__module__
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Save the closed bytes."""
+        return _restored, super().__reduce__()[1]
+
+    def _use(self, arguments: tuple[Any, ...], given: tuple[Any, ...]) -> Any:
+        from noria.native.client.functions import NativeFunction
+        from noria.native.outputs import split_output
+
+        use = NativeFunction(use_object).call(arguments)
+        with _LOCK:
+            machine, settings = _machine(os.getpid())
+            call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python)
+            run = machine.start(None, call, memoryview(b"".join(use.pieces)), None, settings.folder / "spool")
+            try:
+                ended = run.result()
+            finally:
+                run.stop()
+                (settings.folder / "spool").unlink(missing_ok=True)
+        print(log := printable(ended.log.decode(errors="replace")), end="")
+        if ended.status != Status.OK:
+            reason = printable(ended.output.decode(errors="replace"))
+            raise ProgramFailed(f"{self!r} ended its jail: {reason}", repr(self), ended.status, 0, log)
+        stdout, files = split_output(ended.output)
+        if files.entries:
+            raise TypeError(
+                f"{self!r} wrote a file, which would be lost: use load(), or submit a function that writes it"
+            )
+        return use.decode(stdout)
+
+
+def _restored(*fields: Any) -> NativeRemote:
+    """Rebuild a saved `Remote`. Users' files name this function."""
+    return NativeRemote(Pickle(*fields))
+
+
+@cache
+def _machine(process: int) -> tuple[Machine, MachineSettings]:
+    """Return the jail for all `Remote` objects of a process. It may use half of the memory and disk."""
+    from noria.native.machine import Machine, MachineSettings
+
+    def close(action: Any, *arguments: object) -> None:
+        if os.getpid() == process:
+            action(*arguments)
+
+    folder = Path(tempfile.mkdtemp(prefix="noria-remote-"))
+    atexit.register(close, shutil.rmtree, folder, True)
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    settings = MachineSettings(
+        folder, len(os.sched_getaffinity(0)), memory // 2, shutil.disk_usage(folder).free // 2
+    )
+    machine = Machine(settings, None)
+    atexit.register(close, machine.close)
+    return machine, settings

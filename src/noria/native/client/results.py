@@ -1,0 +1,78 @@
+"""Decode the untrusted stdout of a native Python call, without unpickling any of it."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from noria.native.client.remote import NativeRemote
+from noria.native.kit.references import is_returnable
+from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
+from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
+from noria.work.guest.decoder import MalformedValue
+from noria.work.results.decode import MalformedResult, decode_result, has_raised
+from noria.work.results.decoder import Budget
+from noria.work.results.parts import decode_any
+
+
+def decode_output(
+    stdout: bytes, *, code: Sequence[Any], imports: tuple[str, ...], sourced: tuple[str, ...], trusts: bool
+) -> Any:
+    """Return a call's value, with a `Remote` for each pickle, or raise its exception.
+
+    `code` went with the call by value, and the modules `sourced` as source. `trusts` loads each pickle.
+    """
+    sent, opened = SentCode(0, dict(enumerate(code)), ({},)), list[tuple[NativeRemote, Pickle]]()
+
+    def receive(name: object, data: object, position: object, numbers: object) -> object:
+        if type(name) is not str or type(data) is not bytes:
+            raise MalformedValue("malformed result: an unexpected object")
+        content = Pickle(name, data, sent.find(position, numbers), NATIVE_RUNTIME, imports)
+        if trusts:
+            return NativeRemote(content).load()
+        # The decoder passes parts to libraries, and an empty `Remote` cannot start calls for them.
+        opened.append((NativeRemote(None), content))
+        return opened[-1][0]
+
+    classes = _classes(stdout, code, sourced)
+    try:
+        if has_raised(stdout):
+            return _raise(stdout, classes, imports)
+        if not stdout.startswith(OUTPUT_MAGIC + b"V"):
+            raise MalformedValue("malformed result: the header is wrong")
+        value = decode_any(stdout[9:], classes.get, budget=Budget(receive=receive))
+    except MalformedValue as error:
+        raise MalformedResult(str(error)) from None
+    for remote, content in opened:
+        NativeRemote.__init__(remote, content)
+    return value
+
+
+def _classes(stdout: bytes, code: Sequence[Any], sourced: tuple[str, ...]) -> dict[str, type]:
+    """Return the user's classes that the result may name."""
+    classes = {str(number): one for number, one in enumerate(code) if isinstance(one, type)}
+    for module in sourced:
+        if f"{module}:".encode() in stdout:
+            with suppress(Exception):
+                members = vars(importlib.import_module(module)).items()
+                classes |= {f"{module}:{name}": one for name, one in members if isinstance(one, type)}
+    own = set(map(id, code))
+    is_open = partial(is_returnable, is_own=lambda kind: id(kind) in own or kind.__module__ in sourced)
+    return {name: kind for name, kind in classes.items() if is_open(kind)}
+
+
+def _raise(stdout: bytes, classes: dict[str, type], imports: tuple[str, ...]) -> Any:
+    """Raise a call's exception. It keeps its type also if that is from a loaded package of the call."""
+    raised = parse_raised(stdout[9:])
+    name, _, number = raised.kind.partition("#")
+    module, _, path = name.partition(":")
+    kind = classes.get(number)
+    if kind is None and module.partition(".")[0] in {one.partition(".")[0] for one in imports}:
+        kind = getattr(sys.modules.get(module), "__dict__", {}).get(path)
+    if isinstance(kind, type) and issubclass(kind, Exception):
+        classes[name] = kind
+    return decode_result(pack_raised(raised._replace(kind=name)), classes)

@@ -1,0 +1,1 @@
+"""The code that a client sends with each Python call, and that runs in the jail."""

@@ -1,0 +1,227 @@
+"""Install the Python packages of native calls from the miner's own index, and cache them.
+
+pip unpacks each wheel into a folder of its own, so that no package can alter another member's packages. An
+environment is a tree of hard links to such folders. No installed code runs here.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import ExitStack, contextmanager, suppress
+from importlib.metadata import distributions
+from pathlib import Path
+from typing import Final
+
+from noria._core import MachineFailure
+from noria.native.metadata import LINE, Dependency, dependencies
+from noria.primitives.hashes import blake3
+from noria.work.runtimes.download import pip_command
+
+SECONDS_MAX: Final = 3600
+"""For all packages of one call."""
+PACKAGES_MAX: Final = 2048
+FREE_BYTES_MIN: Final = 2 << 30
+POLL_SECONDS: Final = 0.5
+PIP_OPTIONS: Final = (
+    *("--only-binary", ":all:", "--no-cache-dir", "--no-user", "--no-input", "--quiet"),
+    # pip would build a dependency that a wheel names by its URL, and so run its code.
+    *("--no-deps", "--disable-pip-version-check"),
+)
+
+
+class Packages:
+    """The cache in `folder`, which one process owns. Its wheels take at most `bytes_max`. Thread-safe."""
+
+    def __init__(self, folder: Path, bytes_max: int) -> None:
+        self._wheels, self._trees, self._staging = (
+            folder.absolute() / one for one in ("wheels", "trees", "new")
+        )
+        self._bytes_max = bytes_max
+        self._lock, self._installing = threading.Lock(), threading.Lock()
+        self._users: Counter[Path] = Counter()
+        for leftover in (self._trees, self._staging):
+            shutil.rmtree(leftover, ignore_errors=True)
+        for each in (folder, self._wheels, self._trees):
+            each.mkdir(parents=True, exist_ok=True)
+        self._sizes = {wheel: _size(wheel) for wheel in self._wheels.iterdir()}
+
+    @contextmanager
+    def use(
+        self, python: Path, requirements: Sequence[str], stop: threading.Event, on_note: Callable[[str], None]
+    ) -> Iterator[Path]:
+        """Give a folder for ``sys.path`` that has these packages, and keep it during the block.
+
+        A dependency that the list lacks is added: the index's PyTorch needs more than a client's CPU build.
+
+        Raises
+        ------
+        MachineFailure
+            If pip fails, or needs too much time or space.
+        CancelledError
+            After `stop` is set.
+        """
+        deadline = time.monotonic() + SECONDS_MAX
+
+        def check() -> None:
+            if stop.is_set():
+                raise CancelledError
+            if time.monotonic() > deadline:
+                raise MachineFailure(f"installing the packages took more than {SECONDS_MAX // 60} minutes")
+
+        with ExitStack() as held:
+            try:
+                wheels = self._gather(python, requirements, held, check, on_note)
+                tree = self._hold(self._trees / _key(*map(str, wheels)), held)
+                with self._lock:
+                    if not tree.exists():
+                        _link(wheels, tree)
+            except (OSError, ValueError) as error:
+                raise MachineFailure(f"the packages cannot be installed: {error}") from error
+            on_note("")
+            yield tree
+
+    def _gather(
+        self,
+        python: Path,
+        requirements: Sequence[str],
+        held: ExitStack,
+        check: Callable[[], None],
+        on_note: Callable[[str], None],
+    ) -> list[Path]:
+        """Install and hold the requirements and their dependencies. The first version of a name wins."""
+        waiting = deque(
+            Dependency(one.partition("=")[0], frozenset(), frozenset(), one) for one in requirements
+        )
+        wheels: dict[str, Path] = {}
+        seen: set[tuple[str, frozenset[str]]] = set()
+        while waiting:
+            check()
+            name, extras, _, line = waiting.popleft()
+            if name not in wheels:
+                if len(wheels) >= PACKAGES_MAX or not LINE.fullmatch(line):
+                    raise MachineFailure(f"this machine does not install {line!r:.100}")
+                wheel = self._hold(self._wheels / _key(str(python.resolve()), line), held)
+                if not wheel.exists():
+                    on_note(f"installing {line.partition(';')[0]} (package {len(wheels) + 1})")
+                    self._install(python, line, wheel, check)
+                os.utime(wheel)
+                # The folder is empty if the requirement is for another platform.
+                if not any(wheel.iterdir()):
+                    continue
+                wheels[name] = wheel
+            if (name, extras) not in seen:
+                seen.add((name, extras))
+                for found in distributions(path=[str(wheels[name])]):
+                    waiting += [
+                        one for one in dependencies(found) if not one.only_for or one.only_for & extras
+                    ]
+        return list(wheels.values())
+
+    def _hold(self, folder: Path, held: ExitStack) -> Path:
+        def count(step: int) -> None:
+            with self._lock:
+                self._users += Counter({folder: step})
+
+        count(1)
+        held.callback(count, -1)
+        return folder
+
+    def _install(self, python: Path, line: str, wheel: Path, check: Callable[[], None]) -> None:
+        """Make the folder `wheel` at once or not at all, unless another call does so first."""
+        while not self._installing.acquire(timeout=POLL_SECONDS):
+            check()
+        try:
+            if not wheel.exists():
+                target = self._staging / "target"
+                target.mkdir(parents=True)
+                self._pip(python, line, target, check)
+                self._make_room(size := _size(target), line)
+                with self._lock:
+                    self._sizes[target.rename(wheel)] = size
+        finally:
+            shutil.rmtree(self._staging, ignore_errors=True)
+            self._installing.release()
+
+    def _pip(self, python: Path, line: str, target: Path, check: Callable[[], None]) -> None:
+        if (pip := pip_command()) is None:
+            raise MachineFailure("this machine has no pip: its owner must install one")
+        if str(python) != pip[0]:
+            pip = [*pip, "--python", str(python)]
+        with (self._staging / "log").open("w+", errors="replace") as log:
+            process = subprocess.Popen(
+                [*pip, "install", *PIP_OPTIONS, "--target", str(target), line],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self._staging,
+                env={**os.environ, "TMPDIR": str(self._staging)},
+                umask=0o022,
+                start_new_session=True,
+            )
+            try:
+                while process.returncode is None:
+                    check()
+                    self._make_room(_size(self._staging), line)
+                    with suppress(subprocess.TimeoutExpired):
+                        process.wait(POLL_SECONDS)
+            finally:
+                if process.poll() is None:
+                    os.killpg(process.pid, signal.SIGKILL)
+                    process.wait()
+            if process.returncode:
+                log.seek(0)
+                last = "\n".join(one.rstrip()[:200] for one in deque(log, 4))
+                raise MachineFailure(f"pip cannot install {line} as a wheel:\n{last}")
+
+    def _make_room(self, size: int, line: str) -> None:
+        """Remove the wheels that have been unused for longest, until `size` more bytes fit."""
+        with self._lock:
+            while (
+                sum(self._sizes.values()) + size > self._bytes_max
+                or shutil.disk_usage(self._wheels).free < FREE_BYTES_MIN
+            ):
+                if not (idle := self._sizes.keys() - self._users.keys()):
+                    raise MachineFailure(f"no space for {line}: free the disk, or raise --native-storage")
+                oldest = min(idle, key=lambda wheel: wheel.stat().st_mtime)
+                del self._sizes[oldest]
+                # Links would keep the files, and a half-removed folder must not count as installed.
+                for folder in (oldest, *(set(self._trees.iterdir()) - self._users.keys())):
+                    shutil.rmtree(folder.rename(self._staging / "old"))
+
+
+def _key(*words: str) -> str:
+    return blake3("\0".join(words).encode()).hex()[:32]
+
+
+def _link(wheels: Sequence[Path], tree: Path) -> None:
+    """Join the wheels' files in a new folder that the jail's user can read."""
+    new = tree.with_name("new")
+    shutil.rmtree(new, ignore_errors=True)
+    new.mkdir()
+    new.chmod(0o755)
+    for wheel in wheels:
+        for folder, _, files in os.walk(wheel):
+            (place := new / os.path.relpath(folder, wheel)).mkdir(exist_ok=True)
+            place.chmod(0o755)
+            for name in files:
+                with suppress(FileExistsError):
+                    os.link(f"{folder}/{name}", f"{place}/{name}", follow_symlinks=False)
+    new.rename(tree)
+
+
+def _size(root: Path) -> int:
+    """Return the disk space of a folder that may be changing."""
+    total = 0
+    for folder, folders, files in os.walk(root):
+        for name in (*folders, *files):
+            with suppress(OSError):
+                total += max(4096, os.lstat(f"{folder}/{name}").st_size)
+    return total
