@@ -282,7 +282,7 @@ def sizes(target: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
     yield "inputs of certificates", target.chain.checker._skipped_bytes, certificate_checker.INPUT_BYTES_MAX
     yield "blobs in memory", target.uploads._cached_bytes, upload_store.CACHE_BYTES_MAX
     for folders in target.uploads._folders._assignments.values():
-        yield "folders", folders.size, target.uploads._assignment_bytes_max
+        yield "folders", folders.size, target.uploads.share_bytes
         yield "manifests", folders.memory_bytes, folder_store.MEMORY_BYTES_MAX
     for live in target.service._assignments:
         yield "inputs", live.assignment._inline_bytes, assignment.INLINE_QUEUED_MAX

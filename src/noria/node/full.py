@@ -109,6 +109,8 @@ class FullNode:
         The services, available between `start` and `stop`. `miner` is `None` unless the node mines,
         `market` unless it accepts jobs, `enclave` unless it accepts confidential ones, and `oracle` unless
         it is a reporter.
+    native_problem
+        Why a miner offers no native work although its owner consents, with the remedy; normally empty.
     programs, cache
         The module of each pinned program, and the folder for their compiled code.
     signers
@@ -152,6 +154,7 @@ class FullNode:
         self.disk = DiskWatch([folder.path, folder.engine, folder.jobs, folder.work, folder.oracle])
         self.miner = self.market = self.jury = self.enclave = self.oracle = None
         self.registry_duty, self._capacity = None, capacity
+        self.native_problem = ""
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence, Set
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
@@ -43,6 +43,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.context import MinerContext
 from noria.market.miner.journal import MinerJournal, open_journal
+from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.service import MinerService
@@ -90,6 +91,7 @@ class Miner:
     key: PrivateKey = MINER
     domain: Domain = DOMAIN
     market: MarketChain | None = None
+    start_native: Callable[[Miner], AbstractAsyncContextManager[NativeHost]] | None = None
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
@@ -108,6 +110,8 @@ class Miner:
         self.work = WorkArchive(self.folder / "work", durable=False)
         signer = ReceiptSigner(root, self.key, b"secret", lambda _: WEIGHT)
         self.transport = self.network.connect("miner")
+        self._stack = AsyncExitStack()
+        native = self.start_native and await self._stack.enter_async_context(self.start_native(self))
         context = MinerContext(
             access=self.chain,
             chain=self.market or self.chain,
@@ -123,12 +127,14 @@ class Miner:
             clock=lambda: self.chain.times[-1],
             enclave=self.enclave,
             pause=Pause(self.folder) if self.can_pause else None,
+            native=native,
         )
         self.service = MinerService(context, self.transport, PROTOCOL, roots_in_window=self.roots_in_window)
         await self.service.start()
 
     async def stop(self) -> None:
         await self.service.stop()
+        await self._stack.aclose()
         await self.journal.close()
         self.uploads.close()
         await self.transport.close()

@@ -15,6 +15,8 @@ from typing import Final
 from noria.bindings.market.values import ChainAssignment, Job
 from noria.bindings.typed_data import result_commitment
 from noria.market.messages import (
+    NATIVE_FUEL_MAX,
+    NATIVE_PROGRAM,
     REASON_CHARACTERS_MAX,
     UNITS_MAX,
     BatchOffer,
@@ -31,6 +33,7 @@ from noria.market.miner.confidential import AdmittedKeys
 from noria.market.miner.folder_store import HeldFolder
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.long_poll import LongPoll
+from noria.market.miner.native import NativeOrder
 from noria.market.miner.streams import OutputStream, Streams
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
@@ -56,6 +59,8 @@ INLINE_QUEUED_MAX: Final = 64 << 20
 """Most bytes of inline input in the unreleased units of one assignment."""
 RESPONSE_BYTES_MAX: Final = 3 << 20
 FAILURES_MAX: Final = 4_096
+NATIVE_TOTAL_FUEL_MAX: Final = 2**63 - 1
+"""Most fuel of a native assignment's receipts and units, which the journal can still add up."""
 
 
 class Assignment:
@@ -78,6 +83,8 @@ class Assignment:
         The peer that acts for the requester; None before the first `Hello`.
     keys
         The job keys given to the enclave; None unless a `Hello` has shown that the job is confidential.
+    is_native, is_expelled
+        Whether the job has the native program, and whether its requester has been seen to be no member.
     is_canonical
         Whether the assignment exists on the canonical chain.
     has_wages
@@ -109,6 +116,7 @@ class Assignment:
         self._signer, self._weight_rules = signer, signer.rules(job.opened_block)
         self.peer: str | None = None
         self.keys: AdmittedKeys | None = None
+        self.is_native, self.is_expelled = record.program == NATIVE_PROGRAM, False
         self.is_canonical = True
         self.has_wages = False
         self.closing = False
@@ -155,7 +163,7 @@ class Assignment:
     @property
     def needed(self) -> int:
         """The voucher total in wei that releases the next held result; 0 if no result is held."""
-        return self.owed + self._price_of(self._held[0]) if self._held else 0
+        return self.owed + self._held[0].fuel * self.price if self._held else 0
 
     @property
     def owed(self) -> int:
@@ -169,10 +177,6 @@ class Assignment:
             return 0
         return max(0, self.budget - self.owed) // self.price if self.price else UNIT_FUEL_MAX
 
-    def _price_of(self, unit: OrderedUnit) -> int:
-        assert unit.finished is not None
-        return unit.finished.fuel * self.price
-
     def _can_release_next(self) -> bool:
         return bool(self._held) and self._is_accepting and self.needed <= self.budget
 
@@ -183,7 +187,12 @@ class Assignment:
     # ------------------------------------------------------------ orders
 
     def order(
-        self, unit: Unit, *, streamed: bool = False, folder: HeldFolder | None = None
+        self,
+        unit: Unit,
+        *,
+        streamed: bool = False,
+        folder: HeldFolder | None = None,
+        native: NativeOrder | None = None,
     ) -> Refused | None:
         """Queue a unit with its open folder, or return a refusal. Ordering it again has no effect."""
         number, digest = unit.number, unit_digest(unit)
@@ -195,7 +204,7 @@ class Assignment:
         if number in self.record.spent:
             released = self.results.get(number)
             return None if released is not None and released.digest == digest else _number_in_use(number)
-        refused = self._check_capacity(unit) or check_unit(unit)
+        refused = self._check_capacity(unit) or self.check_limits(unit)
         if refused is not None:
             return refused
         entry = OrderedUnit(
@@ -208,8 +217,16 @@ class Assignment:
             folder.add_unit()
         self.units[number] = entry
         self._inline_bytes += entry.inline_bytes
-        self._queue.append(entry)
+        entry.native = native
+        if native is not None and native.is_known:
+            self._queue.appendleft(entry)  # It needs no cores, so it waits for no other call.
+        else:
+            self._queue.append(entry)
         return None
+
+    def check_limits(self, unit: Unit) -> Refused | None:
+        """Return a refusal if a unit exceeds the fuel or input limit of this kind of job."""
+        return check_unit(unit, NATIVE_FUEL_MAX if self.is_native else UNIT_FUEL_MAX)
 
     def has_seen(self, number: int) -> bool:
         """Return whether an order with this unit number would be a repetition."""
@@ -234,6 +251,14 @@ class Assignment:
             return Refused(
                 number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei"
             )
+        if self.is_native:
+            reserved = sum(each.fuel_limit for each in self.units.values()) + min(
+                unit.fuel_limit, NATIVE_FUEL_MAX
+            )
+            if self.record.fuel + reserved > NATIVE_TOTAL_FUEL_MAX:
+                return Refused(
+                    number, "full" if self.units else "closing", "the assignment has too much fuel"
+                )
         if self.record.earned >= self.on_chain.cap:
             return Refused(number, "unpaid", f"the assignment's cap of {self.on_chain.cap} wei is used up")
         return None
@@ -262,7 +287,14 @@ class Assignment:
 
     def may_begin(self) -> bool:
         """Return whether a queued unit may start."""
-        return bool(self._queue) and self._is_accepting and self.unreleased < UNRELEASED_MAX
+        # The machine's cores bound the running native calls.
+        unreleased = self.unreleased - (self.running if self.is_native else 0)
+        return bool(self._queue) and self._is_accepting and unreleased < UNRELEASED_MAX
+
+    @property
+    def next_call(self) -> NativeOrder | None:
+        """The native call that `begin` would start."""
+        return self._queue[0].native if self._queue else None
 
     def begin(self) -> OrderedUnit:
         """Dequeue the next unit and mark it as running. Check `may_begin` first."""
@@ -426,6 +458,8 @@ class Assignment:
     def _receipt(self, unit: OrderedUnit) -> ReceiptRecord:
         assert unit.finished is not None
         record = sign_receipt(self._signer, self.record, unit, self._weight(unit, unit.finished))
+        if unit.native is not None:
+            unit.native.mark_paid()
         unit.state = UnitStage.RELEASING
         self._abandoned.offset(unit.spent_seconds)
         return record

@@ -12,6 +12,7 @@ import structlog
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import ChainAssignment, Job, JobState
+from noria.market.messages import NOT_MEMBER
 from noria.market.miner import journal_records
 from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import Assignment
@@ -60,7 +61,7 @@ class AssignmentTable:
 
     def __init__(self, context: MinerContext) -> None:
         self._context, self._chain = context, context.chain
-        self._journal, self._uploads = context.journal, context.uploads
+        self._journal, self._uploads_of = context.journal, context.uploads_of
         self._pause, self_check = context.pause, None
         if self._pause is not None:
             self._pause.on_begin, self_check = self._on_pause, SelfCheck(context.pool, self._pause)
@@ -103,7 +104,10 @@ class AssignmentTable:
         """
         self._next_id = 1 + max([record.id for record in await self._journal.assignments(limit=1)], default=0)
         waiting = await self._journal.open_assignments(ASSIGNMENTS_MAX)
-        await asyncio.to_thread(self._uploads.clean, [record.id for record in waiting])
+        for uploads in filter(
+            None, (self._context.uploads, self._context.native and self._context.native.uploads)
+        ):
+            await asyncio.to_thread(uploads.clean, [record.id for record in waiting])
         for record in reversed(waiting):
             await self.resume(record)
 
@@ -135,8 +139,9 @@ class AssignmentTable:
         assignment_id, generation = active.assignment.record.id, active.assignment.generation
         receipts = await self._journal.unacknowledged(assignment_id)
         long = [(BlobId(Hash32(r.output_id)), r.output_bytes) for r in receipts if r.output is None]
-        with suppress(BlobStoreError):
-            await asyncio.to_thread(self._uploads.outputs.resume, assignment_id, generation, long)
+        if not active.assignment.is_native:  # The host keeps native outputs.
+            with suppress(BlobStoreError):
+                await asyncio.to_thread(self._context.uploads.outputs.resume, assignment_id, generation, long)
         for receipt in receipts:
             active.assignment.retain(receipt)
 
@@ -148,7 +153,7 @@ class AssignmentTable:
         assignment.has_wages = await self._chain.has_wages()
         if (releasing := self._releasing.get(record.id)) is not None:
             await asyncio.wait([releasing])
-        assignment.generation = self._uploads.begin(record.id)
+        assignment.generation = self._uploads_of(assignment).begin(record.id)
         batches = await self._journal.batches(record.id)
         settler = Settler(assignment, self._context, batches, lambda: self._on_refresh(assignment))
         active = ActiveAssignment(assignment, settler)
@@ -252,16 +257,16 @@ class AssignmentTable:
         self.scheduler.cancel(assignment, assignment.units, "cancelled", "this miner evicted the assignment")
         self.release(assignment)
         assignment_id = assignment.record.id
-        self._uploads.deactivate(assignment_id)
+        self._uploads_of(assignment).deactivate(assignment_id)
         # The clean-up must finish even if the request that caused the eviction is cancelled.
-        releasing = self._tasks.spawn(self._release_inputs(assignment_id))
+        releasing = self._tasks.spawn(self._release_inputs(assignment))
         self._releasing[assignment_id] = releasing
         releasing.add_done_callback(lambda _: self._releasing.pop(assignment_id, None))
         await asyncio.shield(releasing)
 
-    async def _release_inputs(self, assignment_id: int) -> None:
+    async def _release_inputs(self, assignment: Assignment) -> None:
         with suppress(BlobStoreError):
-            await asyncio.to_thread(self._uploads.release_inputs, assignment_id)
+            await asyncio.to_thread(self._uploads_of(assignment).release_inputs, assignment.record.id)
 
     def _remove(self, active: ActiveAssignment) -> None:
         record = active.assignment.record
@@ -276,7 +281,9 @@ class AssignmentTable:
 
     def release(self, assignment: Assignment) -> None:
         """Journal the payable results and publish them once they are on disk. Drop stale outputs."""
-        if assignment.stale_outputs:
+        if assignment.is_native:
+            assignment.stale_outputs.clear()
+        elif assignment.stale_outputs:
             stale_outputs, assignment.stale_outputs = assignment.stale_outputs, []
             self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, stale_outputs))
         if self.problem:
@@ -318,8 +325,8 @@ class AssignmentTable:
                     self.scheduler.fill()
             await asyncio.sleep(PAUSE_SECONDS)
         # Remove it from the table last, so that it cannot be readmitted before its blobs are released.
-        self._uploads.deactivate(assignment.record.id)
-        await asyncio.to_thread(self._release_blobs, assignment.record.id)
+        self._uploads_of(assignment).deactivate(assignment.record.id)
+        await asyncio.to_thread(self._release_blobs, assignment)
         self._remove(active)
 
     def _on_refresh(self, assignment: Assignment) -> None:
@@ -333,6 +340,28 @@ class AssignmentTable:
             self._end_streams(assignment, "the requester stopped polling")
         self.release(assignment)
         self.scheduler.fill()
+
+    async def check_members(self) -> None:
+        """End the calls of accounts that are no members. Their finished results can still be paid."""
+        if (host := self._context.native) is None:
+            return
+        natives = [each for each in self._natives() if each.is_canonical and not each.closing]
+        expelled = await host.expel(each.job.requester for each in natives)
+        for each in self._natives():
+            if each.job.requester in expelled:
+                each.is_expelled = True
+                unfinished = [unit.number for unit in each.units.values() if unit.finished is None]
+                self.scheduler.cancel(each, unfinished, NOT_MEMBER, "the account was expelled")
+        self.sweep()
+
+    def sweep(self) -> None:
+        """Delete the kept native results that are due."""
+        if self._context.native is not None:
+            self._context.native.sweep(self._natives())
+            self.scheduler.fill()
+
+    def _natives(self) -> list[Assignment]:
+        return [active.assignment for active in self._active.values() if active.assignment.is_native]
 
     def _on_pause(self) -> None:
         """Discard all unsigned results. Signed ones are still delivered and settled."""
@@ -352,16 +381,21 @@ class AssignmentTable:
     def _drop_outputs(self, assignment_id: int, generation: int, outputs: Sequence[BlobId]) -> None:
         for output in outputs:
             with suppress(BlobStoreError):
-                self._uploads.outputs.drop(assignment_id, generation, output)
+                self._context.uploads.outputs.drop(assignment_id, generation, output)
 
-    def _release_blobs(self, assignment_id: int) -> None:
+    def _release_blobs(self, assignment: Assignment) -> None:
         with suppress(BlobStoreError):
-            self._uploads.release(assignment_id)
+            self._uploads_of(assignment).release(assignment.record.id)
 
 
 def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
-    """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch."""
+    """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch.
+
+    A member's native call may have run for hours before it earns anything.
+    """
     assignment = active.assignment
+    if assignment.is_native and assignment.units:
+        return True
     return assignment.owed - assignment.on_chain.committed > gas_wei or active.settler.has_pending_batches
 
 

@@ -9,9 +9,11 @@ from dataclasses import dataclass
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.values import MarketRules
 from noria.bindings.typed_data import Domain
+from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.journal import MinerJournal
 from noria.market.miner.model_offers import ModelOffers
+from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.terms import MarketChain
@@ -45,6 +47,8 @@ class MinerContext:
         The installed models, if the miner offers any. Their memory limits how many units run at once.
     pause
         Stops new work after a conviction or a failed self-check.
+    native
+        Runs the calls of native jobs, if the owner consents and the jail works.
     """
 
     access: ChainAccess
@@ -62,3 +66,8 @@ class MinerContext:
     enclave: Enclave | None = None
     models: ModelOffers | None = None
     pause: Pause | None = None
+    native: NativeHost | None = None
+
+    def uploads_of(self, assignment: Assignment) -> UploadStore:
+        """Return the store for an assignment's inputs and folders."""
+        return self.native.uploads if self.native is not None and assignment.is_native else self.uploads

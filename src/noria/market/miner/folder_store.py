@@ -24,7 +24,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.output_store import is_output_holder
 from noria.work.blobs.errors import BlobStoreError
 from noria.work.blobs.store import BlobStore
-from noria.work.files.manifest import Folder, InvalidFolder
+from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
 from noria.work.ids import BlobId
 
@@ -94,8 +94,8 @@ class AssignmentFolders:
         The chunks of open folders that are not known to be stored and pinned.
     """
 
-    def __init__(self, store: BlobStore, disk: ThreadPoolExecutor, holder: str) -> None:
-        self._store, self._disk, self._holder = store, disk, holder
+    def __init__(self, store: BlobStore, disk: ThreadPoolExecutor, holder: str, bytes_max: int) -> None:
+        self._store, self._disk, self._holder, self._bytes_max = store, disk, holder, bytes_max
         self._open: dict[bytes, HeldFolder] = {}
         self._closed: dict[bytes, HeldFolder] = {}
         self._references: Counter[BlobId] = Counter()
@@ -127,7 +127,7 @@ class AssignmentFolders:
         return held
 
     def _parse(self, manifest: bytes) -> HeldFolder:
-        folder = Folder.parse(manifest)
+        folder = Folder.parse(manifest, bytes_max=self._bytes_max)
         # The manifest stays in memory, and a character of a parsed path takes up to four bytes.
         memory_bytes = (
             FOLDER_MEMORY_BYTES
@@ -255,8 +255,8 @@ class AssignmentFolders:
 class FolderStore:
     """The folders of all assignments. Use it from one event loop. The caller closes `store` afterwards."""
 
-    def __init__(self, store: BlobStore) -> None:
-        self._store = store
+    def __init__(self, store: BlobStore, bytes_max: int = FOLDER_BYTES_MAX) -> None:
+        self._store, self._bytes_max = store, bytes_max
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="noria-folders")
         self._assignments: dict[int, AssignmentFolders] = {}
         # No unit survives a restart, so no folder needs its pins.
@@ -272,7 +272,9 @@ class FolderStore:
         """Activate an assignment."""
         if assignment_id not in self._assignments:
             holder = f"{_HOLDERS}{assignment_id}"
-            self._assignments[assignment_id] = AssignmentFolders(self._store, self._disk, holder)
+            self._assignments[assignment_id] = AssignmentFolders(
+                self._store, self._disk, holder, self._bytes_max
+            )
 
     def deactivate(self, assignment_id: int) -> None:
         """Forget an assignment's folders and unpin their chunks."""

@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 
 import structlog
 
+from noria.bindings.market.values import FUEL_MAX
 from noria.market.miner.journal_records import (
     ASSIGNMENT_COLUMNS,
     RECEIPT_COLUMNS,
@@ -72,6 +73,9 @@ CREATE TABLE IF NOT EXISTS batch (
     fixed INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS batch_of_place ON batch (place, first_index);
+CREATE TABLE IF NOT EXISTS kept (
+    requester BLOB NOT NULL, unit BLOB NOT NULL, result BLOB NOT NULL, PRIMARY KEY (requester, unit)
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
 """
 
@@ -290,12 +294,15 @@ class MinerJournal:
         return await self._select(ReceiptRecord, query, assignment_id, first, count)
 
     async def sums(self, assignment_id: int, first: int, count: int) -> tuple[int, int]:
-        """Return the number and fuel of up to `count` receipts from `first`; zeros if `first` is missing."""
+        """Return the number and fuel of up to `count` receipts from `first`; zeros if `first` is missing.
+
+        It takes only as many as the fuel of one batch allows.
+        """
         query = (
-            "SELECT COUNT(*), COALESCE(SUM(fuel), 0), MIN(idx) FROM receipt"
-            " WHERE place = ? AND idx >= ? AND idx < ?"
+            "SELECT COUNT(*), MAX(total), MIN(idx) FROM (SELECT idx, SUM(fuel) OVER (ORDER BY idx) AS total"
+            " FROM receipt WHERE place = ? AND idx >= ? AND idx < ?) WHERE total <= ?"
         )
-        values = (assignment_id, first, first + count)
+        values = (assignment_id, first, first + count, FUEL_MAX)
         found, fuel, least = await self._read(lambda connection: connection.execute(query, values).fetchone())
         return (found, fuel) if least == first else (0, 0)
 
@@ -315,6 +322,10 @@ class MinerJournal:
     async def roots(self) -> frozenset[Hash32]:
         """Return the roots of all batches whose settlement is not final."""
         return frozenset(await self._select(Hash32, "SELECT root FROM batch"))
+
+    async def kept_results(self) -> list[tuple[bytes, bytes, bytes]]:
+        """Return the requester, the unit id and the encoded row of each kept native result."""
+        return await self._select(lambda *row: row, "SELECT requester, unit, result FROM kept")
 
     async def totals(self) -> dict[str, int]:
         """Return lifetime totals: ``earned``, ``paid``, ``gas`` (wei), ``fuel``, ``credited``, ``jobs``."""

@@ -244,6 +244,16 @@ def delete_receipts(assignment_id: int) -> tuple[Statement, Statement]:
     )
 
 
+def save_kept_result(requester: bytes, unit: bytes, result: bytes) -> Statement:
+    """Store the encoded row of a kept native result."""
+    return ("INSERT OR REPLACE INTO kept VALUES (?, ?, ?)", (requester, unit, result))
+
+
+def delete_kept_result(requester: bytes, unit: bytes) -> Statement:
+    """Delete the row of a kept native result."""
+    return ("DELETE FROM kept WHERE requester = ? AND unit = ?", (requester, unit))
+
+
 def assignment_of(*row: Any) -> AssignmentRecord:
     """Decode a row of `ASSIGNMENT_COLUMNS`."""
     values = list(row)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
+from noria.bindings.typed_data import signer_of
 from noria.market.messages import (
     CONFIDENTIAL_DETAILS,
     FOLDER_MISSING,
@@ -29,6 +30,7 @@ from noria.market.messages import (
     ModelList,
     Models,
     Native,
+    NativeOffer,
     Order,
     Ordered,
     Piece,
@@ -43,6 +45,7 @@ from noria.market.messages import (
     WorkAnswer,
     decode_request,
     encode_message,
+    native_digest,
 )
 from noria.market.miner import admission, journal_records
 from noria.market.miner.admission import Declined
@@ -52,6 +55,7 @@ from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confide
 from noria.market.miner.context import MinerContext
 from noria.market.miner.folder_store import HeldFolder
 from noria.market.miner.journal import MinerJournalError
+from noria.market.miner.native import NativeHost, NativeOrder, is_native
 from noria.market.miner.terms import agreement_hash
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
@@ -60,7 +64,7 @@ from noria.work.blobs.errors import BlobStoreError
 from noria.work.ids import ProgramId
 
 HELLOS_MAX: Final = 16
-"""Most concurrent `Hello` requests. Bounds the load from unauthenticated peers."""
+"""Most concurrent `Hello` requests, and `Native` ones. Bounds the load from unauthenticated peers."""
 RESEND_SECONDS: Final = 2.0
 """Delay before the miner resends unacknowledged results."""
 GATHER_SECONDS: Final = 0.004
@@ -87,9 +91,9 @@ class WorkRequestHandler:
         self, context: MinerContext, transport: TransportProtocol, assignments: AssignmentTable
     ) -> None:
         self._chain, self._transport, self._assignments = context.chain, transport, assignments
-        self._uploads, self._journal = context.uploads, context.journal
+        self._uploads, self._uploads_of, self._journal = context.uploads, context.uploads_of, context.journal
         self._signer, self._domain, self._clock = context.signer, context.domain, context.clock
-        self._hellos = asyncio.Semaphore(HELLOS_MAX)
+        self._hellos, self._offers = asyncio.Semaphore(HELLOS_MAX), asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
         self._stopped = False
         self.ask_price: int | None = None
@@ -125,7 +129,7 @@ class WorkRequestHandler:
                     models = self._assignments.scheduler.models
                     answer = ModelList([]) if models is None else await models.answer(message, request.peer)
                 case Native():
-                    raise Declined("no-native", "this miner runs no native code")
+                    answer = await self._offer(message, request.peer)
                 case Hello():
                     answer = await self._hello(message, request.peer)
                 case Put():
@@ -148,6 +152,9 @@ class WorkRequestHandler:
 
     async def _put(self, put: Put, active: ActiveAssignment) -> Stored:
         record, keys = active.assignment.record, active.assignment.keys
+        if active.assignment.is_expelled:
+            await self._host().check_member(active.assignment.job.requester)
+            active.assignment.is_expelled = False
         if put.kind == "key":
             if keys is None:
                 raise Declined("malformed", f"job {record.job} is not confidential and has no key")
@@ -156,7 +163,7 @@ class WorkRequestHandler:
             raise Declined("malformed", f"wrong program: job {record.job} runs {record.program.hex()}")
         if put.kind == "folder":
             self._check_takes_folders(active.assignment)
-        return await self._uploads.put(record.id, put, self._assignments.programs())
+        return await self._uploads_of(active.assignment).put(record.id, put, self._assignments.programs())
 
     def _check_takes_folders(self, assignment: Assignment) -> None:
         if assignment.keys is not None:
@@ -169,6 +176,25 @@ class WorkRequestHandler:
         if enclave is None:
             raise Declined("no-enclave", "this miner runs no enclave: choose another miner")
         return enclave
+
+    def _host(self) -> NativeHost:
+        host = self._assignments.scheduler.native
+        if host is None:
+            raise Declined(
+                "no-native", "this miner runs no native code: its owner can start it with --native"
+            )
+        return host
+
+    async def _offer(self, native: Native, peer: PeerId) -> NativeOffer:
+        host = self._host()
+        if self._offers.locked():
+            raise Declined("busy", "too many concurrent Native requests: try again later")
+        account = signer_of(native_digest(self._signer.genesis_root, peer), native.signature)
+        if account is None:
+            raise Declined("wrong-signature", "the request for a native offer has no valid signature")
+        async with self._offers:
+            await host.check_member(account)
+            return await host.offer(account, native.command)
 
     def _quote(self) -> Quote:
         return Quote(
@@ -209,6 +235,8 @@ class WorkRequestHandler:
             admission.check_hello(self._domain, job, hello, peer)
             if is_confidential:
                 check_confidential(job)
+            if is_native(hello, job):
+                await self._host().check_member(job.requester)
             active = self._assignments.at(hello.job, hello.k)
             if active is None or active.assignment.record.agreement_hash != agreement_hash(job, on_chain):
                 admission.check_running(job, int(self._clock()))
@@ -246,29 +274,49 @@ class WorkRequestHandler:
             assignment.flush = False
         refused = await self._check_program(assignment, order)
         if not refused:
-            sizes = await self._sizes(assignment.record.id, order.units)
+            sizes = await self._sizes(assignment, order.units)
+            calls = await self._calls(assignment, order.units, sizes)
             with ExitStack() as uses:
                 folders = await self._folders(assignment, order, uses)
                 refusal = self._assignments.refusal(order.job, order.k)
-                for unit in order.units:
+                for unit, call in zip(order.units, calls, strict=True):
                     folder = folders.get(unit.folder)
                     found = admission.check_blobs(unit, sizes) or self._check_new(assignment, unit, refusal)
                     if isinstance(folder, Declined):
                         if found is None and not assignment.has_seen(unit.number):
                             found = Refused(unit.number, folder.kind, folder.explanation)
                         folder = None
-                    found = found or assignment.order(unit, streamed=streamed, folder=folder)
+                    if isinstance(call, Refused):
+                        found = found or (None if assignment.has_seen(unit.number) else call)
+                        call = None
+                    found = found or assignment.order(unit, streamed=streamed, folder=folder, native=call)
                     if found is not None:
                         refused.append(found)
         self._assignments.release(assignment)
         self._assignments.scheduler.fill()
         return Ordered(refused)
 
+    async def _calls(
+        self, assignment: Assignment, units: Sequence[Unit], sizes: Mapping[bytes, int]
+    ) -> Sequence[NativeOrder | Refused | None]:
+        """Return each unit's native call, or the reason to refuse it unless the order is a repetition."""
+        if not assignment.is_native or not units:
+            return [None] * len(units)
+        host = self._host()
+        await host.check_member(assignment.job.requester)
+        return [
+            admission.check_blobs(unit, sizes)
+            or assignment.check_limits(unit)
+            or await host.prepare(assignment, unit)
+            for unit in units
+        ]
+
     async def _folders(
         self, assignment: Assignment, order: Order, uses: ExitStack
     ) -> dict[bytes | None, HeldFolder | Declined]:
         """Return each folder that an order names, open until `uses` ends, or the reason to refuse it."""
         found: dict[bytes | None, HeldFolder | Declined] = {}
+        uploads = self._uploads_of(assignment)
         for unit in order.units:
             if unit.folder is None or unit.folder in found or assignment.has_seen(unit.number):
                 continue
@@ -276,7 +324,7 @@ class WorkRequestHandler:
                 self._check_takes_folders(assignment)
                 if isinstance(order, Stream):
                     raise Declined(FOLDER_REFUSED, "a streamed unit cannot have files")
-                found[unit.folder] = held = await self._uploads.open_folder(assignment.record.id, unit.folder)
+                found[unit.folder] = held = await uploads.open_folder(assignment.record.id, unit.folder)
                 uses.enter_context(held.in_use())
             except Declined as declined:
                 if declined.kind not in (FOLDER_MISSING, FOLDER_REFUSED, NO_ROOM):
@@ -301,6 +349,8 @@ class WorkRequestHandler:
         program = ProgramId(Hash32(assignment.record.program))
         if self._assignments.scheduler.model(assignment) is not None:
             return []
+        if assignment.is_native and not isinstance(order, Stream):
+            return []
         problem = self._uploads.refused(program)
         if isinstance(order, Stream):
             problem = "this miner does not offer the model: choose another miner"
@@ -310,10 +360,10 @@ class WorkRequestHandler:
             return []
         return [Refused(unit.number, "program", problem[:500]) for unit in order.units]
 
-    async def _sizes(self, assignment_id: int, units: Sequence[Unit]) -> dict[bytes, int]:
+    async def _sizes(self, assignment: Assignment, units: Sequence[Unit]) -> dict[bytes, int]:
         """Pin the stored blobs that these units reference, and return their sizes in bytes."""
         wanted = {part.blob for unit in units for part in unit.parts if isinstance(part, BlobPart)}
-        found = {blob: await self._uploads.hold(assignment_id, blob) for blob in wanted}
+        found = {blob: await self._uploads_of(assignment).hold(assignment.record.id, blob) for blob in wanted}
         return {blob: size for blob, size in found.items() if size is not None}
 
     def _update_voucher(self, active: ActiveAssignment, voucher: Allow | None) -> None:
@@ -343,10 +393,14 @@ class WorkRequestHandler:
         """Apply a poll and wait for an update; return False if a newer poll has replaced it."""
         assignment = active.assignment
         self._update_voucher(active, collect.allow)
+        saved = [assignment.results[number].unit for number in collect.taken if number in assignment.results]
         if indices := assignment.acknowledge(collect.taken):
             self._journal.write_soon(
                 *(journal_records.mark_acknowledged(assignment.record.id, index) for index in indices)
             )
+            if assignment.is_native:
+                self._host().acknowledge(assignment.job.requester, saved)
+                self._assignments.sweep()
         assignment.reveal(collect.open)
         self._assignments.scheduler.cancel(assignment, collect.cancel)
         self._assignments.release(assignment)
@@ -371,6 +425,12 @@ class WorkRequestHandler:
             return ""
         if assignment.running:
             return self._assignments.scheduler.note(assignment)
+        host = self._assignments.scheduler.native
+        if assignment.queued and host is not None:
+            if assignment.is_native and not host.has_storage:
+                return "uncollected results fill this miner's storage"
+            if assignment.may_begin() and host.load:
+                return "native calls reserve this miner's cores"
         if assignment.queued and assignment.abandoned >= UNRELEASED_MAX:
             return f"{assignment.abandoned} units were cancelled after starting: new units are delayed"
         return ""
@@ -379,6 +439,10 @@ class WorkRequestHandler:
         pending = active.assignment.results.get(read.number)
         if pending is None:
             raise Declined("malformed", f"unit {read.number} has no unacknowledged result")
+        if active.assignment.is_native:
+            return Piece(await self._host().read(active.assignment.job.requester, pending.unit, read))
+        if read.chunk is not None:
+            raise Declined("malformed", "only the results of native units have chunks")
         result = pending.result
         output = result.output
         if output is None:

@@ -60,6 +60,7 @@ class MinerService:
     ) -> None:
         self._context, self._transport, self._protocol = context, transport, protocol
         self._roots_in_window, self.pause = roots_in_window, context.pause
+        self.native = context.native
         self._assignments = AssignmentTable(context)
         self._handler = WorkRequestHandler(context, transport, self._assignments)
         self._tasks = BackgroundTasks("market")
@@ -109,6 +110,7 @@ class MinerService:
                 continue
             for active in self._assignments:
                 active.wake.set()
+            await self._assignments.check_members()
             await self._refresh_models()
             if self._roots_in_window is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
                 last_pruned = number

@@ -1,7 +1,8 @@
 """Fair scheduling of units: pick the next unit, assemble its input, run it and record the outcome.
 
 The assignment with the least worker time runs next, so no job waits behind another job's queue. The pool
-holds only a few units per worker. The others stay queued, where cancelling them is free.
+holds only a few units per worker. The others stay queued, where cancelling them is free. Native calls take
+their turns among the sandbox's units, and reserve cores that the pool then leaves idle.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from noria.market.messages import FOLDER_MISSING, INLINE_BYTES_MAX, KEY_MISSING,
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.context import MinerContext
 from noria.market.miner.model_offers import OfferedModel
+from noria.market.miner.native import NativeHost
 from noria.market.miner.self_check import SelfCheck
-from noria.market.miner.units import FinishedUnit, OrderedUnit
+from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
@@ -76,9 +78,13 @@ class UnitScheduler:
         pool, workers, enclave = context.pool, context.workers, context.enclave
         self._uploads, self._on_unit_done, self._self_check = context.uploads, on_unit_done, self_check
         self.workers, self.enclave, self.models = workers, enclave, context.models
+        self.native = context.native
+        if self.native is not None:
+            self.native.on_change = self.fill
         self._model_units: dict[OrderedUnit, OfferedModel] = {}
         self._ordinary = _Lane(pool, workers)
         self._confidential = _Lane(pool, 0) if enclave is None else _Lane(enclave.pool, enclave.workers)
+        self._calls = _Lane(pool, 0)
         self._assignments: dict[int, Assignment] = {}
         self._tasks = BackgroundTasks("work")
         self._loop = asyncio.get_running_loop()
@@ -87,8 +93,8 @@ class UnitScheduler:
 
     @property
     def running(self) -> int:
-        """Number of units in the pools."""
-        return self._ordinary.in_pool + self._confidential.in_pool
+        """Number of units in the pools and of started native calls."""
+        return self._ordinary.in_pool + self._confidential.in_pool + self._calls.in_pool
 
     @property
     def queued(self) -> int:
@@ -123,6 +129,13 @@ class UnitScheduler:
             return None
         return self.models.get(assignment.record.program)
 
+    def _is_ready(self, assignment: Assignment) -> bool:
+        if not assignment.may_begin():
+            return False
+        if (call := assignment.next_call) is not None:
+            return call.is_known or (self.native is not None and self.native.has_storage)
+        return self._lane(assignment).has_room and self._uploads.has_output_quota(assignment.record.id)
+
     def _fitting(self, ready: list[Assignment]) -> list[Assignment]:
         """Hold back all models while the one whose turn it is lacks memory, so that it cannot starve."""
         models = {each: model for each in ready if (model := self.model(each)) is not None}
@@ -132,15 +145,44 @@ class UnitScheduler:
             return ready
         return [each for each in ready if each not in models]
 
+    def _with_cores(self, ready: list[Assignment], host: NativeHost) -> list[Assignment]:
+        """Hold back what lacks cores, and what would take those for which an earlier turn waits."""
+        calls = {each: call for each in ready if (call := each.next_call) is not None}
+        startable = [
+            each for each in ready if each.keys is not None or (each in calls and calls[each].is_known)
+        ]
+        in_pool, load = self._ordinary.in_pool, host.load
+        is_call_waiting = False
+        for each in sorted(set(ready).difference(startable), key=_turn):
+            if each not in calls:
+                if not load or load + in_pool < self.workers:
+                    startable.append(each)
+                break
+            if is_call_waiting:
+                continue
+            if (needed := calls[each].load()) <= self.workers:
+                if needed + in_pool <= self.workers:
+                    startable.append(each)
+                break
+            # Other calls may keep this one waiting for hours. The sandbox uses the idle cores meanwhile.
+            is_call_waiting = True
+        return startable
+
     def _leave_pool(self, unit: OrderedUnit) -> None:
         self._lane(unit.assignment).in_pool -= 1
         self._model_units.pop(unit, None)
 
     def _lane(self, assignment: Assignment) -> _Lane:
+        if assignment.is_native:
+            return self._calls
         return self._ordinary if assignment.keys is None else self._confidential
 
     def note(self, assignment: Assignment) -> str:
-        """Describe the progress of loading a program; empty if no program is loading."""
+        """Describe the progress of loading a program or installing packages; empty if there is none."""
+        if assignment.is_native:
+            return next(
+                filter(None, (unit.native and unit.native.note for unit in assignment.units.values())), ""
+            )
         load = self._lane(assignment).pool.loading()
         if load is None:
             return ""
@@ -151,16 +193,13 @@ class UnitScheduler:
 
     def fill(self) -> None:
         """Submit queued units until the pools are full."""
-        while not self._closed and (self._ordinary.has_room or self._confidential.has_room):
-            ready = [
-                assignment
-                for assignment in self._assignments.values()
-                if assignment.may_begin()
-                and self._lane(assignment).has_room
-                and self._uploads.has_output_quota(assignment.record.id)
-            ]
-            assignment = min(self._fitting(ready), key=_turn, default=None)
+        while not self._closed and (self._ordinary.has_room or self._confidential.has_room or self.native):
+            ready = self._fitting([each for each in self._assignments.values() if self._is_ready(each)])
+            startable = ready if self.native is None else self._with_cores(ready, self.native)
+            assignment = min(startable, key=_turn, default=None)
             if assignment is None:
+                if self.native is not None:
+                    self.native.set_waiting(bool(ready))
                 return
             # An idle assignment does not accumulate a claim to worker time.
             self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
@@ -181,8 +220,14 @@ class UnitScheduler:
             unit.assignment.spent_seconds += unit.spent_seconds
         if unit.future is not None:
             unit.future.stop()
+        if unit.native is not None and unit.state is UnitStage.RUNNING:
+            unit.assignment.spent_seconds += unit.native.cores * unit.spent_seconds
+            unit.native.stop(is_job_over=unit.assignment.closing)
 
     def _begin(self, unit: OrderedUnit) -> None:
+        if unit.native is not None:
+            unit.native.start(unit).add_done_callback(partial(self._on_future_done, unit))
+            return
         if self.lacks_key(unit.assignment):
             self._fail(unit, KEY_MISSING, "the enclave has restarted: send the job key again")
             return
@@ -304,7 +349,8 @@ class UnitScheduler:
             _log.warning("unit_failed", job=assignment.record.job, number=unit.number, reason=str(error))
             assignment.fail(unit, "machine", str(error))
         else:
-            assignment.spent_seconds += finished.milliseconds / 1000 + 0.001
+            cores = 1 if unit.native is None else unit.native.cores
+            assignment.spent_seconds += cores * finished.milliseconds / 1000 + 0.001
             assignment.finish(unit, finished)
             if repeat is not None and not self._closed:
                 repeat(finished)

@@ -22,6 +22,7 @@ from noria.work.receipts import Receipt, Status, WeightRules
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
     from noria.market.miner.folder_store import HeldFolder
+    from noria.market.miner.native import NativeOrder
     from noria.market.miner.streams import OutputStream
 
 NO_NONCE: Final = Hash32(bytes(32))
@@ -84,15 +85,24 @@ class OrderedUnit:
     """Starts the self-check, if that has drawn the unit."""
     has_input: bool = True
     """False once `parts` is dropped. The unit then has no weight, even if its job's rules change."""
+    native: NativeOrder | None = None
+
+    @property
+    def fuel(self) -> int:
+        """The fuel that the finished unit costs: none if another receipt has charged for its native run."""
+        assert self.finished is not None
+        return 0 if self.native is not None and self.native.is_paid else self.finished.fuel
 
     @property
     def spent_seconds(self) -> float:
         """Approximate worker time used; 0 if the unit has not started."""
         if self.finished is not None:
             return self.finished.milliseconds / 1000 + 0.001
-        if self.future is None or not (self.future.running() or self.future.done()):
-            return 0.0
-        return time.monotonic() - self.begun_seconds
+        if self.native is not None:
+            has_begun = self.state is UnitStage.RUNNING
+        else:
+            has_begun = self.future is not None and (self.future.running() or self.future.done())
+        return time.monotonic() - self.begun_seconds if has_begun else 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +133,7 @@ def sign_receipt(
     signer: ReceiptSigner, record: AssignmentRecord, unit: OrderedUnit, weight: int
 ) -> ReceiptRecord:
     """Sign an assignment's next receipt for a finished unit, and add it to the totals in `record`."""
-    finished = unit.finished
+    finished, fuel = unit.finished, unit.fuel
     assert finished is not None
     record.spent.add(unit.number)
     receipt = Receipt(
@@ -135,13 +145,13 @@ def sign_receipt(
         unit_id=finished.unit,
         output_id=finished.output_id,
         status=finished.status,
-        fuel=finished.fuel,
+        fuel=fuel,
         weight=weight,
     )
     signature = signer.key.sign(receipt.leaf().hash)
     record.next_index += 1
-    record.earned += finished.fuel * (record.price + record.royalty)
-    record.fuel += finished.fuel
+    record.earned += fuel * (record.price + record.royalty)
+    record.fuel += fuel
     record.weight += weight
     return ReceiptRecord(
         index=receipt.index,
@@ -152,7 +162,7 @@ def sign_receipt(
         parts=msgspec.msgpack.encode(unit.parts) if weight else b"",
         fuel_limit=unit.fuel_limit,
         status=int(finished.status),
-        fuel=finished.fuel,
+        fuel=fuel,
         weight=weight,
         output_id=finished.output_id,
         nonce=unit.nonce,
@@ -167,10 +177,11 @@ def sign_receipt(
 
 @dataclass(frozen=True, slots=True)
 class UnacknowledgedResult:
-    """A released result that the requester has not acknowledged, and the digest of its unit."""
+    """A released result that the requester has not acknowledged, and its unit's digest and id."""
 
     result: Result
     digest: bytes
+    unit: bytes
 
     @property
     def size(self) -> int:
@@ -195,4 +206,4 @@ def unacknowledged_of(record: ReceiptRecord) -> UnacknowledgedResult:
         signature=record.signature,
         enclave=record.enclave_signature,
     )
-    return UnacknowledgedResult(result, record.digest)
+    return UnacknowledgedResult(result, record.digest, record.unit)

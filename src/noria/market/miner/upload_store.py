@@ -31,7 +31,7 @@ from noria.primitives.disk.files import write_atomically
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobMissing, BlobStoreError, DiskFull, QuotaExceeded
 from noria.work.blobs.store import BlobStore
-from noria.work.files.manifest import MANIFEST_BYTES_MAX
+from noria.work.files.manifest import FOLDER_BYTES_MAX, MANIFEST_BYTES_MAX
 from noria.work.ids import BlobId, ProgramId, blob_id, program_id
 from noria.work.workers import ProgramSource
 
@@ -54,13 +54,17 @@ class UploadStore:
     folder
         Root of the store, created if necessary.
     quota_bytes
-        Limit for all blobs. One assignment may use a quarter for its inputs, folders and large outputs.
+        Limit for all blobs.
     pinned
         Paths of the modules that the chain specification pins.
     program_bytes_max
         Size limit for an uploaded program.
     durable
         Whether stored blobs survive a power failure.
+    share_bytes
+        Limit for the inputs, folders and large outputs of one assignment; by default a quarter of the quota.
+    folder_bytes_max
+        Size limit for one folder.
     """
 
     def __init__(
@@ -71,14 +75,16 @@ class UploadStore:
         pinned: Mapping[ProgramId, Path],
         program_bytes_max: int,
         durable: bool = True,
+        share_bytes: int | None = None,
+        folder_bytes_max: int = FOLDER_BYTES_MAX,
     ) -> None:
         self._partials, self._programs = folder / "partial", folder / "programs"
         for path in (self._partials, self._programs):
             path.mkdir(parents=True, exist_ok=True)
         self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
         self.outputs = OutputStore(self._store)
-        self._folders = FolderStore(self._store)
-        self._assignment_bytes_max = quota_bytes // 4
+        self._folders = FolderStore(self._store, folder_bytes_max)
+        self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
         self._pinned, self._program_bytes_max = pinned, program_bytes_max
         self._cache: OrderedDict[bytes, bytes] = OrderedDict()
         self._cached_bytes = 0
@@ -173,13 +179,13 @@ class UploadStore:
 
     def _fits(self, assignment_id: int, size: int = 0, blobs: int = 0) -> bool:
         blobs += len(self._sizes_of(assignment_id)) + len(self._folders.of(assignment_id).sizes)
-        return self._bytes(assignment_id) + size <= self._assignment_bytes_max and blobs <= BLOBS_MAX
+        return self._bytes(assignment_id) + size <= self.share_bytes and blobs <= BLOBS_MAX
 
     def _check_quota(self, assignment_id: int, size: int) -> None:
         """Make room for one more blob by closing folders without units, or raise `Declined`."""
         folders = self._folders.of(assignment_id)
-        if self._bytes(assignment_id) - folders.size + size > self._assignment_bytes_max:
-            raise Declined("busy", f"this job would exceed its quota of {self._assignment_bytes_max} bytes")
+        if self._bytes(assignment_id) - folders.size + size > self.share_bytes:
+            raise Declined("busy", f"this job would exceed its quota of {self.share_bytes} bytes")
         if len(self._sizes_of(assignment_id)) >= BLOBS_MAX:
             raise Declined("busy", f"this job has reached the limit of {BLOBS_MAX} blobs")
         while not self._fits(assignment_id, size, 1):
@@ -202,9 +208,7 @@ class UploadStore:
 
     def has_output_quota(self, assignment_id: int) -> bool:
         """Return whether more units may start: the assignment is within its quota or holds no outputs."""
-        return (
-            not self.outputs.total(assignment_id) or self._bytes(assignment_id) < self._assignment_bytes_max
-        )
+        return not self.outputs.total(assignment_id) or self._bytes(assignment_id) < self.share_bytes
 
     async def _record_pin(
         self, assignment_id: int, sizes: dict[bytes, int], blob: bytes, data: bytes
@@ -280,7 +284,7 @@ class UploadStore:
 
     async def _open(self, assignment_id: int, held: HeldFolder) -> None:
         # Inputs stay until the assignment ends, so waiting would not free their room.
-        room = self._assignment_bytes_max - self._input_bytes[assignment_id]
+        room = self.share_bytes - self._input_bytes[assignment_id]
         if held.size > room:
             raise Declined(
                 FOLDER_REFUSED, f"the folder needs {held.size} bytes, and this job has room for {room}"

@@ -127,6 +127,11 @@ async def start_market(
         node.transport if config.install_models else None,
     )
     stack.push_async_callback(models.close)
+    native = None
+    if config.native:
+        from noria.node.services.native import start_native
+
+        native = await start_native(node, journal, workers)
     context = MinerContext(
         access=access,
         chain=MinerContracts(access, sender),
@@ -142,6 +147,7 @@ async def start_market(
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
         pause=Pause(folder.path),
+        native=native,
     )
     service = MinerService(
         context,

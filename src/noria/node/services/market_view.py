@@ -73,8 +73,17 @@ def market(node: FullNode) -> dict[str, Any] | None:
         "assigned": status.assigned,
         "problem": status.problem,
         "enclave": None if node.enclave is None else node.enclave.status(),
+        "native": native(node),
         "jobs": [_active_assignment(active) for active in status.assignments],
     }
+
+
+def native(node: FullNode) -> dict[str, Any] | None:
+    """Return the miner's native calls or why it runs none, or `None` without its owner's consent."""
+    if node.market is None or not node.config.native:
+        return None
+    host = node.market.native
+    return {"problem": node.native_problem or None} | ({} if host is None else host.status())
 
 
 async def earnings(node: FullNode, limit: int) -> dict[str, Any] | None:
@@ -102,6 +111,7 @@ def _active_assignment(active: Assignment) -> dict[str, Any]:
         "job": record.job,
         "k": record.k,
         "program": format_data(record.program),
+        "native": active.is_native,
         "peer": active.peer,
         "onChain": active.is_canonical,
         "closing": active.closing,

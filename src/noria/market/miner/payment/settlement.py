@@ -205,17 +205,23 @@ class Settler:
         if self._ended_block is not None or (offered is not None and offered.first_index != first):
             # The job is over, or this node is still syncing and has not reached the finalised batches.
             return False
-        ready, ready_fuel = await self._ready(first)
+        ready, ready_fuel = await self._journal.sums(assignment.record.id, first, BATCH_RECEIPTS_MAX)
+        offered_fuel = offered.fuel if offered else 0
+        if blocked_fuel := await self._blocked_fuel(first, ready, ready_fuel):
+            ready_fuel += blocked_fuel
+            offered_fuel += blocked_fuel if offered and offered.count == ready else 0
         head = (await self._access.head()).number
         if self._offered_block is None:
             self._offered_block = head
+        # A batch of free native receipts is never committed, so paid ones join it at once.
+        is_outgrown = offered is not None and not offered.fixed and not offered_fuel and ready_fuel > 0
         step = next_action(
             BatchingState(
-                offered=offered.count if offered else 0,
+                offered=offered.count if offered and not is_outgrown else 0,
                 approved=offered is not None and offered.root in self._approvals,
                 fixed=offered is not None and offered.fixed,
                 age_blocks=head - self._offered_block,
-                offered_wei=self._income(offered.fuel if offered else 0),
+                offered_wei=self._income(offered_fuel),
                 ready=ready,
                 ready_wei=self._income(ready_fuel),
                 gas_price_wei=await self._chain.gas_price(),
@@ -229,18 +235,25 @@ class Settler:
             await self._offer(offered, first, ready, head)
             return assignment.closing
         self._update_offers()
-        return step is BatchAction.COMMIT and offered is not None and await self._commit(offered)
+        return (
+            step is BatchAction.COMMIT and offered is not None and await self._commit(offered, offered_fuel)
+        )
 
     def _income(self, fuel: int) -> int:
         part = BASIS_POINTS - self._rules.fee_basis_points
         return fuel * self.assignment.record.price * part // BASIS_POINTS
 
-    async def _ready(self, first: int) -> tuple[int, int]:
-        """Return the number of receipts for the next batch, and their fuel."""
-        count, fuel = await self._journal.sums(self.assignment.record.id, first, BATCH_RECEIPTS_MAX)
-        if fuel > FUEL_MAX:
-            count, fuel = await self._journal.sums(self.assignment.record.id, first, 1)
-        return count, fuel
+    async def _blocked_fuel(self, first: int, count: int, fuel: int) -> int:
+        """Return the fuel that waits behind a native batch which cannot grow, and so pays for its commit."""
+        assignment = self.assignment
+        if not assignment.is_native:
+            return 0
+        _, next_fuel = await self._journal.sums(assignment.record.id, first + count, 1)
+        if count < BATCH_RECEIPTS_MAX and fuel + next_fuel <= FUEL_MAX:
+            return 0
+        return max(
+            0, (assignment.durable_earned - assignment.on_chain.committed) // (assignment.price or 1) - fuel
+        )
 
     async def _drop_conflicting_batches(self, first: int) -> None:
         """Drop batches whose ranges conflict with the chain because the journal is out of date."""
@@ -283,11 +296,12 @@ class Settler:
         """Whether an approval after the commit would release a payment much sooner."""
         return not self.assignment.has_wages and self._rules.challenge_blocks > APPROVE_BLOCKS
 
-    async def _commit(self, record: BatchRecord) -> bool:
+    async def _commit(self, record: BatchRecord, fuel: int) -> bool:
+        """Commit a batch, which gets `fuel` paid; return whether that changed the chain."""
         assignment, voucher = self.assignment, self.assignment.voucher
         approval = Signature(self._approvals[record.root]) if record.root in self._approvals else None
         if assignment.has_wages:
-            if voucher is None or not record.fuel * assignment.price:
+            if voucher is None or not fuel * assignment.price:
                 return False  # Free work earns neither money nor credit.
         elif approval is None and voucher is None:
             return False  # Free work has no voucher, so its commit needs an approval.

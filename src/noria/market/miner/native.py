@@ -1,0 +1,114 @@
+"""The miner's interface to the host of native calls, and the admission of native jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Protocol
+
+from noria.bindings.market.values import Job
+from noria.market.messages import NATIVE_DETAILS, NATIVE_PROGRAM, Hello, NativeOffer, Read, Refused, Unit
+from noria.market.miner.admission import Declined
+from noria.primitives.types import Address
+from noria.work.ids import UnitId
+
+if TYPE_CHECKING:
+    from noria.market.miner.assignment import Assignment
+    from noria.market.miner.units import FinishedUnit, OrderedUnit
+    from noria.market.miner.upload_store import UploadStore
+
+
+class NativeOrder(Protocol):
+    """One order of a native call. All orders of a requester with the same unit id share one run."""
+
+    @property
+    def unit(self) -> UnitId:
+        """The unit's id."""
+
+    @property
+    def cores(self) -> int:
+        """The cores that the call reserves."""
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the call runs already or has a kept result, so that the order needs no cores."""
+
+    @property
+    def is_paid(self) -> bool:
+        """Whether a receipt of any job has charged for the finished run."""
+
+    @property
+    def note(self) -> str:
+        """What the call waits for after its start; empty while it runs."""
+
+    def load(self) -> int:
+        """Return `NativeHost.load` as it would be after the start of this call."""
+
+    def start(self, unit: OrderedUnit) -> Future[FinishedUnit]:
+        """Start the call, attach to it, or take its kept result."""
+
+    def stop(self, *, is_job_over: bool) -> None:
+        """Cancel the future of `start`. The call ends unless another order or a later job may want it."""
+
+    def mark_paid(self) -> None:
+        """Queue the journal's mark for `is_paid`. The caller queues the receipt before its next `await`."""
+
+
+class NativeHost(Protocol):
+    """Runs the calls of members and keeps their results. Use it from one event loop.
+
+    Attributes
+    ----------
+    uploads
+        The inputs and folders of native jobs, apart from those that strangers may send.
+    on_change
+        Called when cores or storage have become free.
+    """
+
+    uploads: UploadStore
+    on_change: Callable[[], None]
+
+    @property
+    def load(self) -> int:
+        """The cores that calls take from the sandbox: those reserved, or those whose memory is reserved."""
+
+    @property
+    def has_storage(self) -> bool:
+        """Whether the kept results leave room for another call."""
+
+    async def check_member(self, account: Address) -> None:
+        """Raise `Declined` (``not-member``) unless the miner serves an account, or `ChainAccessError`."""
+
+    async def expel(self, accounts: Iterable[Address]) -> set[Address]:
+        """End the calls of all known non-members, and return them. `accounts` have open jobs."""
+
+    async def offer(self, account: Address, command: str) -> NativeOffer:
+        """Return the offer for a member."""
+
+    async def prepare(self, assignment: Assignment, unit: Unit) -> NativeOrder | Refused:
+        """Check and identify a unit whose input is stored and within the limits."""
+
+    async def read(self, account: Address, unit: bytes, read: Read) -> bytes:
+        """Return a piece of a kept output or one chunk of its files, or raise `Declined`."""
+
+    def acknowledge(self, account: Address, units: Iterable[bytes]) -> None:
+        """Let `sweep` delete results that their requester has saved."""
+
+    def sweep(self, assignments: Sequence[Assignment]) -> None:
+        """Delete the results that are due, given all active native assignments."""
+
+    def set_waiting(self, is_waiting: bool) -> None:
+        """Record whether an ordered unit waits for cores. If so, calls without an order must give way."""
+
+    def status(self) -> dict[str, object]:
+        """Return the host's totals and activity for the RPC."""
+
+
+def is_native(hello: Hello, job: Job) -> bool:
+    """Return whether a job is native, or raise `Declined` (``wrong-terms``) if only some of its terms are."""
+    has_program, has_details = hello.program == NATIVE_PROGRAM, hello.details == NATIVE_DETAILS
+    if has_program != has_details or (has_program and (job.public or not job.directed)):
+        raise Declined(
+            "wrong-terms", "a native job has the native program and details, names its miners and is private"
+        )
+    return has_program

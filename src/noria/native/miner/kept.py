@@ -1,0 +1,203 @@
+"""The outcomes of native calls, which a miner keeps until their requester has saved them.
+
+A result is a row of the journal and one file: the chunks of the new files, then the output, then the log. The
+file is on disk before the row. The mark that a result is paid shares a transaction with its receipt, so no
+crash separates them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Set
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import msgspec
+
+from noria.market.miner import journal_records
+from noria.market.miner.journal import MinerJournal
+from noria.native.outputs import split_output, spooled
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.disk.files import sync_folder
+from noria.work.files.source import FolderSource
+from noria.work.ids import BlobId, blob_id
+from noria.work.receipts import Status
+
+KEPT_MAX: Final = 4_096
+KEEP_SECONDS: Final = 24 * 3600
+"""How long a result outlasts its job."""
+
+Key: TypeAlias = tuple[bytes, bytes]
+"""The requester's account and the unit's id."""
+
+
+class KeptResult(msgspec.Struct):
+    """The journal's row for an outcome.
+
+    Attributes
+    ----------
+    file, chunk_bytes, output_bytes, log_bytes
+        The name of its file, and the sizes of that file's parts.
+    assignment
+        The journal's id of the assignment that has ordered it last.
+    ended_seconds
+        The Unix time at which that assignment's job was first seen to be over; 0 until then.
+    """
+
+    file: str
+    chunk_bytes: int
+    output_bytes: int
+    log_bytes: int
+    output_id: bytes
+    status: Status
+    fuel: int
+    milliseconds: int
+    is_resumable: bool
+    assignment: int
+    ended_seconds: int = 0
+    is_paid: bool = False
+    is_acknowledged: bool = False
+
+    @property
+    def size(self) -> int:
+        """The bytes of its file."""
+        return self.chunk_bytes + self.output_bytes + self.log_bytes
+
+
+class KeptResults:
+    """A miner's kept results. Use it from one event loop, except for the methods that block."""
+
+    def __init__(
+        self, folder: Path, journal: MinerJournal, bytes_max: int, clock: Callable[[], float]
+    ) -> None:
+        self._folder, self._journal, self._bytes_max, self._clock = folder, journal, bytes_max, clock
+        self._tasks = BackgroundTasks("kept results")
+        self.results: dict[Key, KeptResult] = {}
+        self.size = 0
+
+    async def open(self) -> None:
+        """Load the rows and delete the files that have none, or raise `MinerJournalError` or `OSError`."""
+        for requester, unit, row in await self._journal.kept_results():
+            self.results[requester, unit] = msgspec.msgpack.decode(row, type=KeptResult)
+        self.size = sum(kept.size for kept in self.results.values())
+        await asyncio.to_thread(self._clean, {kept.file for kept in self.results.values()})
+
+    async def close(self) -> None:
+        """Stop deleting files. The next start deletes the rest."""
+        await self._tasks.stop()
+
+    def _clean(self, wanted: Set[str]) -> None:
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for path in self._folder.iterdir():
+            if path.name not in wanted:
+                path.unlink()
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another call may start. The running calls can take the results beyond their limits."""
+        return len(self.results) < KEPT_MAX and self.size < self._bytes_max
+
+    # ------------------------------------------------------------ rows
+
+    def add(self, key: Key, kept: KeptResult) -> None:
+        """Keep a result whose file is complete."""
+        self.results[key] = kept
+        self.size += kept.size
+        self.save(key)
+
+    def save(self, key: Key) -> None:
+        """Queue a result's row, unless it has been deleted."""
+        if (kept := self.results.get(key)) is not None:
+            self._journal.write_soon(journal_records.save_kept_result(*key, msgspec.msgpack.encode(kept)))
+
+    def delete(self, key: Key) -> None:
+        """Delete a result, if it exists."""
+        if (kept := self.results.pop(key, None)) is not None:
+            self.size -= kept.size
+            written = self._journal.write_soon(journal_records.delete_kept_result(*key))
+            self._tasks.spawn(self._delete_file(written, kept.file))
+
+    async def _delete_file(self, written: asyncio.Future[None], file: str) -> None:
+        await asyncio.wait([written])
+        await asyncio.to_thread(self.remove, self._folder / file)
+
+    def sweep(self, open_assignments: Set[int], needed: Set[Key], *, needs_room: bool) -> None:
+        """Delete the results that no order has `needed` and that are acknowledged, too old or in the way."""
+        now = int(self._clock())
+        for key, kept in list(self.results.items()):
+            if (kept.assignment in open_assignments) == bool(kept.ended_seconds):
+                kept.ended_seconds = 0 if kept.ended_seconds else now
+                self.save(key)
+            if key not in needed and (kept.is_acknowledged or 0 < kept.ended_seconds <= now - KEEP_SECONDS):
+                self.delete(key)
+        if needs_room and not self.has_room:
+            # A paid result goes last, because its requester would pay for a second run.
+            ended = [(kept.is_paid, kept.ended_seconds, key) for key, kept in self.results.items()]
+            for _, ended_seconds, key in sorted(ended):
+                if ended_seconds and key not in needed and not self.has_room:
+                    self.delete(key)
+
+    # ------------------------------------------------------------ files; these methods block
+
+    def new_file(self) -> Path:
+        """Return an unused path for a call's spool, without disk access."""
+        return self._folder / os.urandom(16).hex()
+
+    def complete(self, spool: Path, output: bytes, log: bytes) -> int:
+        """Append the output and the log to a spool, sync it and return their offset, or raise `OSError`."""
+        with spool.open("ab") as file:
+            offset = file.tell()
+            file.writelines((output, log))
+            file.flush()
+            os.fsync(file.fileno())
+        sync_folder(self._folder)
+        return offset
+
+    def remove(self, spool: Path) -> None:
+        """Delete a file if possible."""
+        with suppress(OSError):
+            spool.unlink()
+
+    def load(self, kept: KeptResult) -> tuple[bytes, bytes]:
+        """Return the verified output and the log, or raise `OSError`."""
+        output = self.piece(kept, 0, kept.output_bytes)
+        if blob_id(output) != kept.output_id:
+            raise OSError(f"{self._folder / kept.file} is damaged")
+        return output, _read(self._folder / kept.file, kept.chunk_bytes + kept.output_bytes, kept.log_bytes)
+
+    def piece(self, kept: KeptResult, offset: int, size: int) -> bytes:
+        """Return up to `size` bytes of the output, or raise `OSError`."""
+        offset = min(offset, kept.output_bytes)
+        return _read(
+            self._folder / kept.file, kept.chunk_bytes + offset, min(size, kept.output_bytes - offset)
+        )
+
+    def chunk(self, kept: KeptResult, chunk: BlobId) -> bytes | None:
+        """Return a verified chunk of the new files, or None if they have no such chunk.
+
+        Raises
+        ------
+        OSError, MalformedResult, ChunkUnavailable
+            If the file is damaged.
+        """
+        if kept.status is not Status.OK:
+            return None
+        files = _files(self._folder / kept.file, kept.chunk_bytes, kept.output_bytes)
+        return files.read(chunk) if chunk in files.folder.chunks else None
+
+
+@lru_cache(maxsize=8)
+def _files(path: Path, offset: int, output_bytes: int) -> FolderSource:
+    return spooled(split_output(_read(path, offset, output_bytes))[1], path)
+
+
+def _read(path: Path, offset: int, size: int) -> bytes:
+    with path.open("rb") as file:
+        file.seek(offset)
+        data = file.read(size)
+    if len(data) < size:
+        raise OSError(f"{path} is truncated")
+    return data

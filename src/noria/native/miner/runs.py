@@ -1,0 +1,289 @@
+"""A miner's running native calls, and the orders that wait for them.
+
+All orders of a requester with the same unit id share one run. A resumable run whose jobs have ended is an
+*orphan*: it continues, so that a later job can attach to it, until ordered work needs its cores.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria._core import MachineFailure
+from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart
+from noria.market.miner.units import FinishedUnit, OrderedUnit
+from noria.market.miner.upload_store import UploadStore
+from noria.native.calls import Call
+from noria.native.machine import Machine, MachineSettings, Run
+from noria.native.miner.kept import KeptResult, KeptResults, Key
+from noria.primitives.background import BackgroundTasks
+from noria.primitives.types import Hash32
+from noria.work.blobs.errors import BlobStoreError
+from noria.work.ids import BlobId, UnitId, blob_id
+from noria.work.receipts import Status
+
+ORPHAN_SECONDS: Final = 60.0
+"""How long ordered work waits for an orphan's cores, so that a resumed job can attach first."""
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(slots=True, eq=False)
+class Running:
+    """A call that reserves its share of the machine until its jail is idle or dead."""
+
+    call: Call
+    assignment: int
+    orders: list[CallOrder] = field(default_factory=list)
+    run: Run | None = None
+    is_stopped: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class CallOrder:
+    """One order of a call; see `noria.market.miner.native.NativeOrder`."""
+
+    runs: Runs
+    requester: bytes
+    unit: UnitId
+    call: Call
+    input: BlobId
+    input_bytes: int
+    future: Future[FinishedUnit] = field(default_factory=Future)
+    kept: KeptResult | None = None
+
+    @property
+    def key(self) -> Key:
+        """The name of its run and result."""
+        return self.requester, self.unit
+
+    @property
+    def cores(self) -> int:
+        """The cores that the call reserves."""
+        return self.call.cores
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the call runs already or has a kept result."""
+        return self.key in self.runs.running or self.key in self.runs.kept.results
+
+    @property
+    def is_paid(self) -> bool:
+        """Whether a receipt has charged for the finished run."""
+        return self.kept is not None and self.kept.is_paid
+
+    @property
+    def note(self) -> str:
+        """What the started call waits for."""
+        running = self.runs.running.get(self.key)
+        return running.run.note if running is not None and running.run is not None else ""
+
+    def load(self) -> int:
+        """Return the machine's load with this call."""
+        return self.runs.load(self.call)
+
+    def start(self, unit: OrderedUnit) -> Future[FinishedUnit]:
+        """Start the call, attach to it, or take its kept result."""
+        self.runs.start(self, unit)
+        return self.future
+
+    def stop(self, *, is_job_over: bool) -> None:
+        """Withdraw the order."""
+        self.future.cancel()
+        running = self.runs.running.get(self.key)
+        if running is not None and self in running.orders:
+            running.orders.remove(self)
+            if not running.orders and not (is_job_over and self.call.is_resumable):
+                self.runs.kill(self.key, "its order was cancelled")
+
+    def mark_paid(self) -> None:
+        """Record that the run is paid."""
+        assert self.kept is not None
+        self.kept.is_paid = True
+        self.runs.kept.save(self.key)
+
+    def answer(self, kept: KeptResult, output: bytes, log: bytes) -> None:
+        """Complete the order, unless it was withdrawn."""
+        if self.future.done():
+            return
+        self.kept = kept
+        finished = FinishedUnit(
+            unit=self.unit,
+            input=self.input,
+            input_bytes=self.input_bytes,
+            status=kept.status,
+            fuel=kept.fuel,
+            output_id=BlobId(Hash32(kept.output_id)),
+            output=output if len(output) <= INLINE_BYTES_MAX else None,
+            output_bytes=len(output),
+            log=log[:LOG_BYTES_MAX],
+            milliseconds=kept.milliseconds,
+        )
+        self.future.set_result(finished)
+
+    def fail(self, error: Exception) -> None:
+        """End the order at no cost, unless it was withdrawn."""
+        if isinstance(error, OSError | BlobStoreError):
+            # The error names a path on this machine, which is not for the requester.
+            _log.warning("native_storage_failed", reason=str(error))
+            error = MachineFailure(f"this miner's disk has failed: {type(error).__name__}")
+        if not self.future.done():
+            self.future.set_exception(error)
+
+
+class Runs:
+    """The calls on one machine. Use it from one event loop. The caller keeps `load` within the cores.
+
+    Attributes
+    ----------
+    running
+        The calls to which an order can attach.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        settings: MachineSettings,
+        uploads: UploadStore,
+        kept: KeptResults,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._machine, self._settings, self._uploads = machine, settings, uploads
+        self.kept, self._on_change = kept, on_change
+        self.running: dict[Key, Running] = {}
+        self._reserved: set[Running] = set()
+        self._tasks = BackgroundTasks("native calls")
+        self._waiting_since: float | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def close(self) -> None:
+        """End all calls."""
+        self.set_waiting(False)
+        for key in list(self.running):
+            self.kill(key, "this miner is shutting down")
+        await self._tasks.stop()
+
+    def load(self, *more: Call) -> int:
+        """Return the reserved cores, or the number of cores whose share of the memory is reserved if more."""
+        calls, settings = [*(running.call for running in self._reserved), *more], self._settings
+        memory_bytes = sum(call.memory_bytes for call in calls)
+        return max(
+            sum(call.cores for call in calls), -(-memory_bytes * settings.cores // settings.memory_bytes)
+        )
+
+    def start(self, order: CallOrder, unit: OrderedUnit) -> None:
+        """Serve an order from a kept result, a running call or a new one."""
+        key, record = order.key, unit.assignment.record
+        if (kept := self.kept.results.get(key)) is not None:
+            kept.assignment, kept.ended_seconds = record.id, 0
+            self.kept.save(key)
+            self._tasks.spawn(self._answer_again(order, kept))
+            return
+        if (running := self.running.get(key)) is None:
+            running = self.running[key] = Running(order.call, record.id)
+            self._reserved.add(running)
+            self._tasks.spawn(self._run(key, running, unit))
+        running.assignment = record.id
+        running.orders.append(order)
+
+    def kill(self, key: Key, reason: str) -> None:
+        """End a call at no cost. Its cores stay reserved until the jail is dead."""
+        running = self.running.pop(key)
+        running.is_stopped = True
+        _log.info("native_call_stopped", unit=key[1].hex()[:16], reason=reason)
+        if running.run is not None:
+            running.run.stop()
+
+    def set_waiting(self, is_waiting: bool) -> None:
+        """Kill the youngest orphan once ordered work has waited for `ORPHAN_SECONDS`."""
+        orphans = [key for key, running in self.running.items() if not running.orders]
+        if self._timer is not None:
+            self._timer.cancel()
+        if not (is_waiting and orphans):
+            self._waiting_since = None
+            return
+        loop = asyncio.get_running_loop()
+        if self._waiting_since is None:
+            self._waiting_since = loop.time()
+        if loop.time() < (due := self._waiting_since + ORPHAN_SECONDS):
+            self._timer = loop.call_at(due, self._on_change)
+        elif len(self._reserved) == len(self.running):  # A dying call may free enough.
+            self.kill(orphans[-1], "its job is over, and ordered work needs its cores")
+
+    async def _answer_again(self, order: CallOrder, kept: KeptResult) -> None:
+        try:
+            order.answer(kept, *await asyncio.to_thread(self.kept.load, kept))
+        except OSError as error:
+            if self.kept.results.get(order.key) is kept:
+                self.kept.delete(order.key)
+            order.fail(error)
+
+    async def _run(self, key: Key, running: Running, unit: OrderedUnit) -> None:
+        spool, is_kept = self.kept.new_file(), False
+        try:
+            is_kept = await self._run_and_keep(key, running, unit, spool)
+        except Exception as error:
+            for order in running.orders:
+                order.fail(error)
+        finally:
+            if self.running.get(key) is running:
+                del self.running[key]
+            self._reserved.remove(running)
+            # Later, so that the scheduler has charged the call's time before it gives the next turn.
+            asyncio.get_running_loop().call_soon(self._on_change)
+        if not is_kept:
+            await asyncio.to_thread(self.kept.remove, spool)
+
+    async def _run_and_keep(self, key: Key, running: Running, unit: OrderedUnit, spool: Path) -> bool:
+        """Return whether the call has an outcome, which a stopped one has not."""
+        call, record = running.call, unit.assignment.record
+        pieces = await load_parts(self._uploads, unit.parts[1:])
+        payload = memoryview(await asyncio.to_thread(b"".join, pieces))
+        if running.is_stopped:
+            return False
+        log = partial(_log.info, job=record.job, unit=key[1].hex()[:16])
+        what = call.command[0][:100] if call.command else f"Python {call.python}"
+        log("native_call_started", requester=f"0x{key[0].hex()}", runs=what, cores=call.cores)
+        folder = None if unit.folder is None else unit.folder.source
+        running.run = self._machine.start(record.id, call, payload, folder, spool)
+        del pieces, payload
+        outcome = asyncio.wrap_future(running.run)
+        await asyncio.wait([outcome])
+        if outcome.cancelled() or (outcome.exception() is not None and running.is_stopped):
+            if running.is_stopped:
+                return False
+            raise MachineFailure("this miner has stopped the call")
+        ended = outcome.result()
+        offset = await asyncio.to_thread(self.kept.complete, spool, ended.output, ended.log)
+        output_id = await asyncio.to_thread(blob_id, ended.output)
+        if running.is_stopped:
+            return False
+        kept = KeptResult(
+            file=spool.name,
+            chunk_bytes=offset,
+            output_bytes=len(ended.output),
+            log_bytes=len(ended.log),
+            output_id=output_id,
+            status=ended.status,
+            fuel=call.fuel_limit if ended.status is Status.OUT_OF_FUEL else call.fuel(ended.milliseconds),
+            milliseconds=ended.milliseconds,
+            is_resumable=call.is_resumable,
+            assignment=running.assignment,
+        )
+        self.kept.add(key, kept)
+        log("native_call_ended", status=ended.status.name.lower(), seconds=ended.milliseconds / 1000)
+        for order in running.orders:
+            order.answer(kept, ended.output, ended.log)
+        return True
+
+
+async def load_parts(uploads: UploadStore, parts: Sequence[BytesPart | BlobPart]) -> list[bytes]:
+    """Return the bytes of a unit's parts, or raise `BlobStoreError`."""
+    return [await uploads.load(part.blob) if isinstance(part, BlobPart) else part.data for part in parts]

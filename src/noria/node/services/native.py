@@ -1,0 +1,90 @@
+"""Starts the jail and the stores with which a consenting miner runs its members' native calls."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import structlog
+
+from noria.bindings.members import is_member
+from noria.market.miner.journal import MinerJournal
+from noria.market.miner.upload_store import UploadStore
+from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.machine import JailUnavailable, Machine, MachineSettings
+from noria.native.miner.host import Host
+from noria.native.miner.kept import KeptResults
+from noria.native.packages import Packages
+from noria.primitives.addresses import parse_address
+from noria.work.blobs.errors import BlobStoreError
+from noria.work.runtimes.memory import total_memory_bytes
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+
+MEMORY_SHARE: Final = 0.75
+"""The share of the machine's memory that running calls may reserve."""
+STORES: Final = 4
+"""Uploads, packages, the calls' working folders and kept results get equal parts of the storage."""
+
+_log = structlog.get_logger(__name__)
+
+
+async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Host | None:
+    """Return the host for native calls, or None without a working jail.
+
+    Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``.
+    """
+    try:
+        async with AsyncExitStack() as stack:
+            host = await _start(node, journal, cores, stack)
+            node.signers.push_async_exit(stack.pop_all())
+    except (JailUnavailable, ValueError, OSError, BlobStoreError) as error:
+        node.native_problem = f"This miner offers no native work: {error}"
+        _log.error("native_unavailable", reason=str(error))
+        node.progress(node.native_problem)
+        return None
+    _log.info("native_offered", **host.status())
+    return host
+
+
+async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: AsyncExitStack) -> Host:
+    config, folder = node.config, node.folder.jobs / "native"
+    if config.native_storage_mb is None:
+        storage_bytes = (await asyncio.to_thread(shutil.disk_usage, node.folder.jobs)).free // 2
+    else:
+        storage_bytes = config.native_storage_mb << 20
+    part = storage_bytes // STORES
+    secrets = (node.folder.path, config.miner_account_keystore, config.miner_keystore, config.password_file)
+    settings = MachineSettings(
+        folder=folder / "machine",
+        cores=cores,
+        memory_bytes=int(MEMORY_SHARE * total_memory_bytes()),
+        storage_bytes=part,
+        paths=tuple(map(Path, config.native_paths)),
+        pythons=tuple(map(Path, config.native_pythons)),
+        hidden=tuple(Path(path) for path in secrets if path is not None),
+    )
+    machine = await asyncio.to_thread(lambda: Machine(settings, Packages(folder / "packages", part)))
+    stack.push_async_callback(asyncio.to_thread, machine.close)
+    uploads = await asyncio.to_thread(
+        UploadStore,
+        folder,
+        quota_bytes=part,
+        pinned={},
+        program_bytes_max=0,
+        share_bytes=part,
+        folder_bytes_max=FOLDER_BYTES_MAX,
+    )
+    stack.callback(uploads.close)
+    kept = KeptResults(folder / "kept", journal, part, time.time)
+    await kept.open()
+    members = frozenset(map(parse_address, config.native_for)) or partial(is_member, node.access)
+    host = Host(machine, settings, uploads, kept, members)
+    stack.push_async_callback(host.close)
+    return host
