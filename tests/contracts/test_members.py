@@ -119,7 +119,6 @@ async def test_the_heir_of_a_founders_index_is_no_founder(group: Group) -> None:
     assert await is_member(group, GUEST)
 
 
-@pytest.mark.slow
 async def test_the_first_64_genesis_miners_are_the_founders(tmp_path: Path) -> None:
     assert messages.FOUNDERS_MAX <= FOUNDERS_MAX
     spec, fillers = network_spec(2, parameters=replace(SMALL, miners_max=100)), []
