@@ -117,7 +117,7 @@ async def test_a_revocation_expels_its_accounts_once_the_node_runs(issuer: Issue
     assert "was revoked" in (await issuer.redeem(GUEST, SECOND_KEY)).reason
     expelling = asyncio.create_task(issuer.payer().admissions.keep_expelling())
     async with asyncio.timeout(60):
-        while issuer.issued.accounts():  # noqa: ASYNC110
+        while issuer.issued.accounts():
             await asyncio.sleep(0.01)
     expelling.cancel()
     assert await read_objectors(issuer.group, GUEST.address) == [address(0)]
