@@ -17,6 +17,7 @@ import msgspec
 
 from noria.client.receipt_enclaves import EnclaveEntry, check_entry, enclave_lines, entry_of
 from noria.market.enclaves.evidence import EnclaveProof
+from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
@@ -28,7 +29,7 @@ from noria.primitives.types import HASH_BYTES, ZERO_HASH, Address, Hash32, Wei
 from noria.work.batches import BatchCommitment, BatchError, decode_proof, verify
 from noria.work.files.manifest import FolderId, folder_program
 from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
-from noria.work.receipts import Receipt, ReceiptError, Status, check_unit, decode_receipt, status_of
+from noria.work.receipts import Receipt, ReceiptError, Status, check_fuel, decode_receipt, status_of
 
 FORMAT: Final = "noria/receipt/1"
 FILE_BYTES_MAX: Final = 4 << 20
@@ -165,6 +166,8 @@ class CheckedFile:
             f"output 0x{self.output_id.hex()}"
             + (", which is in the file" if self.output is not None else ""),
         ]
+        if self.program == NATIVE_PROGRAM:
+            found.append("it is a native call: its result and its running time are not verified")
         if self.folder is not None:
             found.append(f"it read the files of folder 0x{self.folder.hex()}, which the unit's id covers")
         for replica in self.replicas:
@@ -353,8 +356,12 @@ def _check(file: _File) -> CheckedFile:
     replicas = tuple(_check_replica(each) for each in file.replicas)
     for replica, raw in zip(replicas, file.replicas, strict=True):
         receipt = decode_receipt(parse_data(raw.receipt))
-        check_unit(receipt, program, input_id, file.fuel_limit)
-        claimed = (receipt.status, receipt.output_id, receipt.fuel, receipt.genesis_root, receipt.job)
+        if receipt.unit_id != named:
+            raise ValueError(f"the receipt of {checksum_address(replica.miner)} is for another unit")
+        check_fuel(receipt, file.fuel_limit, is_native=real == NATIVE_PROGRAM)
+        # Each native replica charges its own running time. The file states that of the first.
+        fuel = file.fuel if real == NATIVE_PROGRAM and raw is not file.replicas[0] else receipt.fuel
+        claimed = (receipt.status, receipt.output_id, fuel, receipt.genesis_root, receipt.job)
         if claimed != (status, output_id, file.fuel, genesis_root, job):
             raise ValueError(f"the receipt of {checksum_address(replica.miner)} does not match the file")
     if len({(replica.miner, replica.k) for replica in replicas}) != len(replicas):

@@ -90,7 +90,7 @@ def list_jobs(
         spent, budget = short_amount(int(row["spent_wei"])), short_amount(int(row["budget_wei"]))
         opened = row["created"][:16].replace("T", " ")
         line = f"{number:>6}  {row['state']:<10} {units:>13} {spent:>16} {budget:>16}  {opened:<17}"
-        marks = confidentiality(row["confidential"])
+        marks = confidentiality(row["confidential"]) + [row["native"]] * bool(row["native"])
         if row["done_but_failed"]:
             marks.append(f"{row['done_but_failed']:,} failed, first {row['first_failure']:.60}")
         if row["other_chain"] and row["state"] != DELETED:
@@ -200,6 +200,8 @@ def _print_job(answer: dict[str, Any]) -> None:
     row("title", answer["title"])
     for line in confidentiality(answer["confidential"]):
         row("enclaves", line)
+    if answer["native"]:
+        row("checks", answer["native"])
     row("opened", f"{answer['created']} by {answer['requester']}")
     row(
         "budget",

@@ -70,15 +70,16 @@ def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: J
 
 
 def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
-    """Return a job's receipts and whether it is confidential. Print a notice about its enclaves."""
+    """Return a job's receipts and whether it is confidential. Print a notice about its tier."""
     prefix = "" if unit is None else unit.removeprefix("0x").lower()
     if not all(letter in "0123456789abcdef" for letter in prefix):
         raise BadArgument(f"--unit must be a prefix of hexadecimal digits, not {unit!r:.80}")
     with opened_journal() as journal:
         stored = find_job(journal, number)
         found = journal.receipts(stored.id)
-    protection = job_values(stored)["confidential"]
-    for line in confidentiality(protection):
+    values = job_values(stored)
+    protection = values["confidential"]
+    for line in filter(None, [*confidentiality(protection), values["native"]]):
         typer.echo(line, err=True)
     chosen = [receipt for receipt in found if receipt.unit.hex().startswith(prefix)]
     if unit is not None and not chosen:

@@ -11,6 +11,7 @@ from noria.client.receipt_files import CheckedFile
 from noria.inference.engine.errors import InferenceProblem
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.models.store import ModelStore
+from noria.market.messages import NATIVE_PROGRAM
 from noria.primitives.addresses import checksum_address
 from noria.work.ids import blob_id
 from noria.work.receipts import Status
@@ -41,6 +42,8 @@ class Rerun:
 
 def rerun(file: Path, checked: CheckedFile) -> Rerun:
     """Run a receipt's unit and compare. May raise `CannotRerun`, `WrongResult` or a pool's error."""
+    if checked.program == NATIVE_PROGRAM:
+        raise CannotRerun(f"{file} is the receipt of a native call, which other machines need not reproduce")
     if checked.folder is not None:
         raise CannotRerun(
             f"{file} does not hold the files that its unit read, so it cannot run again here: repeat the "

@@ -17,7 +17,7 @@ from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob, journal_path
-from noria.market.requester.status import Explanation, JobView, Reason, audit_lines, explain
+from noria.market.requester.status import Explanation, JobView, Reason, audit_lines, explain, native_lines
 from noria.market.requester.unit_listing import UnitListing
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import format_iso_time
@@ -127,6 +127,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "fuel": view.fuel,
         "lacks_units": view.lacks_units,
         "confidential": view.confidential,
+        "native": "".join(native_lines(view)),
     }
     if saved is not None:
         answer |= {

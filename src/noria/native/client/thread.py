@@ -40,7 +40,8 @@ def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call:
         )
     # Money in a cap cannot move, so half of it stays free, unless every call runs on every miner.
     most = plan.budget // (count if count == plan.replicas else 2 * count)
-    share = min(most, 2 * limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values()))
+    # A held result and the call that follows it each reserve a limit, and a third pays for finished calls.
+    share = min(most, 3 * limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values()))
     return replace(
         config,
         plan=replace(

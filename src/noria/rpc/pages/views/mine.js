@@ -36,6 +36,7 @@ const TONES = {
   banned: "bad",
 };
 const PROTECTION = { attested: badge("confidential"), simulated: badge("simulated: nothing is secret here", "warn") };
+const tier = (job) => (job.native ? badge("native: not verified", "warn") : PROTECTION[job.confidential]);
 const state = (found) => badge(found.state === "deleted" ? "network deleted" : found.state, TONES[found.state]);
 const created = (job) => Date.parse(job.created) / 1000;
 const isOver = (job) => ["closed", "failed", "deleted"].includes(job.state);
@@ -85,7 +86,7 @@ function jobTable(page, isElsewhere) {
         ["Title", (job) => untrusted(job.title), "prose"],
         [
           "State",
-          (job) => [state(job), " ", PROTECTION[job.confidential], isElsewhere(job) && badge("on another chain")],
+          (job) => [state(job), " ", tier(job), isElsewhere(job) && badge("on another chain")],
         ],
         ["Units done", (job) => `${count(job.done)} of ${count(job.units)}`, "number"],
         ["Failed", failedCount, "number"],

@@ -1,0 +1,269 @@
+"""A native job over miners and a chain in memory. A call's argument is the seconds that it takes."""
+
+import asyncio
+import itertools
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+
+import msgspec
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.market.values import JobState
+from noria.market.messages import Failure, NativeOffer, Piece, Read, decode_request
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.units import WorkUnit, make_part
+from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
+from noria.native.client.job import NativeJob
+from noria.native.client.search import MinerOffer
+from noria.native.client.thread import native_config
+from noria.native.outputs import pack_output
+from noria.primitives.types import NOR
+from noria.work.files.manifest import Entry, Folder
+from noria.work.ids import blob_id
+from noria.work.receipts import Status
+from noria.work.workers import Outcome
+from tests.market.requester import fakes
+from tests.market.requester.fakes import DOMAIN, PRICE, PROTOCOL, RULES, key_of
+
+GIB = 1 << 30
+CORE_SECOND = FUEL_PER_CORE_SECOND * PRICE
+LATENCY_SECONDS = 0.005
+CHUNK = 4096
+NONCES = itertools.count()
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def chunks_of(content: bytes) -> dict[bytes, bytes]:
+    pieces = [content[at : at + CHUNK] for at in range(0, len(content), CHUNK)]
+    return {blob_id(piece): piece for piece in pieces}
+
+
+def folder_of(content: bytes) -> Folder:
+    return Folder([Entry("file", len(content), tuple(chunks_of(content)))] if content else [], CHUNK)
+
+
+class Miner(fakes.FakeMiner):
+    """Runs calls on its cores. Its attributes set its faults."""
+
+    def __init__(self, number: int, cores: int = 1, memory: int = 64 * GIB, **attributes) -> None:
+        super().__init__(
+            number, fakes.Behaviour(program=PROGRAM, workers=cores, run=self.run, fuel_limit_max=2**56)
+        )
+        self.machine = NativeOffer(cores, memory, GIB, ["3.12"], True, [])
+        self.failure, self.stdout, self.content, self.status = "", b"out", b"", Status.OK
+        self.slowness, self.busy_until, self.free_nonces = 1.0, 0.0, set()
+        self.change_chunk = lambda data: data
+        self.begun, self.reads, self.running, self.queued, self.most_running = [], [], 0, 0, 0
+        vars(self).update(attributes)
+        self.assignments = _Assignments()
+
+    @property
+    def side(self) -> "Side":
+        return next(iter(self.assignments.values()))
+
+    async def run(self, data: bytes, fuel_limit: int) -> Outcome:
+        call, _ = split_input(data)
+        output = (
+            pack_output(self.stdout, folder_of(self.content)) if self.status is Status.OK else b"exit code 3"
+        )
+        if call.nonce in self.free_nonces:
+            return Outcome(self.status, output, b"", 0, 0.0)
+        self.queued += 1
+        try:
+            await asyncio.sleep(max(0, self.busy_until - now()))
+        finally:
+            self.queued -= 1
+        seconds = float(call.command[1]) * self.slowness
+        self.begun.append(call.nonce)
+        self.running += 1
+        self.most_running = max(self.most_running, self.running)
+        try:
+            await asyncio.sleep(seconds)
+        finally:
+            self.running -= 1
+        return Outcome(self.status, output, b"a log", call.fuel(int(1000 * seconds)), seconds)
+
+    async def handle(self, data, session_key, peer):
+        await asyncio.sleep(LATENCY_SECONDS)
+        if isinstance(request := decode_request(data), Read) and request.chunk:
+            await asyncio.sleep(self.behaviour.chunk_seconds)
+        return await super().handle(data, session_key, peer)
+
+    def forget(self) -> None:
+        for entry in self.side.units.values():
+            entry.task.cancel()
+        super().forget()
+
+
+class _Assignments(dict):
+    def __setitem__(self, key, assignment):
+        assignment.__class__ = Side
+        super().__setitem__(key, assignment)
+
+
+class Side(fakes.FakeAssignment):
+    """A miner's side of the job. Like a real one, it reports each change once."""
+
+    told = None
+
+    async def run(self, entry):
+        if not self.miner.failure:
+            return await super().run(entry)
+        del self.units[entry.unit.number]
+        self.failures[entry.unit.number] = Failure(entry.unit.number, "machine", self.miner.failure)
+        return self.wake.set()
+
+    def carries_weight(self, entry):
+        return False
+
+    def summary(self):
+        return list(self.results), list(self.failures), self.needed()
+
+    def news(self):
+        return self.summary() != self.told
+
+    def answer(self, *, empty=False):
+        self.told = self.told if empty else self.summary()
+        miner = self.miner
+        return msgspec.structs.replace(
+            super().answer(empty=empty), running=miner.running, queued=miner.queued
+        )
+
+    def read(self, read):
+        if read.chunk is None:
+            return super().read(read)
+        self.miner.reads.append(read.chunk)
+        return Piece(self.miner.change_chunk(chunks_of(self.miner.content)[read.chunk]))
+
+
+class Network(fakes.FakeNetwork):
+    async def request(self, peer, protocol, data, *, timeout_seconds=None):
+        """Answer without the base class's frequent timers, so that hours pass quickly."""
+        miner = self._miners[peer]
+        answer = await miner.handle(data, self.session_key, self.peer_id) if miner.is_up else b""
+        if miner.is_gone():
+            self.connected.discard(peer)
+            raise fakes.PeerNotConnected("the peer is gone")
+        return answer
+
+
+@dataclass
+class Chain(fakes.FakeChain):
+    is_up: bool = True
+
+    async def open(self, plan, session_key):
+        opened = await super().open(plan, session_key)
+        for miner in self.miners:
+            self._draw(miner, plan.share)
+        self.stored = replace(self.job_now, state=JobState.ASSIGNED)
+        return opened
+
+    async def wait_head(self, after, timeout_seconds):
+        if not self.is_up:
+            raise ChainAccessError("no route")
+        return await super().wait_head(after, timeout_seconds)
+
+
+def call_of(seconds: float = 1, *, limit: int = 3600, cores: int = 1, memory: int = GIB, **more) -> Call:
+    return Call(cores, memory, limit, b"%d" % next(NONCES), ("sleep", str(seconds)), **more)
+
+
+class Submitted(asyncio.Future):
+    """A unit, and the future of its result."""
+
+    def __init__(self, call: Call, folder=None, *, releases: bool = True) -> None:
+        super().__init__()
+        self.call, self.error = call, None
+
+        def on_result(result):
+            self.set_result(result)
+            if releases:
+                result.release()
+
+        def on_error(error):
+            self.error = error
+            self.set_result(None)
+
+        parts = (make_part(pack_header(call)),)
+        self.unit = WorkUnit(
+            PROGRAM, parts, call.fuel_limit, on_result=on_result, on_error=on_error, folder=folder
+        )
+
+
+@dataclass
+class World:
+    job: NativeJob
+    chain: Chain
+
+    def submit(self, *calls: Call, **options) -> list[Submitted]:
+        units = [Submitted(call, **options) for call in calls]
+        for each in units:
+            self.job.add(each.unit)
+        return units
+
+    async def run(self, *calls: Call, **options) -> list[Submitted]:
+        return await ended(self.submit(*calls, **options))
+
+    def connect(self, is_up: bool) -> None:
+        for each in (self.chain, *self.chain.miners):
+            each.is_up = is_up
+
+
+async def ended(units: list[Submitted]) -> list[Submitted]:
+    async with asyncio.timeout(20_000):
+        await asyncio.wait(units)
+    return units
+
+
+def config_of(miners, budget=10_000 * NOR, replicas=1, first=None, patience=300.0) -> JobConfig:
+    plan = JobPlan(
+        program=PROGRAM,
+        details=b"",
+        budget=budget,
+        share=0,
+        max_price=PRICE,
+        miners=16,
+        replicas=replicas,
+        public=True,
+    )
+    config = JobConfig(
+        plan=plan,
+        sample=0,
+        session_key=key_of(999),
+        domain=DOMAIN,
+        rules=RULES,
+        protocol=PROTOCOL,
+        patience=patience,
+    )
+    offers = {miner.address: MinerOffer(PRICE, miner.machine) for miner in miners}
+    return native_config(config, offers, first or call_of())
+
+
+@asynccontextmanager
+async def native_job(*miners: Miner, journal=None, spool=None, warn=print, **options) -> AsyncIterator[World]:
+    """Run a job. At its end, check that no miner may charge more than its receipts."""
+    config = config_of(miners, **options)
+    chain = Chain(list(miners), money=10**6 * NOR, block_seconds=2.0)
+    job = NativeJob(
+        chain,
+        Network(list(miners), config.session_key.address),
+        config,
+        {miner.address: miner.machine for miner in miners},
+        journal=journal,
+        spool_folder=spool,
+        warn_machine=warn,
+    )
+    running = asyncio.create_task(job.run())
+    await asyncio.sleep(chain.block_seconds + 0.1)
+    yield World(job, chain)
+    await job.close()
+    await running
+    assert sum(row.cap for row in chain.rows) + chain.job_now.free == int(job.view().budget)
+    for miner, row in zip(miners, chain.rows, strict=True):
+        for side in miner.assignments.values():
+            assert side.earned == side.allowed <= row.cap

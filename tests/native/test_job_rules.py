@@ -1,0 +1,429 @@
+"""Which miner gets a native call, and what the requester pays. All tests run in virtual time."""
+
+import asyncio
+import errno
+import functools
+from concurrent.futures import CancelledError
+
+import msgspec
+import pytest
+
+from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.status import closing_lines, explain
+from noria.native.client import assignment, session
+from noria.native.outputs import split_output, spooled
+from noria.primitives.hashes import blake3
+from noria.primitives.types import NOR
+from noria.work.files.source import ChunkUnavailable
+from noria.work.receipts import Status
+from tests.market.requester.fakes import ROOT, content_of
+from tests.native.fake_miners import (
+    CHUNK,
+    CORE_SECOND,
+    GIB,
+    Miner,
+    Submitted,
+    call_of,
+    config_of,
+    ended,
+    folder_of,
+    native_job,
+    now,
+)
+from tests.virtual_time import run_virtually
+
+CONTENT = b"".join(blake3(b"%d" % number) * (CHUNK // 32) for number in range(60))
+LIMIT = 3600 * CORE_SECOND
+
+
+def virtual(test):
+    @functools.wraps(test)
+    def run(*arguments, **named):
+        run_virtually(test(*arguments, **named))
+
+    return run
+
+
+def calls(count, *arguments, **named):
+    return [call_of(*arguments, **named) for _ in range(count)]
+
+
+def miner_of(unit):
+    return unit.result().replicas[0].receipt.miner
+
+
+@pytest.fixture
+def journal(tmp_path):
+    journal = JobJournal(tmp_path / "jobs.sqlite")
+    yield journal
+    journal.close()
+
+
+# ---------------------------------------------------------------- placing
+
+
+@pytest.mark.slow
+@virtual
+async def test_short_calls_keep_two_miners_busy_without_waiting_for_a_block():
+    miners = Miner(1), Miner(2)
+    async with native_job(*miners) as world:
+        began = now()
+        units = await world.run(*calls(100))
+        assert now() - began < 51
+        assert [unit.result().cost for unit in units] == [CORE_SECOND] * 100
+        assert "raise_cap" not in world.chain.calls
+    assert [miner.most_running for miner in miners] == [1, 1]
+    assert all(miner.side.approved and not miner.side.results for miner in miners)
+    view = world.job.view()
+    assert (view.done, int(view.spent)) == (100, 100 * CORE_SECOND)
+    assert "not verified" in explain(view).summary
+    assert "native results are not verified" in closing_lines(view)
+
+
+@virtual
+async def test_calls_share_a_miners_cores_and_memory():
+    miner = Miner(1, cores=8, memory=6 * GIB)
+    async with native_job(miner) as world:
+        await world.run(*calls(6, cores=4))
+        assert miner.most_running == 2
+        await world.run(*calls(6, memory=2 * GIB))
+        assert miner.most_running == 3
+
+
+@virtual
+async def test_small_calls_do_not_starve_a_large_one():
+    miner, large = Miner(1, cores=2), call_of(cores=2)
+    async with native_job(miner) as world:
+        await world.run(call_of(0.5), call_of(1), large, *calls(6, 0.7))
+    assert miner.begun.index(large.nonce) == 2
+
+
+@virtual
+async def test_a_later_call_goes_only_to_a_miner_that_fits_it():
+    small, large = Miner(1), Miner(2, cores=4)
+    async with native_job(small, large) as world:
+        fits, too_large = await world.run(call_of(cores=4), call_of(cores=8, memory=65 * GIB))
+    assert miner_of(fits) == large.address
+    assert isinstance(too_large.error, NoMachine)
+    assert "has 1 of 8 cores" in str(too_large.error)
+    assert "has 4 of 8 cores, has 65,536 of 66,560 MiB of memory" in str(too_large.error)
+
+
+@virtual
+async def test_a_call_leaves_a_busy_miner_for_free_but_a_slow_one_stays():
+    busy, slow = Miner(1, busy_until=1000), Miner(2, slowness=20)
+    async with native_job(busy, slow) as world:
+        units = await world.run(*calls(2))
+        assert now() < 50
+        assert {miner_of(unit) for unit in units} == {slow.address}
+    assert (busy.begun, busy.side.allowed, len(slow.begun)) == ([], 0, 2)
+
+
+@virtual
+async def test_a_call_beyond_the_patience_is_neither_duplicated_nor_failed():
+    miners = Miner(1), Miner(2)
+    async with native_job(*miners, patience=5) as world:
+        (unit,) = await world.run(call_of(60))
+    assert unit.result().cost == 60 * CORE_SECOND
+    assert sum(len(miner.begun) for miner in miners) == 1
+
+
+@virtual
+async def test_a_kept_unit_goes_to_its_miner_and_needs_no_room():
+    kept = Submitted(call_of(is_resumable=True))
+    other, keeper = Miner(1, cores=4), Miner(2, free_nonces={kept.call.nonce})
+    keeper.machine = msgspec.structs.replace(keeper.machine, kept=[kept.unit.unit_id])
+    async with native_job(other, keeper) as world:
+        world.submit(*calls(8, 100))
+        await asyncio.sleep(1)
+        world.job.add(kept.unit)
+        await asyncio.sleep(1)
+        assert (miner_of(kept), kept.result().cost) == (keeper.address, 0)
+
+
+# ---------------------------------------------------------------- money
+
+
+def test_a_budget_below_one_call_is_refused_with_the_amount():
+    with pytest.raises(BudgetSpent, match=r"reserves 72 NOR .* the budget is 71 NOR"):
+        config_of([Miner(1), Miner(2)], budget=71 * NOR, replicas=2)
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_small_budget_is_not_stranded_and_needs_few_blocks():
+    miners = [Miner(number) for number in range(4)]
+    async with native_job(*miners, budget=3 * LIMIT // 2) as world:
+        units = world.submit(*calls(40))
+        await asyncio.sleep(10)
+        assert "reserves its whole time limit" in str(explain(world.job.view()))
+        assert all(unit.result() for unit in await ended(units))
+        assert world.chain.calls.count("raise_cap") == 1
+
+
+@virtual
+async def test_no_call_is_ordered_that_the_budget_cannot_cover_in_full():
+    miner = Miner(1, cores=4)
+    async with native_job(miner, budget=25 * CORE_SECOND, first=call_of(limit=10)) as world:
+        units = await world.run(*calls(4, 8, limit=10))
+        assert (len(miner.begun), miner.most_running) == (2, 2)
+        assert [type(unit.error) for unit in units[2:]] == [BudgetSpent] * 2
+        await world.job.top_up(10 * CORE_SECOND)
+        assert (await world.run(call_of(8, limit=10)))[0].result().cost == 8 * CORE_SECOND
+
+
+@virtual
+async def test_a_demand_above_the_limits_gets_no_voucher():
+    miner = Miner(1)
+    miner.behaviour.demands = LIMIT
+    async with native_job(miner, patience=10) as world:
+        (unit,) = await world.run(call_of())
+    assert isinstance(unit.error, JobStalled)
+    assert "holds 1 results" in str(unit.error)
+    assert miner.side.allowed == 0
+
+
+@pytest.mark.parametrize("milliseconds", range(996, 1024, 3))
+@virtual
+async def test_a_call_cancelled_as_it_ends_is_free_or_has_its_receipt(milliseconds):
+    miner = Miner(1, cores=2)
+    async with native_job(miner) as world:
+        stopped, other = world.submit(call_of(1), call_of(3))
+        await asyncio.sleep(milliseconds / 1000)
+        was_asked = miner.side.told[2] or miner.side.allowed
+        world.job.stop(stopped.unit)
+        await ended([other])
+    assert int(world.job.view().spent) == miner.side.earned
+    if not was_asked:
+        assert isinstance(stopped.error, CancelledError)
+        assert miner.side.earned == other.result().cost
+
+
+# ---------------------------------------------------------------- failures
+
+
+@virtual
+async def test_a_free_failure_moves_the_call_and_the_last_error_shows_pips_lines():
+    broken, sound = Miner(1, cores=4, failure="pip failed:\nERROR: No matching \x1bdistribution"), Miner(2)
+    async with native_job(broken, sound) as world:
+        assert {miner_of(unit) for unit in await world.run(*calls(3))} == {sound.address}
+        sound.failure = "the jail did not start"
+        (unit,) = await world.run(call_of())
+    assert isinstance(unit.error, NoMachine)
+    assert "pip failed:\n    ERROR: No matching" in str(unit.error)
+    assert "\x1b" not in str(unit.error)
+    assert broken.side.allowed == 0
+
+
+@virtual
+async def test_a_paid_failure_is_not_repeated():
+    miners = Miner(1, status=Status.FAILED), Miner(2, status=Status.FAILED)
+    async with native_job(*miners) as world:
+        (unit,) = await world.run(call_of())
+    assert (unit.result().status, unit.result().output) == (Status.FAILED, b"exit code 3")
+    assert sum(len(miner.begun) for miner in miners) == 1
+
+
+async def restart(miner):
+    miner.is_up = False
+    miner.forget()
+    await asyncio.sleep(2)
+    miner.is_up = True
+
+
+@virtual
+async def test_a_restarted_miner_gets_its_call_again_but_not_for_ever():
+    miner = Miner(1)
+    async with native_job(miner) as world:
+        (unit,) = world.submit(call_of(10))
+        await asyncio.sleep(5)
+        await restart(miner)
+        assert (await unit).cost == 10 * CORE_SECOND
+        assert len(miner.begun) == 2
+        (unit,) = world.submit(call_of(10))
+        for _ in range(assignment.REPEATS_MAX + 2):
+            await asyncio.sleep(5)
+            await restart(miner)
+    assert "restarts during the call" in str(unit.error)
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_call_moves_after_its_miner_is_away_for_as_long_as_it_has_run():
+    lost, other = Miner(1, cores=2), Miner(2)
+    async with native_job(lost, other) as world:
+        (unit,) = world.submit(call_of(60))
+        await asyncio.sleep(30)
+        lost.is_up = False
+        await asyncio.sleep(28)
+        assert not other.begun
+        await asyncio.sleep(6)
+        assert other.begun
+        # The first miner comes back with a finished result, while another call's limit would cover it.
+        lost.is_up = True
+        await world.run(call_of(20))
+        await unit
+    assert miner_of(unit) == other.address
+    assert lost.side.earned == 20 * CORE_SECOND
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_requester_that_is_offline_for_an_hour_loses_and_repeats_nothing():
+    miners = Miner(1), Miner(2), Miner(3, cores=2)
+    async with native_job(*miners, patience=10) as world:
+        units = world.submit(*calls(3, 30))
+        await asyncio.sleep(5)
+        world.connect(False)
+        await asyncio.sleep(3600)
+        assert "cannot query the node" in str(explain(world.job.view()))
+        world.connect(True)
+        assert [unit.result().cost for unit in await ended(units)] == [30 * CORE_SECOND] * 3
+    assert sum(len(miner.begun) for miner in miners) == 3
+
+
+@virtual
+async def test_a_pause_of_the_process_moves_no_call():
+    away, other = Miner(1, cores=2), Miner(2)
+    async with native_job(away, other, patience=10) as world:
+        (unit,) = world.submit(call_of(30))
+        await asyncio.sleep(5)
+        away.is_up = False
+        await asyncio.sleep(2)
+        asyncio.get_running_loop().now += 3600
+        await asyncio.sleep(5)
+        away.is_up = True
+        await unit
+    assert (miner_of(unit), other.begun) == (away.address, [])
+
+
+@virtual
+async def test_a_job_whose_only_miner_is_gone_ends_with_the_reason():
+    miner = Miner(1)
+    async with native_job(miner, patience=10) as world:
+        (unit,) = world.submit(call_of(100))
+        await asyncio.sleep(5)
+        miner.is_up = False
+        await unit
+        assert now() < 45
+    assert isinstance(unit.error, JobStalled)
+    assert "cannot be reached" in str(unit.error)
+
+
+@virtual
+async def test_a_call_that_never_ends_is_given_up(monkeypatch):
+    monkeypatch.setattr(assignment, "SETUP_SECONDS", 10)
+    async with native_job(Miner(1)) as world:
+        (unit,) = await world.run(call_of(1000, limit=5))
+    assert "long after its time limit" in str(unit.error)
+
+
+@virtual
+async def test_a_cancellation_by_another_process_stops_the_calls(journal):
+    miner = Miner(1)
+    async with native_job(miner, journal=journal) as world:
+        units = world.submit(*calls(2, 100))
+        await asyncio.sleep(2)
+        journal.ask_close(world.job.row)
+        await ended(units)
+    assert [type(unit.error) for unit in units] == [JobClosed] * 2
+    assert (miner.running, miner.side.allowed, world.job.is_closed_on_chain) == (0, 0, True)
+
+
+# ---------------------------------------------------------------- replicas and receipts
+
+
+@virtual
+async def test_replicas_may_differ_in_fuel_and_their_receipt_verifies():
+    async with native_job(Miner(1, cores=1024), Miner(2, cores=1024, slowness=2), replicas=2) as world:
+        (unit,) = await world.run(call_of(4, cores=1000, limit=10))
+    assert unit.result().cost == 12_000 * CORE_SECOND
+    data = JobReceipt("sleep", unit.result()).encode()
+    assert "not verified" in "".join(verify_receipt(data).lines())
+    with pytest.raises(InvalidReceiptFile, match="does not match"):
+        verify_receipt(data.replace(b'"fuel": %d' % unit.result().fuel, b'"fuel": 1', 1))
+    assert "only compared" in explain(world.job.view()).summary
+
+
+@virtual
+async def test_different_replicas_are_both_paid_and_nobody_is_banned(journal, tmp_path):
+    miners = Miner(1, content=b"one"), Miner(2, content=b"two")
+    async with native_job(*miners, replicas=2, journal=journal, spool=tmp_path) as world:
+        (unit,) = await world.run(call_of())
+        assert {place.state for place in world.job.view().places} == {"ready"}
+    assert isinstance(unit.error, NoAgreement)
+    assert [content_of(result.files) for result in unit.error.results] == [b"one", b"two"]
+    assert [miner.side.earned for miner in miners] == [CORE_SECOND] * 2
+    assert (len(journal.receipts(world.job.row)), journal.bans(ROOT)) == (2, {})
+
+
+# ---------------------------------------------------------------- files
+
+
+@virtual
+async def test_a_result_is_acknowledged_only_when_it_is_released(tmp_path):
+    miner = Miner(1, content=CONTENT, stdout=bytes(1 << 20))
+    async with native_job(miner, spool=tmp_path) as world:
+        result = await world.submit(call_of(), releases=False)[0]
+        await asyncio.sleep(5)
+        assert (content_of(result.files), split_output(result.output)[0]) == (CONTENT, miner.stdout)
+        assert miner.side.results
+        result.release()
+    assert (miner.side.results, list(tmp_path.iterdir())) == ({}, [])
+
+
+@pytest.mark.parametrize("direction", ["uploads", "reads"])
+@virtual
+async def test_a_transfer_resumes_and_does_not_delay_another_miner(tmp_path, direction):
+    (tmp_path / "file").write_bytes(CONTENT)
+    miner, other = Miner(1, cores=2, content=CONTENT if direction == "reads" else b""), Miner(2)
+    miner.behaviour.chunk_seconds, miner.behaviour.run = 0.5, lambda data, limit, *_: miner.run(data, limit)
+    folder = spooled(folder_of(CONTENT), tmp_path / "file") if direction == "uploads" else None
+    async with native_job(miner, other, spool=tmp_path, patience=2) as world:
+        (unit,) = world.submit(call_of(0.1, cores=2), folder=folder, releases=False)
+        await world.run(call_of(2))
+        assert 8 < len(getattr(miner, direction)) < 50
+        miner.is_up = False
+        await asyncio.sleep(1)
+        miner.is_up = True
+        assert content_of((await unit).files) == miner.content
+    assert 60 <= len(getattr(miner, direction)) <= 68
+    assert len(miner.begun) == 1
+
+
+@virtual
+async def test_a_changed_file_fails_its_call_and_blames_nobody(tmp_path):
+    (tmp_path / "file").write_bytes(b"changed")
+    async with native_job(Miner(1)) as world:
+        (unit,) = await world.run(call_of(), folder=spooled(folder_of(b"content"), tmp_path / "file"))
+        assert isinstance(unit.error, ChunkUnavailable)
+        assert (await world.run(call_of()))[0].result()
+
+
+@virtual
+async def test_a_wrong_chunk_bans_its_miner_and_never_reaches_the_user(tmp_path):
+    liar = Miner(1, cores=2, content=CONTENT, change_chunk=lambda data: data[::-1])
+    async with native_job(liar, Miner(2, content=CONTENT), spool=tmp_path) as world:
+        result = await world.submit(call_of(), releases=False)[0]
+        assert [place.state for place in world.job.view().places] == ["banned", "ready"]
+    assert content_of(result.files) == CONTENT
+    assert len(list(tmp_path.iterdir())) == 1
+
+
+@virtual
+async def test_a_full_disk_blames_nobody_and_loses_nothing(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    miner, warnings = Miner(1, content=CONTENT), []
+    async with native_job(miner, spool=tmp_path, patience=2, warn=warnings.append) as world:
+        with monkeypatch.context() as patch:
+            patch.setattr(session, "_write", refuse)
+            (unit,) = world.submit(call_of(), releases=False)
+            await asyncio.sleep(10)
+            assert "No space left" in world.job.view().problem == warnings[0]
+        assert content_of((await unit).files) == CONTENT
+        assert not world.job.view().problem
+    assert (len(miner.begun), len(warnings)) == (1, 1)
