@@ -54,6 +54,10 @@ MISSING: Final = frozenset(
 EMULATED: Final = frozenset({"dbm", "fcntl", "mmap"})
 """Missing modules that work in a call that has a folder."""
 
+NEEDS_NATIVE: Final = re.compile(r"compiled (code|extension|modules)|^(subprocess|multiprocessing|ctypes)\b")
+NATIVE: Final = ". NativeExecutor runs compiled packages and programs, but verifies nothing"
+"""Added only to the message, because reasons and remedies are part of units' inputs."""
+
 
 class CannotTravel(UnencodableValue):
     """A function or one of its dependencies cannot be sent.
@@ -87,10 +91,12 @@ class CannotTravel(UnencodableValue):
             return (
                 f"the package {self.package} cannot be sent: it loads compiled code with ctypes, and "
                 f"{not_included(self.package)}; use one of those, or run this part on your machine{needed}"
+                f"{NATIVE}"
             )
         if self.package and self.package not in self.reason:
             needed += f" [in the package {self.package}]"
-        return f"{self.what} cannot be sent{place}: {self.reason}; {self.remedy}{needed}"
+        hint = NATIVE * bool(NEEDS_NATIVE.search(self.reason))
+        return f"{self.what} cannot be sent{place}: {self.reason}; {self.remedy}{needed}{hint}"
 
 
 class ImportNotSent(UserWarning):
