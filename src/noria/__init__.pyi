@@ -67,6 +67,9 @@ from noria.market.requester.errors import NoMachine as NoMachine
 from noria.market.requester.errors import NoMiners as NoMiners
 from noria.market.requester.errors import NotFunded as NotFunded
 from noria.market.requester.errors import UnitRefused as UnitRefused
+from noria.native.client.executor import NativeExecutor as NativeExecutor
+from noria.native.client.future import NativeFuture as NativeFuture
+from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.oracle.client.source import Source as Source
 from noria.oracle.client.source import SourceWarning as SourceWarning
 from noria.oracle.sources.errors import InvalidArguments as InvalidArguments

@@ -9,24 +9,26 @@
         search = GridSearchCV(model, grid).fit(X, y)
 
 The block takes the settings of `Executor`, or ``local=True`` and those of `LocalExecutor`, or an open
-``executor``. See `docs/guide/science.md`.
+``executor``. With ``native=True`` it uses a `NativeExecutor`, which verifies nothing. See
+`docs/guide/science.md`.
 """
 
 from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from noria.client.local_executor import LocalExecutor
-from noria.client.maps.chunks import Chunk, ChunkFuture
+from noria.client.maps.chunks import Chunk, ChunkFuture, ChunkSizer
 from noria.client.network_executor import Executor
-from noria.client.sklearn_tasks import stays_here
+from noria.client.sklearn_tasks import Task, portable, stays_here
 from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
+from noria.native.client.executor import NativeExecutor
 
 try:
     from joblib import parallel as joblib_parallel
@@ -39,12 +41,28 @@ __all__ = ["BlockEnded", "InvalidSetting", "NoriaBackend"]
 
 NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters)
 LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters)
-SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "executor"}
+NATIVE_SETTINGS: Final = frozenset(inspect.signature(NativeExecutor).parameters) - {"refused"}
+SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "native", "executor"}
 USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
 
 
 class InvalidSetting(TypeError):
     """A setting of the backend is unknown, or given in the wrong place."""
+
+
+class _NativeRunner(BatchRunner):
+    """Sends batches to a `NativeExecutor`, whose tasks carry their seeds themselves."""
+
+    def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
+        super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)
+        self._seeded = executor._seeded
+
+    def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
+        seeded = [(self._seeded(fn), positional, named) for fn, positional, named in map(portable, tasks)]
+        return super().start(seeded, sizer)
+
+    def _keys(self, tasks: Sequence[Task]) -> list[bytes]:
+        return [b""] * len(tasks)
 
 
 class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
@@ -69,7 +87,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         self._callbacks = ThreadPoolExecutor(1)
 
     @property
-    def executor(self) -> Executor | LocalExecutor:
+    def executor(self) -> Executor | LocalExecutor | NativeExecutor:
         """The block's executor, for `stats`, `top_up` and `job`."""
         return self._runner.executor
 
@@ -88,7 +106,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         **settings: object,
     ) -> int:
         """Prepare for a `Parallel`, or hand it to threads if it asks for them."""
-        if misplaced := SETTINGS.intersection(settings):
+        if misplaced := (SETTINGS | NATIVE_SETTINGS).intersection(settings):
             raise InvalidSetting(f"Parallel does not take {min(misplaced)}: set it for the block, `{USAGE}`")
         if prefer == "threads" or require == "sharedmem":
             threads = joblib_parallel.ThreadingBackend(nesting_level=self.nesting_level)
@@ -189,17 +207,30 @@ def _backend(*, nesting_level: int | None = None, **settings: Any) -> NoriaBacke
     return active
 
 
-def _runner(*, local: bool = False, executor: object = None, **settings: Any) -> BatchRunner:
+def _runner(
+    *, local: bool = False, native: bool = False, executor: object = None, **settings: Any
+) -> BatchRunner:
     if executor is not None:
-        if not isinstance(executor, Executor | LocalExecutor):
-            raise InvalidSetting(f"executor must be an Executor or a LocalExecutor, not {executor!r:.60}")
-        if local or settings:
-            raise InvalidSetting(f"an executor has its own settings: remove {min(settings, default='local')}")
+        if not isinstance(executor, Executor | LocalExecutor | NativeExecutor):
+            kinds = "an Executor or a LocalExecutor, or a NativeExecutor"
+            raise InvalidSetting(f"executor must be {kinds}, not {executor!r:.60}")
+        if local or native or settings:
+            extra = min(settings, default="local" if local else "native")
+            raise InvalidSetting(f"an executor has its own settings: remove {extra}")
+        if isinstance(executor, NativeExecutor):
+            return _NativeRunner(executor, is_borrowed=True)
         return BatchRunner(executor, is_borrowed=True)
-    known = SETTINGS if local else NETWORK_SETTINGS | {"local", "executor"}
+    known = SETTINGS if local else NETWORK_SETTINGS | {"local", "native", "executor"}
+    if native:
+        known = known - (LOCAL_SETTINGS - NETWORK_SETTINGS - {"max_workers"}) | NATIVE_SETTINGS
     if unknown := settings.keys() - known:
         usable = ", ".join(sorted(known - {"audit"}))
         raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {usable}")
+    if native and local:
+        own = inspect.signature(NativeExecutor.local).parameters.keys() & settings.keys()
+        return _NativeRunner(NativeExecutor.local(**{name: settings[name] for name in own}))
+    if native:
+        return _NativeRunner(NativeExecutor(**settings))
     if local:
         return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
     if settings.get("audit"):

@@ -1,0 +1,115 @@
+"""The future of a native call: it decodes the result, saves the files, and explains a failure."""
+
+from __future__ import annotations
+
+from collections import UserDict
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from noria.client.errors import failure
+from noria.client.files.errors import NeedsOwnUnit
+from noria.client.files.output import OutputFolder, Streamed, saved_names
+from noria.client.files.unit_files import UnitFiles
+from noria.client.network_futures import NetworkFuture
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.native.calls import Call
+from noria.native.client.result import NativeResult
+from noria.native.outputs import split_output
+from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.source import FolderSource
+from noria.work.receipts import Status
+from noria.work.results.decode import MalformedResult, printable
+from noria.work.workers import Outcome
+
+T = TypeVar("T")
+
+REASON_BYTES: Final = 300
+FAILURES: Final = {
+    Status.OUT_OF_FUEL: "{name} reached its time limit of {seconds:,} s: raise time_limit (--time-limit)",
+    Status.MEMORY_LIMIT: "{name} was ended, because {reason}: raise memory (--memory)",
+    Status.OUTPUT_LIMIT: (
+        "{name} was ended, because {reason}: write less, split the work, or return large data as files"
+    ),
+}
+
+
+class NativeFuture(NetworkFuture[T]):
+    """A `NetworkFuture` whose receipt shows who was paid, but not that the result is correct.
+
+    Its callbacks run when its files are saved, and before the miner may forget them.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        decode: Callable[[bytes], T],
+        call: Call,
+        files: UnitFiles,
+        output: OutputFolder | None,
+        *,
+        may_split: bool = False,
+    ) -> None:
+        super().__init__(name, partial(self._finish, decode, call, files, may_split))
+        self._output = output
+        self._saved: dict[str, str] = {}
+        self._is_kept = False
+
+    @property
+    def paths(self) -> dict[str, Path]:
+        """Where the call's files lie in ``output``, by the names that the call gave them."""
+        self._known()
+        return (
+            {name: self._output.path / saved for name, saved in self._saved.items()} if self._output else {}
+        )
+
+    @property
+    def files(self) -> Mapping[str, bytes]:  # type: ignore[override]
+        """The files of `paths`. Looking one up reads it from the disk."""
+        return _Files(self.paths)
+
+    def receive(self, result: VerifiedResult) -> None:
+        """Complete the future, and release the result unless a later job may save what this one could not."""
+        assert isinstance(result, NativeResult)
+        try:
+            self.settle(result)
+        finally:
+            if not self._is_kept:
+                result.release()
+
+    def _finish(
+        self, decode: Callable[[bytes], T], call: Call, files: UnitFiles, may_split: bool, outcome: Outcome
+    ) -> T:
+        if outcome.status != Status.OK:
+            if may_split:
+                # Halving the chunk would pay for the failing call a dozen times.
+                raise NeedsOwnUnit
+            reason = printable(outcome.output[:REASON_BYTES].decode(errors="replace"))
+            words = FAILURES.get(outcome.status, "{name} failed: {reason}")
+            message = words.format(name=self._name, reason=reason, seconds=call.seconds)
+            raise failure(self._name, outcome.status, outcome.fuel, 0, outcome.log, message=message)
+        stdout, folder = split_output(outcome.output)
+        entries = [entry for entry in folder.entries if not entry.path.endswith("/")]
+        if entries and files.on_scratch is not None:
+            files.on_scratch()
+        if entries and files.calls > 1:
+            # A call must not see the files of its neighbours.
+            raise NeedsOwnUnit
+        value, result = decode(stdout), self._known()
+        if entries and files.deliver is not None:
+            assert isinstance(result, NativeResult)
+            read = (result.files or FolderSource(EMPTY_FOLDER, {})).read
+            streams = {each.path: Streamed(each.size, partial(map, read, each.chunks)) for each in entries}
+            try:
+                files.deliver(streams, result.unit_id)
+            except (OSError, MalformedResult) as error:
+                self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
+                raise
+            self._saved = saved_names(streams)
+        return value
+
+
+class _Files(UserDict[str, Any]):
+    def __getitem__(self, name: str) -> bytes:
+        return Path(self.data[name]).read_bytes()

@@ -1,0 +1,208 @@
+"""Run native units in this machine's jail, in place of a job."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+import threading
+import time
+from concurrent.futures import CancelledError, Future
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from noria.client.network_futures import AnyNetworkFuture
+from noria.market.requester.errors import JobError
+from noria.market.requester.status import JobView
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import PROGRAM, Call, split_input
+from noria.native.client.result import NativeResult
+from noria.native.machine import Machine, MachineSettings, Run
+from noria.native.outputs import split_output, spooled
+from noria.primitives.errors import InvalidOption
+from noria.primitives.interpreter_exit import started_executor
+from noria.primitives.types import Wei
+from noria.work.receipts import Status
+from noria.work.runtimes.memory import total_memory_bytes
+
+ON_DISK: Final = "/var/tmp"
+"""Many systems keep ``/tmp`` in memory."""
+
+
+def private_folder() -> tempfile.TemporaryDirectory[str]:
+    """Create a folder on disk, below ``TMPDIR`` if that is set."""
+    is_usable = "TMPDIR" not in os.environ and os.access(ON_DISK, os.W_OK | os.X_OK)
+    parent = ON_DISK if is_usable else None
+    return tempfile.TemporaryDirectory(prefix="noria-native-", dir=parent, ignore_cleanup_errors=True)
+
+
+def calls_at_once(limits: Call) -> int:
+    """Return how many calls fit in this machine, or raise `InvalidOption` if none does."""
+    cores, memory = len(os.sched_getaffinity(0)), total_memory_bytes()
+    if limits.cores > cores:
+        raise InvalidOption("cores_per_call", f"must be at most {cores} on this machine, not {limits.cores}")
+    if limits.memory_bytes > memory:
+        raise InvalidOption("memory", f"must be at most {memory >> 20:,} MiB on this machine")
+    return min(cores // limits.cores, memory // limits.memory_bytes)
+
+
+def local_summary(view: JobView) -> list[str]:
+    """Return the closing line of a `LocalJob`."""
+    line = f"{view.done:,} units in this machine's jail in {view.seconds:.1f} s; the results are not verified"
+    return [line] if view.units else []
+
+
+@dataclass(slots=True)
+class _Live:
+    owner: AnyNetworkFuture
+    task: Future[None]
+    run: Run | None = None
+
+
+class LocalJob:
+    """Has the methods of a `JobThread`. Each of its `workers` threads runs a unit and delivers the result.
+
+    Raises
+    ------
+    JailUnavailable
+        If this machine has no working jail.
+    """
+
+    def __init__(self, limits: Call, workers: int) -> None:
+        self._folder = private_folder()
+        folder = Path(self._folder.name)
+        storage = shutil.disk_usage(folder).free // 2
+        settings = MachineSettings(folder, workers * limits.cores, workers * limits.memory_bytes, storage)
+        try:
+            self._machine = Machine(settings, None)
+        except BaseException:
+            self._folder.cleanup()
+            raise
+        self._pid, self._start = os.getpid(), time.monotonic()
+        self._end: float | None = None
+        self._pool = started_executor(workers)
+        # Reentrant, because a finaliser may stop a unit while its thread holds the lock.
+        self._changed = threading.Condition(threading.RLock())
+        self._delivering, self._ending = threading.Lock(), threading.Lock()
+        self._own = threading.local()
+        self._live: dict[WorkUnit, _Live] = {}
+        self._is_closed = False
+        self._units = self._done = self._fuel = 0
+
+    def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
+        """Queue a unit, or raise `RuntimeError` after `close`."""
+        with self._changed:
+            if self._is_closed and not vars(self._own):
+                raise RuntimeError("cannot schedule new futures after shutdown")
+            self._live[unit] = _Live(owner, self._pool.submit(self._serve, unit))
+            self._units += 1
+
+    def stop_unit(self, unit: WorkUnit) -> None:
+        """Cancel a unit, even if it is running."""
+        with self._changed:
+            live = self._live.get(unit)
+            is_cancelled = live is not None and not live.task.cancelled() and live.task.cancel()
+        if is_cancelled:
+            unit.on_error(CancelledError())
+            self._forget(unit)
+        elif live is not None and live.run is not None:
+            live.run.stop()
+
+    def _serve(self, unit: WorkUnit) -> None:
+        self._own.is_worker = True
+        spool = Path(self._folder.name, f"spool-{threading.get_ident()}")
+        try:
+            try:
+                deliver = partial(unit.on_result, self._run(unit, spool))
+            except Exception as error:
+                deliver = partial(unit.on_error, error.with_traceback(None))
+            # As in a job, callbacks run one at a time.
+            with self._delivering:
+                deliver()
+        finally:
+            self._forget(unit, spool)
+
+    def _run(self, unit: WorkUnit, spool: Path) -> NativeResult:
+        with self._changed:
+            live = self._live[unit]
+        if not unit.on_start():
+            raise CancelledError
+        call, payload = split_input(WorkUnit.join(unit.parts))
+        start = time.monotonic()
+        live.run = self._machine.start(self, call, payload, unit.folder, spool)
+        if live.owner.is_stopping:
+            live.run.stop()
+        ended = live.run.result()
+        fuel = call.fuel(ended.milliseconds)
+        with self._changed:
+            self._done += 1
+            self._fuel += fuel
+        return NativeResult(
+            unit_id=unit.unit_id,
+            program=PROGRAM,
+            input_id=unit.input_id,
+            fuel_limit=unit.fuel_limit,
+            status=ended.status,
+            output=ended.output,
+            fuel=fuel,
+            log=ended.log,
+            replicas=(),
+            own_run=False,
+            cost=Wei(0),
+            seconds=time.monotonic() - start,
+            folder=unit.folder and unit.folder.folder.id,
+            files=spooled(split_output(ended.output)[1], spool) if ended.status == Status.OK else None,
+        )
+
+    def _forget(self, unit: WorkUnit, spool: Path | None = None) -> None:
+        with self._changed:
+            del self._live[unit]
+            self._changed.notify_all()
+        if spool is not None:
+            spool.unlink(missing_ok=True)
+
+    def view(self) -> JobView:
+        """Return the counts of units and fuel."""
+        return JobView(
+            state="local" if self._end is None else "closed",
+            requester="",
+            budget="0",
+            max_price="0",
+            miners=0,
+            replicas=1,
+            units=self._units,
+            done=self._done,
+            waiting=len(self._live),
+            fuel=self._fuel,
+            seconds=(self._end or time.monotonic()) - self._start,
+        )
+
+    def top_up(self, amount: int) -> None:
+        """Raise `JobError`."""
+        raise JobError("NativeExecutor.local() has no budget, because its calls are free")
+
+    def close(self, *, wait: bool, cancel_queued: bool, stop_running: bool) -> None:
+        """Refuse new units. When the others have ended, end the jails and remove the folder."""
+        if os.getpid() != self._pid or self._end is not None:
+            return
+        with self._changed:
+            self._is_closed = True
+            owners = [live.owner for live in self._live.values()] if cancel_queued else []
+        for owner in reversed(owners):
+            (owner.stop if stop_running else owner.cancel)()
+        if wait and not vars(self._own):
+            self._finish()
+        else:
+            threading.Thread(target=self._finish, name="noria-close", daemon=False).start()
+
+    def _finish(self) -> None:
+        with self._changed:
+            self._changed.wait_for(lambda: not self._live)
+        with self._ending:
+            if self._end is None:
+                self._pool.shutdown()
+                self._machine.close()
+                self._folder.cleanup()
+                self._end = time.monotonic()
