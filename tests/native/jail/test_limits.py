@@ -1,10 +1,13 @@
 """A call that exceeds a limit ends, and nothing else does. Every runaway here is bounded by itself too."""
 
+import os
+
 import pytest
 
 from noria._core import MachineFailure
 from noria.native.jail import watch
 from noria.work.receipts import Status
+from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20
@@ -32,6 +35,22 @@ def assert_ends(bench, source, status, reason, **limits):
 def test_runaway_memory_ends_the_call(new_bench, source):
     reason = "it used more than 64 MiB of memory"
     assert_ends(new_bench(), source, Status.MEMORY_LIMIT, reason, memory_bytes=64 * MIB)
+
+
+def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_path, monkeypatch):
+    require_jail()
+    mock = tmp_path / "systemd-run"
+    mock.write_text(
+        f'#!/bin/bash\nuntil [ "$1" = -- ]; do echo "$1"; shift; done > {mock}.log\nshift; exec "$@"'
+    )
+    mock.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr("noria.native.jail.process.has_scopes", lambda: True)
+    monkeypatch.setattr("noria.native.machine._memory_kills", iter([7, 8]).__next__)
+    ended = new_bench().run("kill -9 $$", cores=2, memory_bytes=1024 * MIB)
+    assert (ended.status, ended.output) == (Status.MEMORY_LIMIT, b"it used more than 1 GiB of memory")
+    options = set(mock.with_suffix(".log").read_text().split())
+    assert {"--scope", "--property=CPUQuota=200%", f"--property=MemoryMax={1216 * MIB}"} <= options
 
 
 def test_pages_that_processes_share_count_once(bench):
@@ -93,6 +112,7 @@ def test_the_time_limit_ends_the_call(bench):
     ("script", "reason"),
     [
         ("head -c 70000000 /dev/zero", "its output exceeded 64 MiB"),
+        ("mkdir -p $(printf '%0200d/' $(seq 12))", "has more than 4096 bytes"),
         ("truncate -s 17G sparse", "its new files exceeded 16 GiB or 16,384 files"),
         ("touch \"$(printf '\\377')\"", "is not UTF-8"),
     ],

@@ -62,7 +62,9 @@ def test_a_call_reads_its_files_and_returns_the_new_ones(bench, tmp_path):
     assert bench.stdout("cat a/b /.noria/0/far; ls -A; echo x > big || ./run", files=source).split() == [
         "bfara", "big", "empty", "old", "run", "ran",
     ]  # fmt: skip
-    script = "cp big a/copy; mv a/b a.txt; rm old; echo 2 > old; mkdir new; mkfifo pipe; touch 0; chmod 0 0 a"
+    script = (
+        "cp big a/copy; mv a/b a.txt; rm old; echo 2 > old; mkdir new; mkfifo pipe; touch 0; chmod 0 0 a ."
+    )
     expected = {"0": b"", "a.txt": b"b", "a/copy": large, "new/": b"", "old": b"2\n"}
     assert bench.new_files(script, files=source) == expected
     assert bench.spool.stat().st_size == CHUNK_BYTES + 6

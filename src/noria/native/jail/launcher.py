@@ -11,7 +11,7 @@ _NEW_MOUNT_NAMESPACE, _BIND, _RECURSIVE, _PRIVATE = 0x20000, 0x1000, 0x4000, 0x4
 def expose(command: list[str]) -> None:
     """Mount the command's sources where ``nobody`` reaches them, even if they lie below ``/root``.
 
-    Only this process sees the mounts. In a container that forbids them, the sources stay where they are.
+    Only this process sees the mounts.
     """
     libc = ctypes.CDLL(None, use_errno=True)
 
@@ -20,7 +20,7 @@ def expose(command: list[str]) -> None:
             raise OSError(ctypes.get_errno(), f"cannot mount {target}")
 
     if libc.unshare(_NEW_MOUNT_NAMESPACE):
-        return
+        raise OSError(ctypes.get_errno(), "cannot mount as root")
     mount("none", "/", None, _RECURSIVE | _PRIVATE)
     places = [at + 1 for at, word in enumerate(command) if word in ("--bind", "--ro-bind")]
     sources = {at: os.open(command[at], os.O_PATH) for at in places}

@@ -228,6 +228,8 @@ class Jail:
             remedy = "let every user read the interpreter and the folders of --native-path"
             if "Unknown option" in words:
                 remedy = INSTALL
+            elif "cannot mount" in words:
+                remedy = "run Noria as an ordinary user"
             elif any(sign in words for sign in ("namespace", "uid map", "not permitted")):
                 remedy = ALLOW_NAMESPACES
             raise JailUnavailable(f"the jail does not start ({words})", remedy)

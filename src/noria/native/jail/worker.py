@@ -102,9 +102,9 @@ def new_files() -> Iterator[str]:
     while pending:
         folder = pending.pop()
         if len(folder) > 2048:
-            yield folder + "/"  # The node refuses this name.
+            yield folder * 2  # Deeper names could not be opened. The node refuses this one as too long.
             return
-        os.chmod(folder or ".", 0o755)
+        os.chmod(f"{WORK}/{folder}", 0o755)
         entries = list(os.scandir(folder or "."))
         if not entries and not os.path.isdir(f"{FILES}/{folder}"):
             yield folder
