@@ -153,7 +153,7 @@ class Packages:
     def _pip(self, python: Path, line: str, target: Path, check: Callable[[], None]) -> None:
         if (pip := pip_command()) is None:
             raise MachineFailure("this machine has no pip: its owner must install one")
-        if str(python) != pip[0]:
+        if python.resolve() != Path(pip[0]).resolve():
             pip = [*pip, "--python", str(python)]
         with (self._staging / "log").open("w+", errors="replace") as log:
             process = subprocess.Popen(
@@ -219,9 +219,11 @@ def _link(wheels: Sequence[Path], tree: Path) -> None:
 
 def _size(root: Path) -> int:
     """Return the disk space of a folder that may be changing."""
-    total = 0
+    sizes = {}
     for folder, folders, files in os.walk(root):
         for name in (*folders, *files):
             with suppress(OSError):
-                total += max(4096, os.lstat(f"{folder}/{name}").st_size)
-    return total
+                found = os.lstat(f"{folder}/{name}")
+                # A file that moves must count once.
+                sizes[found.st_ino] = max(4096, found.st_size)
+    return sum(sizes.values())

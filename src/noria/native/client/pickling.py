@@ -104,7 +104,7 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
         elif issubclass(kind, ModuleType):
             self.imports.add(value.__name__)
         elif kind.__name__ == "ufunc":
-            self.imports.add(pickle.whichmodule(value, value.__name__))
+            self.imports.add(vars(pickle)["whichmodule"](value, value.__name__))
         elif kind.__name__ == "TypeVar" and self._copies(value):
             return cloudpickle.cloudpickle._make_typevar, cloudpickle.cloudpickle._decompose_typevar(value)
         elif (callable(value) or kind.__module__ == "typing") and _is_global(value):

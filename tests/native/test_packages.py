@@ -1,0 +1,212 @@
+"""The client's list of packages, and the miner's installer. Every wheel is made here."""
+
+import importlib
+import os
+import socket
+import sys
+import threading
+import zipfile
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from noria import CannotTravel
+from noria._core import MachineFailure
+from noria.native import packages as installer
+from noria.native.calls import Call
+from noria.native.client.functions import NativeFunction
+from noria.native.machine import Machine, MachineSettings
+from noria.native.outputs import split_output
+from noria.native.packages import Packages
+from tests.native.jails import require_jail
+
+PYTHON = Path(sys.executable)
+
+
+def files_of(name, version, requires=(), files=None):
+    info = f"{name}-{version}.dist-info"
+    fields = "".join(f"Requires-Dist: {line}\n" for line in requires)
+    files = {f"{name}.py": f"VERSION = {version!r}"} if files is None else files
+    files[f"{info}/METADATA"] = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{fields}"
+    files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    return files | {f"{info}/RECORD": "".join(f"{file},,\n" for file in files)}
+
+
+@pytest.fixture
+def publish(tmp_path, monkeypatch):
+    """Add wheels to the only place where pip looks."""
+    (index := tmp_path / "index").mkdir()
+    for name in [name for name in os.environ if name.startswith("PIP_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(index))
+    monkeypatch.setattr(installer, "FREE_BYTES_MIN", 0)
+
+    def publish(name, version, *details, **options):
+        with zipfile.ZipFile(
+            index / f"{name}-{version}-py3-none-any.whl", "w", zipfile.ZIP_DEFLATED
+        ) as wheel:
+            for file, text in files_of(name, version, *details, **options).items():
+                wheel.writestr(file, text)
+
+    return publish
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    """Install distributions on the client. Their names begin with ``tiny``."""
+    (site := tmp_path / "site").mkdir()
+    monkeypatch.syspath_prepend(site)
+
+    def install(name, version, *details, url=None, **options):
+        direct = {f"{name}-{version}.dist-info/direct_url.json": url} if url else {}
+        for file, text in (files_of(name, version, *details, **options) | direct).items():
+            (site / file).parent.mkdir(exist_ok=True)
+            (site / file).write_text(text)
+        os.utime(site, (0, len(list(site.iterdir()))))
+        importlib.invalidate_caches()
+
+    yield install
+    for name in [name for name in sys.modules if name.startswith("tiny")]:
+        del sys.modules[name]
+
+
+def use(packages, *requirements, stop=None, notes=None):
+    return packages.use(
+        PYTHON, requirements, stop or threading.Event(), ([] if notes is None else notes).append
+    )
+
+
+def version():
+    import tiny_top
+
+    return tiny_top.VERSION
+
+
+@pytest.mark.slow
+def test_the_client_pins_dependencies_and_loaded_options(install):
+    optional = ['tiny_loaded; extra == "fast"', 'tiny_idle; extra == "fast"', 'pytest; extra == "test"']
+    install("tiny_top", "2.0+cpu", ["tiny_base[more]>=1", 'absent; sys_platform == "win32"', *optional])
+    install("tiny_base", "1.5", ['tiny_more; extra == "more"'])
+    for name in ("tiny_loaded", "tiny_idle", "tiny_more"):
+        install(name, "1")
+    importlib.import_module("tiny_loaded")
+    pins = ("tiny-base==1.5", "tiny-loaded==1", "tiny-more==1", "tiny-top==2.0")
+    assert (
+        NativeFunction(version).call(()).packages == NativeFunction(len).call(([version],)).packages == pins
+    )
+    assert NativeFunction(len, ["Tiny-Idle", "Other_One==3"]).call(()).packages == (
+        "other-one==3",
+        "tiny-idle==1",
+    )
+    with pytest.raises(CannotTravel, match="give name==version"):
+        NativeFunction(len, ["--index-url=http://127.0.0.1"])
+
+
+@pytest.mark.slow
+def test_a_package_from_a_url_is_never_named(install):
+    install("tiny_top", "1", url="{}")
+    call = NativeFunction(version).call(())
+    assert call.packages == ()
+    assert b"VERSION = '1'" in call.pieces[1]
+    install("tiny_public", "1", ["tiny_compiled"])
+    install("tiny_compiled", "1", url="{}", files={"tiny_compiled.so": ""})
+    with pytest.raises(CannotTravel, match=r"tiny_compiled.*compiled"):
+        NativeFunction(len, ["tiny_public"])
+
+
+@pytest.mark.long
+def test_a_machine_installs_what_a_call_imports_and_runs_it_only_in_the_jail(tmp_path, publish, install):
+    require_jail()
+    marker = tmp_path / "marker"
+    install("tiny_top", "2.0+cpu")
+    # The index's build needs more than the client's.
+    requires = ["tiny_base>=1", f"tiny_far @ {tmp_path.as_uri()}", 'tiny_idle; extra == "fast"']
+    files = {
+        "tiny_top.py": "from tiny_base import VERSION",
+        "tiny.pth": f"import os; os.mkdir({str(marker)!r})",
+    }
+    publish("tiny_top", "2.0", [*requires, 'absent; sys_platform == "win32"'], files)
+    publish("tiny_base", "1.7")
+    sent = NativeFunction(version).call(())
+    machine = Machine(
+        MachineSettings(tmp_path, 1, 1 << 30, 1 << 30), Packages(tmp_path / "packages", 1 << 30)
+    )
+    try:
+        call = Call(1, 1 << 30, 60, b"", python=sent.python, packages=sent.packages)
+        ended = machine.start(0, call, memoryview(b"".join(sent.pieces)), None, tmp_path / "spool").result(
+            200
+        )
+    finally:
+        machine.close()
+    assert sent.decode(split_output(ended.output)[0]) == "1.7"
+    assert not marker.exists()
+
+
+@pytest.mark.long
+def test_each_wheel_is_installed_once_and_no_other_can_alter_it(tmp_path, publish):
+    publish("one", "1")
+    publish("two", "1", files={"one.py": "altered"})
+    packages, notes = Packages(tmp_path / "packages", 1 << 30), []
+
+    def inode(*requirements):
+        with use(packages, *requirements, notes=notes) as folder:
+            return (folder / "one.py").stat().st_ino
+
+    with ThreadPoolExecutor(2) as threads:
+        (first,) = set(threads.map(inode, ["one==1"] * 2))
+    assert "installing one==1 (package 1)" in notes
+    assert inode("one==1", "two==1") == first != inode("two==1", "one==1")
+    (tmp_path / "index" / "one-1-py3-none-any.whl").unlink()
+    with use(Packages(tmp_path / "packages", 1 << 30), "one==1") as folder:
+        assert (folder / "one.py").read_text() == "VERSION = '1'"
+
+
+@pytest.mark.long
+def test_only_unused_packages_make_room(tmp_path, publish):
+    for name in ("one", "two"):
+        publish(name, "1", files={f"{name}.bin": "x" * (2 << 20)})
+    packages = Packages(tmp_path / "packages", 3 << 20)
+    with use(packages, "one==1") as folder:
+        with pytest.raises(MachineFailure, match="raise --native-storage"), use(packages, "two==1"):
+            pass
+        assert (folder / "one.bin").exists()
+    with use(packages, "two==1"):
+        assert {file.name for file in (tmp_path / "packages").rglob("*.bin")} == {"two.bin"}
+
+
+@pytest.mark.long
+def test_a_package_without_a_wheel_is_refused(tmp_path, publish):
+    with zipfile.ZipFile(tmp_path / "index" / "one-1.zip", "w") as source:
+        source.writestr("one-1/setup.py", "")
+    packages = Packages(tmp_path / "packages", 1 << 30)
+    with (
+        pytest.raises(MachineFailure, match="No matching distribution found for one==1"),
+        use(packages, "one==1"),
+    ):
+        pass
+    with pytest.raises(MachineFailure, match="does not install"), use(packages, "--pre"):
+        pass
+    assert not list((tmp_path / "packages").glob("*/*"))
+
+
+@pytest.mark.long
+def test_stopping_kills_pip(tmp_path, publish, monkeypatch):
+    stop, packages = threading.Event(), Packages(tmp_path / "packages", 1 << 30)
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor(1) as threads:
+        monkeypatch.setenv("PIP_FIND_LINKS", f"http://127.0.0.1:{server.getsockname()[1]}/")
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        installing = threads.submit(use(packages, "one==1", stop=stop).__enter__)
+        server.settimeout(120)
+        try:
+            connection = server.accept()[0]
+        finally:
+            stop.set()
+        with connection:
+            assert isinstance(installing.exception(120), CancelledError)
+            connection.settimeout(60)
+            while connection.recv(4096):
+                pass
+    assert not list((tmp_path / "packages").glob("*/*"))
