@@ -13,9 +13,13 @@ import pytest
 from noria._core import MachineFailure
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import details_hash, terms_hash
+from noria.cli.mining.report import EventReporter, NativeEvents
+from noria.inference.models.offers import OfferedModels
+from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_DETAILS, BlobPart, Native, Read, native_digest
 from noria.market.miner import assignment_table, self_check
 from noria.market.miner.admission import Declined
+from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.payment import batching, settlement
 from noria.market.miner.upload_store import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
@@ -168,6 +172,14 @@ async def test_only_a_member_gets_an_offer_and_a_session(world):
         await world.offer(STRANGER)
     assert await declined(world.offer(peer="thief")) == "not-member"
     assert await declined(world.hire(requester=STRANGER.address)) == "not-member"
+
+
+async def test_the_owner_is_told_once_whose_calls_run(world, capsys):
+    await world.hire()
+    events = NativeEvents(EventReporter(as_json=False))
+    for _ in range(2):
+        events.report(world.miner.service.status().assignments)
+    assert capsys.readouterr().out.lower().count(f"job 1: runs native calls for 0x{BOSS.address.hex()}") == 1
 
 
 async def test_a_fixed_list_replaces_the_members(world):
@@ -484,6 +496,25 @@ async def test_a_waiting_call_is_not_overtaken_but_leaves_idle_cores_to_the_sand
     await small.order(call(small, 2, memory_bytes=2 * GIB))
     (await world.run(0)).end()
     assert (await world.run(1)).call.cores == 2
+
+
+async def test_calls_and_models_share_the_memory(world, modules, spin):  # noqa: F811
+    scheduler, model = world.miner.service._assignments.scheduler, OfferedModel(modules[1], 0, GIB + 1)
+    scheduler.models = OfferedModels(ModelStore(world.miner.folder / "models"), 2 * GIB, None)
+    scheduler.models.get = {spin: model}.get
+    boss = await world.hire()
+    world.miner.chain.open(2, program=spin)
+    other = Requester(world.miner, spin, 2)
+    await other.hello()
+    await boss.order(call(boss, 0), voucher=RICH)
+    await other.order(other.unit(0, turns(ENDLESS_TURNS), limit=FUEL_MAX))
+    assert (await other.collect(0)).queued == 1
+    (await world.run(0)).end()
+    await boss.collect_all(1)
+    await boss.order(call(boss, 1))
+    assert ((await other.collect(0)).running, (await boss.collect(0)).queued) == (1, 1)
+    await other.collect(0, cancel=[0])
+    await world.until(lambda: world.status("running"))
 
 
 async def test_a_stranger_s_job_evicts_no_running_call(world, echo, monkeypatch):  # noqa: F811

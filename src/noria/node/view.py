@@ -59,7 +59,7 @@ class NodeView:
         if node.enclave is not None and node.enclave.problem:
             problems.append(f"enclave: {node.enclave.problem}")
         paused = node.market.pause.notice if node.market and node.market.pause else None
-        problems.append(paused)
+        problems += [paused, node.native_problem]
         if oracle := self.oracle():
             problems += [f"oracle: {problem}" for problem in oracle["problems"]]
         return {
@@ -91,6 +91,7 @@ class NodeView:
             "clockAheadSeconds": node.sync.clocks.ahead_seconds,
             "miner": self.own_miner(),
             "enclave": None if node.enclave is None else node.enclave.status(),
+            "native": market_view.native(node),
             "oracle": oracle,
             "jury": None if node.jury is None else node.jury.status(),
             "paused": paused,

@@ -22,6 +22,7 @@ from noria.cli.mining.registration import register_call, with_reserve
 from noria.cli.mining.report import (
     EventReporter,
     MinerSnapshot,
+    NativeEvents,
     OracleEvents,
     changes,
     enclave_line,
@@ -155,6 +156,9 @@ class MiningRun:
         last_summary = loop.time()
         problem = route = ""
         court, jury, pause = CourtEvents(self._reporter), self._full.jury, self._market.pause
+        native = NativeEvents(self._reporter)
+        if self._full.native_problem:
+            self._reporter.warn(self._full.native_problem)
         while True:
             await asyncio.sleep(POLL_SECONDS)
             if self._full.market is None:
@@ -169,6 +173,7 @@ class MiningRun:
             self._report_enclave()
             await self._oracle.report(self._full.oracle)
             status = self._market.status()
+            native.report(status.assignments)
             if status.problem and status.problem != problem:
                 self._reporter.warn(status.problem)
             problem = status.problem
@@ -186,16 +191,23 @@ class MiningRun:
         at, totals = self._full.chain.status, now.totals
         balance = await self._access.balance(self._account.address)
         peers = len(self._full.sync.peers)
+        native = None if self._market.native is None else self._market.native.status()
+        calls = (
+            ""
+            if native is None
+            else f"; native calls reserve {native['reservedCores']} of {status.workers} cores"
+        )
         self._reporter.report(
             "summary",
             f"{count_of(len(status.assignments), 'job')} now, {count_of(status.running, 'unit')} running and "
-            f"{status.queued:,} queued; {short_amount(totals.earned)} earned, {short_amount(totals.paid)} "
-            f"paid, {short_amount(totals.gas)} gas; {count_of(now.blocks, 'block')}, "
-            f"{count_of(now.votes, 'vote')}; "
+            f"{status.queued:,} queued{calls}; {short_amount(totals.earned)} earned, "
+            f"{short_amount(totals.paid)} paid, {short_amount(totals.gas)} gas; "
+            f"{count_of(now.blocks, 'block')}, {count_of(now.votes, 'vote')}; "
             f"balance {short_amount(balance)}; height {at.head_height}, {count_of(peers, 'peer')}",
             jobs=len(status.assignments),
             running=status.running,
             queued=status.queued,
+            native=native,
             fuel=totals.fuel,
             earned_wei=str(totals.earned),
             paid_wei=str(totals.paid),

@@ -5,17 +5,19 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TextIO
 
 from noria.bindings.access import ChainAccessError
 from noria.cli.shared.errors import one_line
 from noria.cli.shared.formatting import count_of, per_core_hour, short_amount
+from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import is_disk_full
 from noria.primitives.types import Wei
 
 if TYPE_CHECKING:
+    from noria.market.miner.assignment import Assignment
     from noria.market.miner.payment.earnings import AssignmentEarnings, Totals
     from noria.oracle.panel.reporter import Reporter
 
@@ -80,6 +82,23 @@ class OracleEvents:
             if problem not in self._last["problems"]:
                 self._events.warn(f"oracle: {problem}")
         self._last = status
+
+
+class NativeEvents:
+    """Tells the owner whose programs begin to run on the machine."""
+
+    def __init__(self, events: EventReporter) -> None:
+        self._events = events
+        self._known: set[int] = set()
+
+    def report(self, assignments: Iterable[Assignment]) -> None:
+        """Print the native jobs whose requesters have connected since the last call."""
+        jobs = {each.record.job: each for each in assignments if each.is_native and each.peer is not None}
+        for job in sorted(jobs.keys() - self._known):
+            requester = checksum_address(jobs[job].job.requester)
+            text = f"job {job}: runs native calls for {requester}"
+            self._events.report("native", text, job=job, requester=requester)
+        self._known = set(jobs)
 
 
 @dataclass(frozen=True, slots=True)

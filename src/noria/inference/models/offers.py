@@ -60,10 +60,11 @@ class OfferedModels:
         found = self._found.get(program)
         return found if isinstance(found, OfferedModel) else None
 
-    def fit(self, units: Collection[OfferedModel]) -> bool:
-        """Return whether units of these models fit in memory together."""
+    def fit(self, units: Collection[OfferedModel], reserved_bytes: int = 0) -> bool:
+        """Return whether units of these models fit in memory together, beside what native calls reserve."""
         files = {model.source.id: model.file_bytes for model in units}
-        return sum(files.values()) + sum(model.context_bytes for model in units) <= self._memory_bytes
+        contexts = sum(model.context_bytes for model in units)
+        return sum(files.values()) + contexts + reserved_bytes <= self._memory_bytes
 
     async def refresh(self) -> None:
         """Read the store. Callers that wait at the same time share one scan."""

@@ -26,8 +26,8 @@ class ModelOffers(Protocol):
     def get(self, program: bytes) -> OfferedModel | None:
         """Return a model that was on offer at the last `refresh`."""
 
-    def fit(self, units: Collection[OfferedModel]) -> bool:
-        """Return whether units of these models fit in memory together."""
+    def fit(self, units: Collection[OfferedModel], reserved_bytes: int = 0) -> bool:
+        """Return whether units of these models fit in memory together, beside what native calls reserve."""
 
     async def refresh(self) -> None:
         """Find the models that were installed or removed."""

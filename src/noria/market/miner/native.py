@@ -30,6 +30,10 @@ class NativeOrder(Protocol):
         """The cores that the call reserves."""
 
     @property
+    def memory_bytes(self) -> int:
+        """The memory that the call reserves."""
+
+    @property
     def is_known(self) -> bool:
         """Whether the call runs already or has a kept result, so that the order needs no cores."""
 
@@ -71,6 +75,10 @@ class NativeHost(Protocol):
     @property
     def load(self) -> int:
         """The cores that calls take from the sandbox: those reserved, or those whose memory is reserved."""
+
+    @property
+    def reserved_bytes(self) -> int:
+        """The memory that the running calls reserve."""
 
     @property
     def has_storage(self) -> bool:

@@ -152,21 +152,24 @@ class UnitScheduler:
             each for each in ready if each.keys is not None or (each in calls and calls[each].is_known)
         ]
         in_pool, load = self._ordinary.in_pool, host.load
-        is_call_waiting = False
+        is_blocked = False
         for each in sorted(set(ready).difference(startable), key=_turn):
-            if each not in calls:
-                if not load or load + in_pool < self.workers:
-                    startable.append(each)
-                break
-            if is_call_waiting:
-                continue
-            if (needed := calls[each].load()) <= self.workers:
-                if needed + in_pool <= self.workers:
-                    startable.append(each)
-                break
-            # Other calls may keep this one waiting for hours. The sandbox uses the idle cores meanwhile.
-            is_call_waiting = True
+            if (call := calls.get(each)) is None:
+                if self._fits_beside(host.reserved_bytes, self.model(each)):
+                    fits = not load or load + in_pool < self.workers
+                    return [*startable, each] if fits else startable
+            elif not is_blocked and (needed := call.load()) <= self.workers:
+                fits = needed + in_pool <= self.workers
+                fits = fits and self._fits_beside(host.reserved_bytes + call.memory_bytes, None)
+                return [*startable, each] if fits else startable
+            # Calls may block this turn for hours. No more of them start, but the sandbox uses idle cores.
+            is_blocked = True
         return startable
+
+    def _fits_beside(self, reserved_bytes: int, model: OfferedModel | None) -> bool:
+        """Return whether the running models, with `model` if given, fit beside the memory of native calls."""
+        models = [*self._model_units.values(), *filter(None, [model])]
+        return self.models is None or not models or self.models.fit(models, reserved_bytes)
 
     def _leave_pool(self, unit: OrderedUnit) -> None:
         self._lane(unit.assignment).in_pool -= 1

@@ -70,6 +70,11 @@ class Host:
         return self._runs.load()
 
     @property
+    def reserved_bytes(self) -> int:
+        """The memory that the running calls reserve."""
+        return sum(running.call.memory_bytes for running in self._runs.running.values())
+
+    @property
     def has_storage(self) -> bool:
         """Whether the kept results leave room for another call."""
         return self._kept.has_room

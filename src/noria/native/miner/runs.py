@@ -70,6 +70,11 @@ class CallOrder:
         return self.call.cores
 
     @property
+    def memory_bytes(self) -> int:
+        """The memory that the call reserves."""
+        return self.call.memory_bytes
+
+    @property
     def is_known(self) -> bool:
         """Whether the call runs already or has a kept result."""
         return self.key in self.runs.running or self.key in self.runs.kept.results

@@ -45,9 +45,8 @@ async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Hos
             host = await _start(node, journal, cores, stack)
             node.signers.push_async_exit(stack.pop_all())
     except (JailUnavailable, ValueError, OSError, BlobStoreError) as error:
-        node.native_problem = f"This miner offers no native work: {error}"
+        node.native_problem = f"this miner offers no native work: {error}"
         _log.error("native_unavailable", reason=str(error))
-        node.progress(node.native_problem)
         return None
     _log.info("native_offered", **host.status())
     return host
