@@ -104,7 +104,7 @@ def test_calls_return_values_logs_and_errors_and_take_futures(executor):
     with pytest.raises(ZeroDivisionError):
         executor.submit(abs, executor.submit(lambda: 1 / 0)).result()
     double = executor.submit(lambda: lambda n: 2 * n).result()
-    assert type(double) is Remote
+    assert isinstance(double, Remote)
     assert executor.submit(lambda own: own(4), double).result() == 8
     with pytest.raises(ValueError, match=r"future\.cost"):
         executor.estimate(abs, [1])

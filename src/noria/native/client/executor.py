@@ -142,9 +142,9 @@ class NativeExecutor(futures.Executor):
         )
         console, folder = console_for(progress), self._files.output
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
-        spools = folder and private_folder()
+        spools = None if folder is None else private_folder()
         job = NativeJobThread(
-            settings, lambda: folder is not None and folder.is_full, spool_folder=spools and Path(spools.name)
+            settings, lambda: folder is not None and folder.is_full, Path(spools.name) if spools else None
         )
         if spools is not None:
             # `NoAgreement` keeps files in there.

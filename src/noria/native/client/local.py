@@ -152,7 +152,7 @@ class LocalJob:
             own_run=False,
             cost=Wei(0),
             seconds=time.monotonic() - start,
-            folder=unit.folder and unit.folder.folder.id,
+            folder=None if unit.folder is None else unit.folder.folder.id,
             files=spooled(split_output(ended.output)[1], spool) if ended.status == Status.OK else None,
         )
 
