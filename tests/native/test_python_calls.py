@@ -57,6 +57,10 @@ class Tagged(np.ndarray):
     pass
 
 
+class Third(Fraction):
+    pass
+
+
 @functools.cache
 def fibonacci(n):
     return n if n < 2 else fibonacci(n - 1) + fibonacci(n - 2)
@@ -147,6 +151,7 @@ def test_what_the_codec_would_alter_returns_closed(run):
         np.ones(1, np.longdouble) / 3,
         pd.Timestamp("2020-01-01", tz="dateutil/Europe/Paris"),
         Decimal,
+        Third(1, 3),
     ]
     *closed, point = run(lambda given: [*given, Point(given[0])], values)
     assert all(isinstance(one, Remote) for one in (*closed, point.x))
@@ -206,6 +211,8 @@ def test_exceptions_keep_their_type_and_traceback(run):
         run(json.loads, "{")
     with pytest.raises(FileNotFoundError, match=r"\[Errno 2\] No such file or directory: 'absent'"):
         run(open, "absent")
+    with pytest.raises(OSError, match="can write only to its working folder"):
+        run(open, "/marker", "w")
     with pytest.raises(RemoteError, match="SystemExit: 3"):
         run(sys.exit, 3)
     with pytest.raises(ModuleNotFoundError, match="packages="):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import importlib
 import sys
 from collections.abc import Sequence
@@ -14,7 +15,7 @@ from noria.native.kit.references import is_returnable
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
-from noria.work.results.decode import MalformedResult, decode_result, has_raised
+from noria.work.results.decode import MalformedResult, decode_result, file_advice, has_raised
 from noria.work.results.decoder import Budget
 from noria.work.results.parts import decode_any
 
@@ -75,4 +76,10 @@ def _raise(stdout: bytes, classes: dict[str, type], imports: tuple[str, ...]) ->
         kind = getattr(sys.modules.get(module), "__dict__", {}).get(path)
     if isinstance(kind, type) and issubclass(kind, Exception):
         classes[name] = kind
-    return decode_result(pack_raised(raised._replace(kind=name)), classes)
+    try:
+        return decode_result(pack_raised(raised._replace(kind=name)), classes)
+    except OSError as error:
+        # The advice on writing files holds only for the sandbox.
+        if type(error) is OSError and error.errno == errno.EROFS and file_advice(error):
+            error.__notes__[-1] = "a native call can write only to its working folder, its home and /tmp"
+        raise

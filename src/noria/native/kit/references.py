@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
-from noria.work.object_guest import is_lossy, is_standard
+from noria.work.object_guest import is_lossy
+
+OPEN_BASES: Final = ("builtins", "abc", "collections", "collections.abc", "enum", "typing")
+"""The modules whose classes hide no state from the codec, except those of `is_lossy`."""
 
 code: list[Any] = []
 """In a jail, the user's functions and classes that came by value with the running call."""
@@ -26,6 +29,5 @@ def is_returnable(kind: type, is_own: Callable[[type], bool]) -> bool:
     """Whether a result may hold instances of a class as plain attributes. A library's state stays closed."""
     if issubclass(kind, Exception):
         return is_own(kind)
-    return (
-        is_own(kind) and not is_lossy(kind) and all(is_own(one) or is_standard(one) for one in kind.__mro__)
-    )
+    is_open = all(is_own(base) or base.__module__ in OPEN_BASES for base in kind.__mro__)
+    return is_own(kind) and is_open and not is_lossy(kind)
