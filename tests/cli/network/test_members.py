@@ -16,7 +16,7 @@ from noria.node.errors import InvalidConfiguration
 from noria.primitives.addresses import checksum_address
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria
 from tests.cli.network import test_group
-from tests.cli.network.test_group import LOCAL, QUICK_FOUNDER, Computer, Computers
+from tests.cli.network.test_group import LOCAL, QUICK_FOUNDER, Computer, Computers, line_with
 from tests.cli.network.test_invitations import balance
 from tests.native.jails import require_jail
 
@@ -93,6 +93,10 @@ def test_a_local_network_admits_and_fills_the_wallet(computer: Computers) -> Non
     assert "can run native code here" in user.run("up", "--native", "--native-storage", "2").stderr
     assert balance(user) == "20000 NOR"
     assert {"native": True, "native_storage_mb": 2_048}.items() <= tomllib.loads(settings.read_text()).items()
+    mining = user.start("--native", "--cores", "1", command="mine")
+    assert "noria network admit 0x" in line_with(mining, "gets no native work")
+    mining.terminate()
+    mining.communicate(timeout=LIMIT_SECONDS)
     user.output("up", "--no-native", "--until", "nothing")
     assert not any(name.startswith("native") for name in tomllib.loads(settings.read_text()))
 

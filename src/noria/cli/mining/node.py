@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import uvloop
 
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.members import is_member
 from noria.cli.mining.folder import MineFolder, MinerIdentity, MustStayStopped, SavedNetwork, write_private
 from noria.cli.mining.network import NetworkTarget
 from noria.cli.mining.onboarding import MiningRun
@@ -21,6 +23,8 @@ from noria.cli.mining.report import EventReporter
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.version import client_version
 from noria.client.providers.local_network import miner_pointer_file
+from noria.client.providers.saved_network import SavedNetworkError
+from noria.client.sponsors import seek_admission
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidSetting, KeyInUse
 from noria.node.full import FullNode
@@ -36,6 +40,9 @@ from noria.rpc.registry import Registry
 from noria.rpc.server import RpcServer
 
 LOCAL_LISTEN: Final = "/ip4/127.0.0.1/tcp/0"
+REGISTRATION_SECONDS: Final = 1.0
+ADMISSION_SECONDS: Final = 60.0
+"""Pauses of a miner that is no member: before its registration, and after a refusal."""
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
@@ -115,6 +122,23 @@ class MinerNode:
         else:
             self.reporter.warn(text)
 
+    async def _become_member(self, access: ChainAccess) -> None:
+        """Once the miner is registered, have an invitation admit it. Warn a native miner if none does."""
+        account, sponsors, reported = self.identity.account, self.target.sponsors, ""
+        needs_members = self.config.native and not self.config.native_for
+        while sponsors or needs_members:
+            pause_seconds = REGISTRATION_SECONDS
+            with suppress(ChainAccessError, SavedNetworkError):
+                if await is_member(access, account.address):
+                    return
+                if await access.contact(account.address) is not None:
+                    if (reason := await seek_admission(access, account, sponsors or None)) is None:
+                        return
+                    if needs_members and reason != reported:
+                        self.reporter.warn(f"this miner gets no native work: {reason}")
+                    reported, pause_seconds = reason, ADMISSION_SECONDS
+            await asyncio.sleep(pause_seconds)
+
     async def _serve(self) -> None:
         config = self.config
         async with FullNode(config, client_version(), self._on_progress, self.options.capacity) as full:
@@ -129,6 +153,7 @@ class MinerNode:
                 try:
                     self.started(full, server)
                     mining = tasks.spawn(self._mining.run(self.summary_seconds))
+                    tasks.spawn(self._become_member(full.access))
                     fatal = tasks.spawn(full.fatal_problem())
                     await asyncio.wait((mining, fatal), return_when=asyncio.FIRST_COMPLETED)
                     if fatal.done():

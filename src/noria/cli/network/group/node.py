@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -13,8 +12,6 @@ from typing import Final
 import msgspec
 import structlog
 
-from noria.bindings.access import ChainAccessError
-from noria.bindings.members import is_member, read_founders
 from noria.cli.mining.folder import PID, MineFolder, write_private
 from noria.cli.mining.network import NetworkTarget
 from noria.cli.mining.node import MinerNode, node_config
@@ -24,7 +21,6 @@ from noria.cli.network.group.folder import STATE, Member, NodeState
 from noria.cli.network.group.using import select_own_network
 from noria.cli.shared.errors import CommandError, describe
 from noria.cli.shared.node_options import relay_settings
-from noria.client.sponsors import seek_admission
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
 from noria.node.group.issued import IssuedInvitations
@@ -39,9 +35,6 @@ from noria.rpc.registry import Registry
 from noria.rpc.server import RpcServer
 
 SUMMARY_SECONDS: Final = 300.0
-FORK_SECONDS: Final = 5.0
-ADMISSION_SECONDS: Final = 60.0
-"""Pauses of a miner that is no member: while the chain lacks the fork, and after a refusal."""
 
 _log = structlog.get_logger(__name__)
 
@@ -91,30 +84,12 @@ class _MemberNode(MinerNode):
             if fund is not None:
                 tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
             tasks.spawn(payer.admissions.keep_expelling())
-            tasks.spawn(self._become_member(full))
             async with super().methods(full) as methods:
                 methods.include(group_registry(reception, payer))
                 yield methods
         finally:
             await tasks.stop()
             await payer.stop()
-
-    async def _become_member(self, full: FullNode) -> None:
-        """Have the issuer of this machine's invitation admit its miner, as soon as the chain has members."""
-        reported = ""
-        while self.target.sponsors:
-            pause_seconds = FORK_SECONDS
-            with suppress(ChainAccessError):
-                if await read_founders(full.access) is not None:
-                    key = self.identity.account
-                    if await is_member(full.access, key.address):
-                        return
-                    if (reason := await seek_admission(full.access, key, self.target.sponsors)) is None:
-                        return
-                    if reason != reported:
-                        _log.info("miner_not_admitted", reason=reason)
-                    reported, pause_seconds = reason, ADMISSION_SECONDS
-            await asyncio.sleep(pause_seconds)
 
     def started(self, full: FullNode, server: RpcServer) -> None:
         if self.selects_network:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
 from noria.cli.job.quotes import ASKED_MAX, read_offers
 from noria.cli.mining.folder import NODE, read_account
@@ -23,7 +24,7 @@ from noria.client.providers.light.nodes import NodesTooOld
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, SavedNetworkError, load_network, save_network
 from noria.client.sponsors import seek_admission
-from noria.client.wallet import FAUCET_WEI, GroupDeclines, faucet, open_wallet
+from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
 from noria.market.sponsorship import Sponsor
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
 from noria.node.group.invitation import GroupKeys, Invitation, parse_invitation
@@ -32,10 +33,12 @@ from noria.node.group.issued import IssuedInvitations
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
+from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_time
 from noria.primitives.types import Wei
 
 RETRY_SECONDS: Final = 1.0
+REQUEST_SECONDS: Final = 3.0
 HANDOVER_TRIES: Final = 30
 """Attempts to reach a machine between the end of its lobby and the start of its node."""
 
@@ -77,15 +80,19 @@ def replace_invitation(member: Member) -> None:
 
 async def admit_own_accounts(folder: Path, member: Member) -> None:
     """Have a member's miner and this user's wallet admitted, and warn of each one that is no member."""
-    async with RpcAccess(member.url) as access:
-        for name, key, sponsors in (
-            ("this machine's miner", read_account(folder), tuple(filter(None, [member.sponsor()]))),
-            ("your wallet", open_wallet().key, None),
-        ):
-            if not await is_member(access, key.address) and (
-                reason := await seek_admission(access, key, sponsors)
-            ):
-                warn(f"{name} cannot use the native tier: {reason}")
+
+    async def admit(name: str, key: PrivateKey, sponsors: Sequence[Sponsor] | None) -> None:
+        if await is_member(access, key.address):
+            return
+        if reason := await seek_admission(access, key, sponsors):
+            warn(f"{name} cannot use the native tier: {reason}")
+
+    try:
+        async with RpcAccess(member.url) as access:
+            await admit("this machine's miner", read_account(folder), tuple(filter(None, [member.sponsor()])))
+            await admit("your wallet", open_wallet().key, None)
+    except (ChainAccessError, WalletError) as error:
+        warn(f"the node runs, but your wallet may be no member: {error}")
 
 
 async def use_network(invitation: Invitation, wait_seconds: float) -> None:
@@ -130,7 +137,9 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
                 refusal = str(error)
             else:
                 balance, left = Wei(balance + amount), left - amount
-        if (reason := await admitting) and inviter.welcome.native:
+        # Only a native group waits for the block. The issuer finishes an admission alone.
+        await asyncio.wait([admitting], timeout=None if inviter.welcome.native else REQUEST_SECONDS)
+        if admitting.done() and (reason := admitting.result()) and inviter.welcome.native:
             warn(f"your wallet cannot use the native tier: {reason}")
         offers = (await read_offers(access))[:ASKED_MAX]
         nodes = await rpc.ask("noria_nodes", kind=list[str])
