@@ -1,0 +1,112 @@
+"""`NativeJobThread` on a local network: whom it hires, and what the job commands say afterwards."""
+
+import json
+from collections.abc import Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+
+import pytest
+from msgspec.structs import replace
+
+from noria.client.job.settings import settings_of
+from noria.client.receipt_files import JobReceipt
+from noria.client.wallet import open_wallet
+from noria.market.requester.errors import BudgetSpent, NoMachine
+from noria.market.requester.units import WorkUnit, make_part
+from noria.native.calls import PROGRAM, Call, pack_header
+from noria.native.client.thread import NativeJobThread
+from noria.native.outputs import split_output
+from noria.primitives.addresses import parse_address
+from tests.cli.command import noria
+from tests.market.requester.fakes import content_of
+from tests.native.jails import require_jail
+
+pytestmark = pytest.mark.long
+
+CALL = Call(1, 256 << 20, 60, b"", ("sh", "-c", "echo out; echo a log >&2; seq 500000 > numbers"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    require_jail()
+    home = tmp_path_factory.mktemp("native")
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
+            patch.setenv(name, str(home / name))
+        try:
+            up = noria(
+                "network", "up", "--native", "--nodes", "1", "--units", "1", "--dir", home / "NORIA_NODE"
+            )
+            assert up.returncode == 0, up
+            yield
+        finally:
+            noria("network", "down", "--dir", home / "NORIA_NODE")
+
+
+@contextmanager
+def job_thread(budget="10 NOR", spool=None, **options) -> Iterator[NativeJobThread]:
+    settings = settings_of(budget, {"replicas": 1, **options}, warns_of_waits=False)
+    thread = NativeJobThread(settings, spool_folder=spool)
+    try:
+        yield thread
+    finally:
+        thread.close(wait=True, cancel_queued=False, stop_running=False)
+
+
+def run(thread, call):
+    future = Future()
+    parts = (make_part(pack_header(call)),)
+    unit = WorkUnit(
+        PROGRAM, parts, call.fuel_limit, on_result=future.set_result, on_error=future.set_exception
+    )
+    thread.add(unit, future)
+    return future.result(120)
+
+
+@pytest.mark.parametrize(
+    ("call", "options", "error", "words"),
+    [
+        (replace(CALL, command=("no-such-program",)), {}, NoMachine, "lacks the command 'no-such-program'"),
+        (replace(CALL, command=(), python="3.2"), {}, NoMachine, r"lacks Python 3\.2 \(it has 3\."),
+        (replace(CALL, cores=999, memory_bytes=1 << 50), {}, NoMachine, "of 999 cores, has .* MiB of memory"),
+        (CALL, {"max_price": 1}, NoMachine, "is above the maximum price"),
+        (CALL, {"replicas": 2}, NoMachine, "fewer than 2 miners"),
+        (CALL, {"miners": [bytes(20)]}, NoMachine, "is without a bond"),
+        (CALL, {"budget": "0.5 NOR"}, BudgetSpent, r"reserves 0\.6 NOR"),
+    ],
+)
+def test_a_call_that_cannot_run_locks_no_money(call, options, error, words):
+    with job_thread(**options) as thread, pytest.raises(error, match=words):
+        run(thread, call)
+    assert (thread.view().job, thread.row) == (None, None)
+
+
+def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):
+    with job_thread(spool=tmp_path) as thread:
+        result = run(thread, CALL)
+        assert split_output(result.output)[0] == b"out\n"
+        assert content_of(result.files) == b"".join(b"%d\n" % n for n in range(1, 500_001))
+        result.release()
+        with pytest.raises(NoMachine, match="no-such-program"):
+            run(thread, replace(CALL, command=("no-such-program",)))
+    assert int(thread.view().spent) == result.cost > 0
+    JobReceipt("sh", result).save(tmp_path / "receipt.json")
+    for command in (
+        "job list",
+        "job show",
+        "job explain",
+        "job logs",
+        f"receipt verify {tmp_path}/receipt.json",
+    ):
+        outcome = noria(*command.split())
+        assert outcome.returncode == 0, outcome
+        assert "not verified" in outcome.stdout + outcome.stderr
+        assert ("a log" in outcome.stdout) == (command == "job logs")
+
+    miner = parse_address(json.loads(noria("job", "show", "--json").stdout)["places"][0]["miner"])
+    stranger = open_wallet(tmp_path / "wallet")
+    for options in ({}, {"miners": [miner]}):
+        thread = job_thread("1 NOR", wallet=stranger, **options)
+        with thread as opened, pytest.raises(NoMachine, match="noria network admit"):
+            run(opened, CALL)
+        assert opened.view().job is None
