@@ -26,6 +26,7 @@ from noria import (
 from noria.client.files.executor_files import ExecutorFiles
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND
 from noria.native.client.limits import limits_of
+from noria.native.client.private_folder import LOCK, PrivateFolder
 from tests.native.jails import require_jail
 
 
@@ -93,6 +94,34 @@ def test_only_native_folders_may_exceed_the_sandbox():
     os.truncate("big", FOLDER_BYTES_MAX + 1)
     with pytest.raises(CannotTravel, match="16,384 MiB"):
         NativeExecutor.local(files=["big"])
+
+
+def test_a_new_folder_removes_only_those_of_dead_processes(tmp_path, monkeypatch):
+    monkeypatch.setattr("noria.native.client.private_folder.ON_DISK", tmp_path)
+    monkeypatch.delenv("TMPDIR", raising=False)
+    living = PrivateFolder()
+    for name in ("noria-native-dead", "other"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / LOCK).touch()
+    (tmp_path / "noria-native-link").symlink_to("other")
+    PrivateFolder().remove()
+    assert {path.parent.name for path in tmp_path.glob(f"*/{LOCK}")} == {
+        living.path.name,
+        "other",
+        "noria-native-link",
+    }
+
+
+@pytest.mark.long
+def test_dask_shuffles_without_a_shared_disk_or_is_refused(executor):
+    dask = pytest.importorskip("dask")
+    numbers = pytest.importorskip("dask.bag").from_sequence(range(6), npartitions=2)
+    with dask.config.set({"dataframe.shuffle.method": None}):
+        early = numbers.groupby(lambda n: n % 2)
+        with pytest.raises(CannotTravel, match="share no disk"):
+            early.compute(scheduler=executor)
+        groups = numbers.groupby(lambda n: n % 2).compute(scheduler=executor)
+    assert {key: sorted(group) for key, group in groups} == {0: [0, 2, 4], 1: [1, 3, 5]}
 
 
 @pytest.mark.slow
@@ -199,7 +228,7 @@ def test_a_limit_names_its_option_and_shows_the_log():
 @pytest.mark.slow
 @pytest.mark.usefixtures("needs_jail")
 def test_calls_stop_and_the_folder_goes(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("noria.native.client.local.ON_DISK", tmp_path)
+    monkeypatch.setattr("noria.native.client.private_folder.ON_DISK", tmp_path)
     monkeypatch.delenv("TMPDIR", raising=False)
     executor = NativeExecutor.local(1, progress=True)
     running, queued = (executor.submit_command(["sleep", "600"]) for _ in range(2))

@@ -17,7 +17,6 @@ from concurrent import futures
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, cast
 
@@ -46,10 +45,12 @@ from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, WorkUnit
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
+from noria.native.client.dask_graphs import refuse_disk_shuffle, shuffle_in_tasks
 from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.future import NativeFuture
 from noria.native.client.limits import limits_of, refuse_options
-from noria.native.client.local import LocalJob, calls_at_once, local_summary, private_folder
+from noria.native.client.local import LocalJob, calls_at_once, local_summary
+from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.requirements import named
 from noria.native.client.seeds import CALL_SEEDED
 from noria.native.client.thread import NativeJobThread
@@ -142,13 +143,13 @@ class NativeExecutor(futures.Executor):
         )
         console, folder = console_for(progress), self._files.output
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
-        spools = None if folder is None else private_folder()
+        spools = None if folder is None else PrivateFolder()
         job = NativeJobThread(
-            settings, lambda: folder is not None and folder.is_full, Path(spools.name) if spools else None
+            settings, lambda: folder is not None and folder.is_full, spools.path if spools else None
         )
         if spools is not None:
             # `NoAgreement` keeps files in there.
-            weakref.finalize(job, spools.cleanup)
+            weakref.finalize(job, PrivateFolder.remove, spools)
         self._open(job, JobLifetime(job, self._files, console, closing_lines), CALLS_AT_ONCE, trust_results)
         self.job = JobHandle(job, Corrections(), self._calls.graph)
 
@@ -214,8 +215,15 @@ class NativeExecutor(futures.Executor):
         self, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int, trusts: bool
     ) -> None:
         self._job, self._lifetime, self._calls = job, lifetime, lifetime.calls
-        self._max_workers, self._trusts = workers, trusts
+        self._workers, self._trusts = workers, trusts
         finish_at_exit(lifetime)
+        shuffle_in_tasks()
+
+    @property
+    def _max_workers(self) -> int:
+        """The worker count that libraries see. Dask reads it just before it plans a table's graph."""
+        shuffle_in_tasks()
+        return self._workers
 
     # ------------------------------------------------------------ concurrent.futures
 
@@ -229,6 +237,7 @@ class NativeExecutor(futures.Executor):
 
         def start(function: Any, arguments: Arguments) -> NativeFuture[T]:
             label, call = call_label(name, *arguments), function.call(*arguments)
+            refuse_disk_shuffle(fn, call.pieces[-1])
             return self._track(self._start(name, call, files, kind, label, may_split=files.calls > 1))
 
         prepare = cast("Any", self._prepare)
@@ -306,7 +315,7 @@ class NativeExecutor(futures.Executor):
         if chunksize:
             groups, window = files.groups(lambda: chunksize), buffersize or WINDOW
             return self._calls.fixed_map(start_unit, groups, chunksize, window, timeout, is_lazy=is_lazy)
-        sizer, workers = ChunkSizer(2 * CHUNK_NS), self._max_workers
+        sizer, workers = ChunkSizer(2 * CHUNK_NS), self._workers
 
         def note(calls: int, unit: AnyNetworkFuture) -> None:
             with suppress(futures.InvalidStateError):

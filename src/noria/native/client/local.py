@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 import threading
 import time
 from concurrent.futures import CancelledError, Future
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.errors import JobError
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import PROGRAM, Call, split_input
+from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_output, spooled
@@ -26,16 +25,6 @@ from noria.primitives.interpreter_exit import started_executor
 from noria.primitives.types import Wei
 from noria.work.receipts import Status
 from noria.work.runtimes.memory import total_memory_bytes
-
-ON_DISK: Final = "/var/tmp"
-"""Many systems keep ``/tmp`` in memory."""
-
-
-def private_folder() -> tempfile.TemporaryDirectory[str]:
-    """Create a folder on disk, below ``TMPDIR`` if that is set."""
-    is_usable = "TMPDIR" not in os.environ and os.access(ON_DISK, os.W_OK | os.X_OK)
-    parent = ON_DISK if is_usable else None
-    return tempfile.TemporaryDirectory(prefix="noria-native-", dir=parent, ignore_cleanup_errors=True)
 
 
 def calls_at_once(limits: Call) -> int:
@@ -71,14 +60,14 @@ class LocalJob:
     """
 
     def __init__(self, limits: Call, workers: int) -> None:
-        self._folder = private_folder()
-        folder = Path(self._folder.name)
+        self._folder = PrivateFolder()
+        folder = self._folder.path
         storage = shutil.disk_usage(folder).free // 2
         settings = MachineSettings(folder, workers * limits.cores, workers * limits.memory_bytes, storage)
         try:
             self._machine = Machine(settings, None)
         except BaseException:
-            self._folder.cleanup()
+            self._folder.remove()
             raise
         self._pid, self._start = os.getpid(), time.monotonic()
         self._end: float | None = None
@@ -112,7 +101,7 @@ class LocalJob:
 
     def _serve(self, unit: WorkUnit) -> None:
         self._own.is_worker = True
-        spool = Path(self._folder.name, f"spool-{threading.get_ident()}")
+        spool = self._folder.path / f"spool-{threading.get_ident()}"
         try:
             try:
                 deliver = partial(unit.on_result, self._run(unit, spool))
@@ -204,5 +193,5 @@ class LocalJob:
             if self._end is None:
                 self._pool.shutdown()
                 self._machine.close()
-                self._folder.cleanup()
+                self._folder.remove()
                 self._end = time.monotonic()

@@ -1,0 +1,50 @@
+"""A temporary folder on disk for jails and returned files."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import weakref
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Final
+
+from noria.native.jail.process import remove_folder
+from noria.primitives.disk.file_lock import try_lock
+
+ON_DISK: Final = "/var/tmp"
+"""Many systems keep ``/tmp`` in memory."""
+PREFIX: Final = "noria-native-"
+LOCK: Final = "owner.lock"
+
+
+class PrivateFolder:
+    """Lies below ``TMPDIR`` if that is set. It goes with `remove`, with this object or with the process.
+
+    Creating one removes those of the user's killed processes, which may hold many gigabytes.
+    """
+
+    def __init__(self) -> None:
+        is_usable = "TMPDIR" not in os.environ and os.access(ON_DISK, os.W_OK | os.X_OK)
+        self.path = Path(tempfile.mkdtemp(prefix=PREFIX, dir=ON_DISK if is_usable else None))
+        # Under its final name the lock is never free while this process lives.
+        lock = (self.path / "new.lock").open("w")
+        try_lock(lock)
+        (self.path / "new.lock").rename(self.path / LOCK)
+        self._remove = weakref.finalize(self, _remove, self.path, lock, os.getpid())
+        for other in self.path.parent.glob(f"{PREFIX}*"):
+            with suppress(OSError):
+                if other != self.path and not other.is_symlink() and other.lstat().st_uid == os.geteuid():
+                    with (other / LOCK).open("r+") as file:
+                        if try_lock(file):
+                            remove_folder(other)
+
+    def remove(self) -> None:
+        """Remove the folder, in which no jail may run any more."""
+        self._remove()
+
+
+def _remove(path: Path, lock: IO[str], owner: int) -> None:
+    with lock, suppress(OSError):
+        if os.getpid() == owner:
+            remove_folder(path)
