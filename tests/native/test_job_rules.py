@@ -4,6 +4,7 @@ import asyncio
 import errno
 import functools
 from concurrent.futures import CancelledError
+from dataclasses import replace
 
 import msgspec
 import pytest
@@ -357,6 +358,28 @@ async def test_different_replicas_are_both_paid_and_nobody_is_banned(journal, tm
     assert [content_of(result.files) for result in unit.error.results] == [b"one", b"two"]
     assert [miner.side.earned for miner in miners] == [CORE_SECOND] * 2
     assert (len(journal.receipts(world.job.row)), journal.bans(ROOT)) == (2, {})
+
+
+@pytest.mark.parametrize(("size", "is_kept"), [(100, True), (100_000, False)])
+@virtual
+async def test_only_a_small_result_stays_at_its_miner_until_its_replica_arrives(size, is_kept):
+    fast, slow = Miner(1, stdout=bytes(size)), Miner(2, stdout=bytes(size), slowness=10)
+    async with native_job(fast, slow, replicas=2) as world:
+        (unit,) = world.submit(call_of())
+        await asyncio.sleep(5)
+        assert bool(fast.side.results) == is_kept
+        assert (await unit).cost == 11 * CORE_SECOND
+
+
+@virtual
+async def test_a_reorganisation_that_renumbers_the_job_loses_no_call():
+    miner = Miner(1)
+    async with native_job(miner) as world:
+        (unit,) = world.submit(call_of(10))
+        await asyncio.sleep(1)
+        world.chain.stored = replace(world.chain.stored, number=8)
+        assert (await unit).replicas[0].receipt.job == 8
+    assert [side.earned for side in miner.assignments.values()] == [0, 10 * CORE_SECOND]
 
 
 # ---------------------------------------------------------------- files

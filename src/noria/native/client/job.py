@@ -46,6 +46,9 @@ from noria.primitives.types import Address, Wei
 
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
+REPEATED_BYTES_MAX: Final = 32 << 10
+"""A larger result is acknowledged while it waits for its replica. Otherwise such results could fill the
+answers of two miners, each of which hides what the other waits for."""
 TICK_SECONDS_MAX: Final = 1.0
 """A longer tick counts as this long, because the process has slept."""
 OFFLINE_SECONDS: Final = 86_400.0
@@ -215,6 +218,11 @@ class NativeJob(DirectedJob[NativeAssignment]):
             self._urgent[unit] = None
         elif replicas and all(each.is_complete for each in unit.attempts):
             self._deliver(unit)
+        elif replicas > 1:
+            for attempt in unit.attempts:
+                result = attempt.result if attempt.is_complete else None
+                if result is not None and len(result.output) + len(result.log) > REPEATED_BYTES_MAX:
+                    attempt.assignment.acknowledge(attempt)
 
     def _deliver(self, unit: NativeUnit) -> None:
         self._remove(unit)
@@ -259,8 +267,9 @@ class NativeJob(DirectedJob[NativeAssignment]):
             return
         for assignment in (*self._assignments.values(), *self._superseded.values()):
             if assignment.ended.is_set():
-                for attempt in list(assignment.attempts.values()):
-                    assignment.give_up(attempt, assignment.objection(attempt.unit))
+                for attempt in [each for each in assignment.attempts.values() if not each.is_cancelled]:
+                    assignment.cancel(attempt)
+                    self._on_change(attempt.unit)
         if not self._is_paused():
             self._move()
             self._lacks_money, promised = False, set[NativeAssignment]()
