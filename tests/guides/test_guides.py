@@ -11,11 +11,13 @@ from tests.conftest import REPOSITORY
 from tests.guides.page import Commands, File, opening, steps
 from tests.guides.reader import Reader, missing_requirement, offline_machine
 from tests.lab.machines import Machine
+from tests.native.jails import require_jail
 
 FOLLOWED_TO_THE_END = ("README.md", "docs/guide/getting-started.md")
-CANNOT_RUN: dict[str, str] = {}
+CANNOT_RUN = {"examples/torch/README.md": "each miner installs PyTorch from an index"}
 """Pages that no test can follow, each with the reason."""
 RUN_ELSEWHERE = {
+    "examples/blender/README.md": "tests/cli/native/test_native_jobs.py",
     "examples/confidential/README.md": "docs/guide/confidential.md",
     "examples/court/README.md": "docs/guide/court.md",
     "examples/inference/README.md": "docs/guide/inference.md",
@@ -71,6 +73,8 @@ def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureR
     for word, fixture in FIXTURES.items():
         if word in typed:
             request.getfixturevalue(fixture)
+    if "--native" in typed:
+        require_jail()
     with ExitStack() as stack:
         if NETWORK_LINK in text and "noria network up" not in typed:
             machine, owner = request.getfixturevalue("shared_network")

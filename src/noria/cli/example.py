@@ -57,6 +57,20 @@ CATALOGUE: Final = {
         ),
     ),
     "render": Example("Render a picture with a program in C.", (PILLOW, NETWORK, "python render.py")),
+    "blender": Example(
+        "Render an animation with Blender, on the native tier.",
+        (
+            "blender -b -P scene.py",
+            "seq 48 > frames.txt",
+            f"{NETWORK} --native",
+            "noria job run --native --files scene.blend --output-dir frames --map frames.txt "
+            "-- blender -b scene.blend -o //frame-#### -f {}",
+        ),
+    ),
+    "torch": Example(
+        "Train neural networks with PyTorch, on the native tier.",
+        ("pip install torch", f"{NETWORK} --native", "python spirals.py"),
+    ),
     "words": Example("Count words in C, Rust and AssemblyScript.", ("cat README.md",)),
     "court": Example("Catch a miner that lies, and get a refund.", ("python refund.py",)),
     "demo": Example("Follow a job until its work earns a block.", (PILLOW, "python demo.py")),

@@ -19,8 +19,16 @@ class Files:
     """The file options of a job."""
 
     script: Annotated[
-        Path, typer.Argument(help="Python script or WebAssembly program (WASI command).", metavar="FILE")
+        str,
+        typer.Argument(
+            help="Python script or WebAssembly program (WASI command). With --native, a command.",
+            metavar="FILE",
+        ),
     ]
+    arguments: Annotated[
+        list[str] | None,
+        typer.Argument(help="With --native, the command's arguments.", metavar="[ARGUMENT]..."),
+    ] = None
     map_file: Annotated[
         str | None,
         typer.Option(
@@ -57,8 +65,18 @@ class Files:
         typer.Option(metavar="FOLDER", help="Save each unit's receipt here, for `noria receipt verify`."),
     ] = None
 
+    @property
+    def path(self) -> Path:
+        """The script or the program."""
+        return Path(self.script)
+
     def check(self, *, has_rule: bool, has_developer: bool) -> bool:
         """Return whether the job runs a program. Raise `BadArgument` for an option of the other kind."""
+        if self.arguments:
+            raise BadArgument(
+                f"unexpected extra argument {self.arguments[0]!r}: pass inputs with --map or --input, or run "
+                "an installed command, unverified, with --native"
+            )
         of_scripts = {
             "--map": self.map_file is not None,
             "--function": self.function != "main",
@@ -68,12 +86,12 @@ class Files:
             "--input": bool(self.inputs),
             "--developer": has_developer,
         }
-        for_programs = is_program(self.script)
+        for_programs = is_program(self.path)
         kind, wrong = ("WebAssembly", of_scripts) if for_programs else ("a Python script", of_programs)
         for option, given in wrong.items():
             if given:
                 other = "Python scripts" if for_programs else "WebAssembly programs"
-                raise BadArgument(f"{option} is for {other}, but {self.script} is {kind}: remove the option")
+                raise BadArgument(f"{option} is for {other}, but {self.path} is {kind}: remove the option")
         if has_rule and (self.names or self.output_dir is not None):
             raise BadArgument(
                 "enclaves have no files, and a confidential job uploads nothing unencrypted: remove --files "

@@ -9,6 +9,7 @@ import typer
 
 from noria.cli.job.confidential import rule_option
 from noria.cli.job.files import Files
+from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
 from noria.cli.run.inputs.reading import DecimalOption, EncodingOption, TextOption, parse_input_format
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
@@ -17,6 +18,7 @@ from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.quantities import parse_audit, parse_fuel
 from noria.market.requester.errors import BudgetSpent
 
+BUDGET: Final = "2 NOR"
 EXAMPLES: Final = examples(
     "noria job run script.py --map inputs.jsonl",
     "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl --budget '5 NOR'",
@@ -25,6 +27,7 @@ EXAMPLES: Final = examples(
     "noria job run script.py --map inputs.jsonl --files data --output-dir results",
     "noria job run script.py --map records.jsonl --confidential rule.toml",
     "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
+    "noria job run --native --files a.blend --output-dir frames --map frames.txt -- blender -b a.blend -f {}",
 )
 
 
@@ -33,15 +36,20 @@ def run(
     *,
     files: Files,
     budget: Annotated[
-        str, typer.Option(help="Spending limit for the job. The unspent part is refunded.", metavar="AMOUNT")
-    ] = "2 NOR",
+        str | None,
+        typer.Option(
+            help="Spending limit for the job. The unspent part is refunded.",
+            metavar="AMOUNT",
+            show_default=f"{BUDGET}; {NATIVE_BUDGET} with --native",
+        ),
+    ] = None,
     replicas: Annotated[
         int | None,
         typer.Option(
             min=1,
             max=8,
             help="Number of miners that run each unit and must agree.",
-            show_default="2; 1 with --audit or --confidential",
+            show_default="2; 1 with --audit, --confidential or --native",
         ),
     ] = None,
     confidence: Annotated[
@@ -115,6 +123,7 @@ def run(
         ),
     ] = False,
     developer: DeveloperOption = None,
+    native: CallOptions,
 ) -> None:
     """Run a Python script or a WebAssembly program on miners.
 
@@ -130,15 +139,32 @@ def run(
     **Files** that you name with `--files` are uploaded once to each miner, who can read them. The files that
     calls write arrive in `--output-dir`, and overwrite nothing.
 
+    **With `--native`**, members of your group run the command after `--`, and nothing verifies the results. A
+    line of `--map` replaces `{}` in its arguments. With `--output-dir`, repeat the command to resume.
+
     Ctrl-C cancels the job: the miners stop and the unspent budget is refunded. If a job is waiting, `noria
     job explain` shows why.
 
-    **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 a program's only unit
-    failed (see `noria run --help`); 130 interrupted.
+    **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 the only unit of a
+    program or command failed (see `noria run --help`); 130 interrupted.
     """
     from noria.cli.job.running import run_job
     from noria.client.job.settings import JobOptions
 
+    native.check()
+    if native.native:
+        of_sandbox: dict[str, object]
+        of_sandbox = {
+            "confidence": confidence,
+            "audit": audit,
+            "dispute": dispute,
+            "fuel": fuel,
+            "seed": seed,
+        }
+        of_sandbox |= {"confidential": confidential, "developer": developer, "text": text, "decimal": decimal}
+        refuse_sandbox_options(files, of_sandbox)
+    if budget is None:
+        budget = NATIVE_BUDGET if native.native else BUDGET
     if confidence is not None and replicas is not None:
         raise BadArgument("--confidence sets the number of replicas: remove --replicas")
     limit = None if fuel is None else parse_fuel(fuel)
@@ -158,6 +184,11 @@ def run(
         confidential=rule_option(confidential, "--confidential"),
     )
     input_format = parse_input_format(files.map_file, encoding, text, decimal)
+    if native.native:
+        from noria.cli.native.running import run_command
+
+        run_command(files, native, wei, options, encoding, as_json=json_output)
+        return
     for_programs = files.check(has_rule=confidential is not None, has_developer=developer is not None)
     try:
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)

@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.cli.job.audit import run_audited
 from noria.cli.job.confidential import protected_results
@@ -34,12 +34,22 @@ from noria.client.program_executor import ProgramExecutor
 from noria.client.providers.local_network import NoNode
 from noria.market.enclaves.rule import protection_of
 from noria.market.requester.errors import OPENING_MAY_COME
-from noria.market.requester.status import JobView, audit_lines, confidentiality, refund_lines, shortfalls
+from noria.market.requester.status import (
+    JobView,
+    audit_lines,
+    confidentiality,
+    native_lines,
+    refund_lines,
+    shortfalls,
+)
 from noria.node.logs import configure_logging
 from noria.primitives.errors import InvalidOption
 from noria.work.capture.scripts import read_script
 
-E = TypeVar("E", Executor, ProgramExecutor)
+if TYPE_CHECKING:
+    from noria.native.client.executor import NativeExecutor
+
+E = TypeVar("E", Executor, ProgramExecutor, "NativeExecutor")
 
 
 def run_job(
@@ -77,7 +87,7 @@ def run_job(
 def _run_script(
     files: Files, budget: int, options: JobOptions, input_format: InputFormat, jobs: list[JobHandle]
 ) -> None:
-    script, function, output = files.script, files.function, files.output
+    script, function, output = files.path, files.function, files.output
     source = read_script(script)
     folder = UnitFolder(files.names or (), files.output_dir, output, files.receipts, script)
     called = folder.function(source, function)
@@ -93,7 +103,7 @@ def _run_script(
     @contextmanager
     def opened() -> Iterator[MapRunner]:
         options["title"] = f"{script.name} {function}"[:100]
-        with _managed_executor(connect, options, folder, jobs) as executor:
+        with managed_executor(connect, options, folder, jobs) as executor:
             limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
             with closing(OutputNotes(executor.job, output)) as notes:
                 yield ExecutorRunner(executor, called, files.receipts, limit, notes, folder)
@@ -114,8 +124,8 @@ def _run_program(
     folder = UnitFolder(files.names or (), files.output_dir, files.output, files.receipts)
     tasks = plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names))
     with (
-        _managed_executor(
-            lambda: ProgramExecutor(files.script, budget, progress=False, developer=developer, **options),
+        managed_executor(
+            lambda: ProgramExecutor(files.path, budget, progress=False, developer=developer, **options),
             options,
             folder,
             jobs,
@@ -126,7 +136,7 @@ def _run_program(
 
 
 @contextmanager
-def _managed_executor(
+def managed_executor(
     make: Callable[[], E], options: JobOptions, folder: UnitFolder, jobs: list[JobHandle]
 ) -> Iterator[E]:
     """Create an executor, name its chain, shut it down on exit, and append its job to `jobs`."""
@@ -181,7 +191,7 @@ def costs(view: JobView) -> dict[str, Any]:
             }
             for assignment in view.places
         ],
-    }
+    } | ({"verified": False} if view.is_native else {})
 
 
 def summary(view: JobView) -> str:
@@ -195,4 +205,4 @@ def summary(view: JobView) -> str:
         f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"
     )
     notes = [*shortfalls(view), *audit_lines(view), *refund_lines(view), *confidentiality(view.confidential)]
-    return "; ".join([line, *notes])
+    return "; ".join([line, *notes, *native_lines(view)])

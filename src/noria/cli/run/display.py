@@ -111,6 +111,16 @@ class ProgressDisplay:
         if self._progress is not None:
             self._progress.stop()
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Hide the bar while results go to the same terminal."""
+        progress = self._progress if sys.stdout.isatty() else None
+        if progress is not None:
+            progress.stop()
+        yield
+        if progress is not None:
+            progress.start()
+
     def update(self, done: int, note: str, stage: str = "", total: int | None = None) -> None:
         """Show the number of finished units, a note and the current stage, which may have its own `total`."""
         if self._progress is None or self._task is None:

@@ -19,7 +19,7 @@ from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.work.capture.scripts import Script, ScriptFunction
-from noria.work.files.manifest import Entry, Folder, folder_program
+from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
 from noria.work.ids import ProgramId
@@ -46,6 +46,8 @@ class UnitFolder:
         The options ``--files``, ``--output-dir``, ``--output`` and ``--receipts``.
     script
         The Python script, or None for a program.
+    native_bytes
+        For a native command, the size limit of its files.
 
     Attributes
     ----------
@@ -67,17 +69,19 @@ class UnitFolder:
         output: Path | None = None,
         receipts: Path | None = None,
         script: Path | None = None,
+        *,
+        native_bytes: int = 0,
     ) -> None:
         self.source: FolderSource | None = None
         self.lookups: ScriptLookups | None = None
         self._script, self._home, self._has_discarded = script, "", False
         self._output_dir: OutputFolder | None = None
         self._output = ""
-        if not names and (script is None or output_dir is None):
+        if not names and (output_dir is None or not (script or native_bytes)):
             return
         _refuse_changing(names, {"--output-dir": output_dir, "--output": output, "--receipts": receipts})
         with _in_flags():
-            files = ExecutorFiles(names, output_dir)
+            files = ExecutorFiles(names, output_dir, bytes_max=native_bytes or FOLDER_BYTES_MAX)
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
             with ProgressDisplay("reading files") as display:

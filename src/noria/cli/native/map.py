@@ -1,0 +1,156 @@
+"""Runs a command's lines, records their endings, and prints their outputs in the order of the lines."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from collections import deque
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from noria.cli.job.map import stage_of
+from noria.cli.native.lines import Line
+from noria.cli.native.record import Ending, RunRecord
+from noria.cli.run.display import REFRESH_SECONDS, ProgressDisplay, UnitNotOk, show_log, writer
+from noria.cli.run.folder import UnitFolder
+from noria.cli.run.program import output_fields
+from noria.cli.shared.errors import CommandError, one_line
+from noria.cli.shared.output import note
+from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
+from noria.client.network_futures import NetworkFuture
+from noria.market.requester.errors import NoAgreement
+from noria.native.client.executor import NativeExecutor
+from noria.work.functions import MalformedResult
+
+IN_FLIGHT_MAX: Final = 4096
+"""Most calls queued or running at once."""
+_PAID: Final = (UnitFailed, NoAgreement, FileExistsError, MalformedResult)
+"""The errors of a call that has run. Any other leaves the line's nonce in place."""
+
+
+class CommandMap:
+    """One run over the lines. A line is due unless it has succeeded and its files are in the output folder.
+
+    Attributes
+    ----------
+    due
+        The lines that are not yet ordered, each with the number of its attempt.
+    """
+
+    def __init__(
+        self,
+        template: Sequence[str],
+        lines: Sequence[Line],
+        record: RunRecord,
+        folder: UnitFolder,
+        as_json: bool,
+    ) -> None:
+        self._template, self._record, self._folder, self._as_json = template, record, folder, as_json
+        self.due: deque[tuple[Line, int]] = deque()
+        for line in lines:
+            ending = record.read(line)
+            if ending is None or ending.error is not None or folder.lacks(ending.files):
+                self.due.append((line, 0 if ending is None else ending.attempt + 1))
+        self._unprinted, self._open = deque(lines), {line for line, _ in self.due}
+        self._total, self._earlier = len(lines), len(lines) - len(self.due)
+        self._ended: SimpleQueue[tuple[Line, Exception | None, bool]] = SimpleQueue()
+        self._done = self._failed = 0
+        self._failure: Exception | None = None
+        self._obstacle: Exception | None = None
+
+    def run(self, executor: NativeExecutor, *, is_resumable: bool) -> None:
+        """Run the due lines. After an error that is not a line's result, only wait for the ordered ones."""
+        in_flight = 0
+        with ProgressDisplay(one_line(self._template[0]), self._total) as display:
+            while in_flight or (self.due and not self._obstacle):
+                while self.due and not self._obstacle and in_flight < IN_FLIGHT_MAX and self._ended.empty():
+                    line, attempt = self.due.popleft()
+                    command = line.command(self._template)
+                    nonce = self._record.nonce(line, attempt) if is_resumable else None
+                    label = f"line {line.number}: {shlex.join(command)}"[:200]
+                    future = executor.submit_command(command, nonce=nonce, label=label)
+                    future.add_done_callback(partial(self._store, line, attempt))
+                    in_flight += 1
+                with suppress(Empty):
+                    ended = self._ended.get(timeout=REFRESH_SECONDS)
+                    in_flight -= 1
+                    with display.paused():
+                        self._count(*ended)
+                        self.print_ready()
+                finished = self._total - len(self._open)
+                display.update(finished, f"{finished:,} of {self._total:,}", stage_of(executor.job))
+
+    def print_ready(self, *, skips_open: bool = False) -> None:
+        """Print the outputs up to the first line that has not ended, also those of earlier runs."""
+        while self._unprinted and (skips_open or self._unprinted[0] not in self._open):
+            if (line := self._unprinted.popleft()) in self._open:
+                continue
+            if (ending := self._record.read(line)) is None:
+                raise CommandError("the output folder was deleted during the run: repeat the command")
+            if self._as_json:
+                result = output_fields(ending.stdout) if ending.error is None else {"error": ending.error}
+                fields = {"log": ending.log, "files": ending.files, "cost_wei": ending.cost_wei}
+                print(json.dumps({"line": line.number, "input": line.text, **result, **fields}), flush=True)
+            elif ending.error is None:
+                stdout = ending.stdout
+                with writer(None) as write:
+                    write(
+                        stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout
+                    )
+                show_log(ending.log.encode())
+
+    def finish(self, *, is_resumable: bool) -> None:
+        """Take the calls that ended during the shutdown, and print what no later run could print."""
+        while not self._ended.empty():
+            self._count(*self._ended.get())
+        self.print_ready(skips_open=not is_resumable)
+
+    def check(self) -> None:
+        """Raise the error that has stopped the run, or `CommandError` if a line has failed."""
+        if self._obstacle is not None:
+            raise self._obstacle
+        if self._failure is not None:
+            if self._total == 1 and isinstance(self._failure, UnitFailed):
+                raise UnitNotOk(self._failure.status, "the only call failed: see above")
+            raise CommandError(f"{self._failed:,} of {self._total:,} lines failed: see above")
+
+    def __str__(self) -> str:
+        parts = [f"{self._done:,} {'line' if self._done == 1 else 'lines'} done", f"{self._failed:,} failed"]
+        others = {"done before": self._earlier, "not run": len(self._open)}
+        return ", ".join([*parts, *(f"{count:,} {what}" for what, count in others.items() if count)])
+
+    def _store(self, line: Line, attempt: int, future: Future[bytes]) -> None:
+        """Record a call's ending. The miner gets its acknowledgement only after this callback."""
+        assert isinstance(future, NetworkFuture)
+        failure: Exception | None = None
+        try:
+            try:
+                stdout, files = future.result(), tuple(future.files)
+            except _PAID as error:
+                stdout, files, failure = b"", (), error
+            cost, log = (future.cost, future.log) if future.settled else (0, "")
+            reason = None if failure is None else one_line(str(failure))
+            self._record.write(line, Ending(attempt, str(cost), log, stdout, files, reason))
+        except Exception as error:
+            self._ended.put((line, error, False))
+        else:
+            self._ended.put((line, failure, True))
+
+    def _count(self, line: Line, error: Exception | None, is_recorded: bool) -> None:
+        if not is_recorded:
+            self._obstacle = self._obstacle or error
+            return
+        self._open.remove(line)
+        if error is None:
+            self._done += 1
+            return
+        self._failed += 1
+        self._failure = error
+        note(f"{line} failed: {error}")
+        for row in error.log.splitlines()[-LOG_LINES:] if isinstance(error, UnitFailed) else ():
+            note(f"| {row[:LINE_LENGTH]}")

@@ -1,0 +1,91 @@
+"""The options of ``noria job run --native``, and those that it refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import typer
+
+from noria.cli.job.files import Files
+from noria.cli.shared.errors import BadArgument
+
+NATIVE_BUDGET: Final = "10000 NOR"
+_PANEL: Final = "Native tier"
+_IF_OF_COMMAND: Final = "If the option belongs to your command, write -- before the command"
+_REMEDIES: Final = {
+    "function": f"use NativeExecutor for a function. {_IF_OF_COMMAND}",
+    "input": f"send the file with --files. {_IF_OF_COMMAND}",
+    "output": f"redirect standard output with >, or keep files with --output-dir. {_IF_OF_COMMAND}",
+    "receipts": "list them with `noria job receipts`",
+    "fuel": "set --time-limit",
+    **dict.fromkeys(("confidence", "audit", "dispute"), "only --replicas 2 compares native results"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CallOptions:
+    """The choice of the native tier, and the share of a machine that each call reserves."""
+
+    native: Annotated[
+        bool,
+        typer.Option(
+            "--native",
+            help="Run the command after -- in a jail on your group's machines, and verify nothing.",
+            rich_help_panel=_PANEL,
+        ),
+    ] = False
+    cores_per_call: Annotated[
+        int | None,
+        typer.Option(min=1, help="Cores that each call reserves.", show_default="1", rich_help_panel=_PANEL),
+    ] = None
+    memory: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SIZE",
+            help="Memory limit per call, such as 16GiB.",
+            show_default="2 GiB per core",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+    time_limit: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Time limit per call, such as 30min.",
+            show_default="1h",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+
+    def check(self) -> None:
+        """Raise `BadArgument` for a limit without ``--native``."""
+        limits = {
+            "--cores-per-call": self.cores_per_call,
+            "--memory": self.memory,
+            "--time-limit": self.time_limit,
+        }
+        for option, value in limits.items():
+            if value is not None and not self.native:
+                raise BadArgument(f"{option} needs --native: remove the option")
+
+
+def refuse_sandbox_options(files: Files, options: Mapping[str, object]) -> None:
+    """Raise `BadArgument` for a script, a program or an option that is not None and needs the sandbox."""
+    if files.path.suffix in (".py", ".pyw", ".wasm"):
+        raise BadArgument(
+            f"--native runs an installed command, not {files.script}: remove --native, or call a function "
+            "with noria.NativeExecutor, which also installs its packages, or use the miners' own Python: "
+            "noria job run --native --files script.py --map FILE -- python3 script.py {}"
+        )
+    function = None if files.function == "main" else files.function
+    of_files = {
+        "function": function,
+        "input": files.inputs,
+        "output": files.output,
+        "receipts": files.receipts,
+    }
+    for name, value in {**of_files, **options}.items():
+        if value not in (None, []):
+            raise BadArgument(f"--{name} does not work with --native: {_REMEDIES.get(name, 'remove it')}")

@@ -1,0 +1,118 @@
+"""The hidden record in the output folder, from which the same command resumes.
+
+``.noria-run/run`` holds a `_Run`, and ``.noria-run/lines/KEY`` the latest `Ending` of each line, both in
+MessagePack. A call cannot overwrite them, because its hidden files are never saved.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from noria.cli.native.lines import Line
+from noria.cli.shared.errors import BadArgument, CommandError, writing
+from noria.primitives.disk.file_lock import lock_as_owner
+from noria.primitives.disk.files import sync_folder, write_atomically
+
+T = TypeVar("T")
+
+NAME: Final = ".noria-run"
+
+
+class Ending(msgspec.Struct, frozen=True):
+    """How a line's paid call has ended. `attempt` counts the line's paid calls before it."""
+
+    attempt: int
+    cost_wei: str
+    log: str
+    stdout: bytes = b""
+    files: tuple[str, ...] = ()
+    error: str | None = None
+
+
+class _Run(msgspec.Struct, frozen=True):
+    id: bytes
+    command: tuple[str, ...]
+    files: bytes
+
+
+class RunRecord:
+    """The endings of a command's lines. Any thread may write that of a line."""
+
+    def __init__(self, lines: Path, run_id: bytes) -> None:
+        self._lines, self._id = lines, run_id
+
+    def nonce(self, line: Line, attempt: int) -> bytes:
+        """Return a call's nonce. It is the same after a crash, so a miner returns the result that it kept."""
+        return hashlib.sha256(self._id + f"{line.key} {attempt}".encode()).digest()
+
+    def read(self, line: Line) -> Ending | None:
+        """Return a line's latest ending."""
+        return _read(self._lines / line.key, Ending)
+
+    def write(self, line: Line, ending: Ending) -> None:
+        """Store a line's ending, so that it survives a power loss."""
+        _write(self._lines / line.key, ending)
+
+
+@contextmanager
+def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> Iterator[RunRecord]:
+    """Lock a folder's record, or create it.
+
+    Raises
+    ------
+    CommandError
+        If another run uses the folder, or it has results of another command or of other files.
+    """
+    folder = output_dir / NAME
+    lines = folder / "lines"
+    with writing(folder):
+        lines.mkdir(parents=True, exist_ok=True)
+        sync_folder(output_dir)
+        lock = (folder / "lock").open("a+")
+    if holder := lock_as_owner(lock):
+        raise CommandError(
+            f"process {holder} is running a command in {output_dir}: wait, or choose another --output-dir"
+        )
+    with lock:
+        earlier = _read(folder / "run", _Run)
+        run = _Run(earlier.id if earlier else os.urandom(16), tuple(command), files_id)
+        if run != earlier:
+            # A command that has only failed may be corrected.
+            endings = (_read(path, Ending) for path in lines.iterdir() if not path.suffix)
+            if any(ending and ending.error is None for ending in endings):
+                raise BadArgument(
+                    f"{output_dir} has results {_difference(earlier, run)}: undo the change to resume, or "
+                    f"begin anew with another --output-dir, or delete {output_dir}"
+                )
+            _write(folder / "run", run)
+        yield RunRecord(lines, run.id)
+
+
+def _difference(earlier: _Run | None, run: _Run) -> str:
+    if earlier is None:
+        return "of an unknown command"
+    if earlier.command != run.command:
+        return f"of another command, `{shlex.join(earlier.command)[:300]}`"
+    return "from other --files, or from before a change to them"
+
+
+def _read(path: Path, kind: type[T]) -> T | None:
+    try:
+        return msgspec.msgpack.decode(path.read_bytes(), type=kind)
+    except FileNotFoundError:
+        return None
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        raise CommandError(f"{path} is damaged: delete it, and pay again for what it recorded") from None
+
+
+def _write(path: Path, value: Ending | _Run) -> None:
+    with writing(path):
+        write_atomically(path, msgspec.msgpack.encode(value), sync="folder")

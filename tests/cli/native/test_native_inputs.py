@@ -1,0 +1,108 @@
+"""What `noria job run --native` reads and refuses before it pays."""
+
+from pathlib import Path
+
+import pytest
+
+from noria.cli.native.lines import Line, plan_lines
+from noria.cli.native.record import NAME, Ending, opened_record
+from noria.cli.shared.errors import CommandError
+from tests.cli.command import assert_one_line_error, noria_here
+
+TEXTS = ["Zoë's scene.blend", "$(id); {} *", "007", "007"]
+SAVED = {
+    "plain": "\n".join(TEXTS).encode(),
+    "windows": "\r\n".join([*TEXTS, "\x1a"]).encode("utf-8-sig"),
+    "powershell": "\r\n".join([*TEXTS, ""]).encode("utf-16"),
+    "without a mark": "\n".join(TEXTS).encode("utf-16-le"),
+    "old mac": "\r".join(TEXTS).encode(),
+    "padded": "".join(f"\n \n\t{text} \n" for text in TEXTS).encode(),
+    "joined": b"".join(f"{text}\n".encode("utf-8-sig") for text in TEXTS),
+}
+
+
+@pytest.fixture(autouse=True)
+def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, no_node: str) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("form", SAVED)
+def test_a_line_is_the_text_of_one_argument(form: str) -> None:
+    Path("map.txt").write_bytes(SAVED[form])
+    template = ("show", "{}", "--to={}.{}")
+    lines = plan_lines(template, "map.txt", None)
+    assert [line.command(template) for line in lines] == [("show", t, f"--to={t}.{t}") for t in TEXTS]
+    assert len({line.key for line in lines}) == len(TEXTS)
+
+
+@pytest.mark.parametrize(
+    ("data", "words"),
+    [
+        (b"\n \n", "has no lines"),
+        ("Zoë\n".encode("cp1252"), "--encoding cp1252"),
+        (b"a fine line\nand a\0null\n", "line 2 .* null character"),
+        (b"1\n" + b"x" * 200_000, "line 2 .* at most 131,072 bytes"),
+        (b"\xed\xa0\x80", "line 1 .* cannot be sent"),
+        ("12".encode("utf-16")[:-1], "is not utf-16"),
+    ],
+    ids=["empty", "code page", "null", "long", "surrogate", "cut"],
+)
+def test_a_bad_map_is_refused_whole(data: bytes, words: str) -> None:
+    Path("map.txt").write_bytes(data)
+    with pytest.raises(CommandError, match=words):
+        plan_lines(("echo", "{}"), "map.txt", None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("typed", "words"),
+    [
+        ("--native --map map.txt -- echo", "has no {}"),
+        ("--native script.py --map map.txt", "NativeExecutor"),
+        ("--native blender -f 1", "write -- before the command"),
+        ("--native --audit 5% -- true", "--audit does not work with --native"),
+        ("--native --seed 0 -- true", "--seed does not"),
+        ("--native --no-dispute -- true", "--dispute does not"),
+        ("--native --memory lots -- true", "--memory"),
+        ("--native --time-limit soon -- true", "--time-limit"),
+        ("--native --output-dir . -- true", "--output-dir"),
+        ("--native --files missing -- true", "--files names 'missing'"),
+        ("script.py --time-limit 1h", "--time-limit needs --native"),
+        ("script.py more", "unexpected extra argument 'more'"),
+    ],
+)
+def test_a_senseless_option_is_named(typed: str, words: str, capsys: pytest.CaptureFixture[str]) -> None:
+    Path("map.txt").write_text("1\n")
+    assert_one_line_error(noria_here(capsys, "job", "run", *typed.split()), 2, words)
+
+
+def test_a_nonce_lasts_as_long_as_its_folder_line_and_attempt() -> None:
+    line = Line(1, "a")
+    with opened_record(Path("one"), ["echo"], b"") as record:
+        first = record.nonce(line, 0)
+        others = {record.nonce(line, 1), record.nonce(Line(1, "b"), 0), record.nonce(Line(2, "a", 1), 0)}
+    with opened_record(Path("two"), ["echo"], b"") as record:
+        assert len({first, record.nonce(line, 0), *others}) == 5
+    with opened_record(Path("one"), ["echo"], b"") as record:
+        assert record.nonce(Line(9, "a"), 0) == first
+
+
+def test_a_folder_serves_one_run_and_one_command() -> None:
+    def open_and_write(command: str, files: bytes, error: str | None = None) -> None:
+        with opened_record(Path("out"), [command], files) as record:
+            record.write(Line(), Ending(0, "1", "", error=error))
+
+    with (
+        opened_record(Path("out"), ["ecoh"], b"1"),
+        pytest.raises(CommandError, match="is running a command"),
+    ):
+        open_and_write("ecoh", b"1")
+    open_and_write("ecoh", b"1", "exit code 127")
+    open_and_write("echo", b"1")
+    with pytest.raises(CommandError, match=r"another command, `echo`.*another --output-dir"):
+        open_and_write("cat", b"1")
+    with pytest.raises(CommandError, match="other --files"):
+        open_and_write("echo", b"2")
+    Path("out", NAME, "run").write_text("?")
+    with pytest.raises(CommandError, match="is damaged"):
+        open_and_write("echo", b"1")
