@@ -83,7 +83,7 @@ class View:
             "/root",
             *(u.pw_dir for u in pwd.getpwall() if u.pw_uid >= 1000),
         ]
-        private = [Path(os.path.realpath(path)) for path in (*hidden, "/home", *homes)]
+        private = [Path(os.path.realpath(path)) for path in (*map(str, hidden), "/home", *homes)]
         self._system = [Path(path) for path in SYSTEM if Path(path).exists()]
         self._added = [*paths, *(python.prefix for python in (self.own, *self.pythons.values()))]
         for folder in (*self._system, *self._added):
