@@ -10,6 +10,7 @@ from concurrent.futures import CancelledError, wait
 from pathlib import Path
 
 import joblib
+import msgspec
 import pytest
 
 import noria.joblib
@@ -139,6 +140,16 @@ def test_calls_return_values_logs_and_errors_and_take_futures(executor):
         executor.estimate(abs, [1])
     with pytest.raises(JobError, match="free"):
         executor.top_up("1 NOR")
+
+
+@pytest.mark.slow
+def test_calls_with_other_packages_share_a_jail_and_its_imports():
+    def mark(*_):
+        return vars(sys).setdefault("mark", os.urandom(8))
+
+    require_jail()
+    with NativeExecutor.local(1) as executor:
+        assert executor.submit(mark).result() == executor.submit(mark, msgspec.Raw).result()
 
 
 @pytest.mark.slow

@@ -208,6 +208,7 @@ class NativeExecutor(futures.Executor):
         named(self._packages)
         self._limits, self._streams = limits, RandomStreams(seed)
         self._files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX)
+        self._pins: dict[Hashable, dict[str, str]] = {}
         # The header takes one part.
         self._shared = SharedParts(BUFFERS_MAX - 1)
 
@@ -395,7 +396,12 @@ class NativeExecutor(futures.Executor):
         may_split: bool,
         **how: bool,
     ) -> NativeFuture[Any]:
-        call = self._header(python=sent.python, packages=sent.packages)
+        # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
+        pins = self._pins[kind] = self._pins.get(kind, {}) | {
+            pin.partition("=")[0]: pin for pin in sent.packages
+        }
+        packages = () if isinstance(self._job, LocalJob) else tuple(sorted(pins.values()))
+        call = self._header(python=sent.python, packages=packages)
         future = NativeFuture(name, sent.decode, call, files, self._files.output, may_split=may_split)
         return self._queue(future, call, self._shared.split(sent.pieces), files, kind, label, **how)
 
