@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_summary import TEXT_MAX, JobSummary
 from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
@@ -101,7 +102,7 @@ class JournalWriter:
         if label != result.label:
             result = replace(result, label=label)
         self._receipts.extend((signed, log) for signed in result.replicas)
-        is_framed = result.folder is not None or self._config.rules.is_native
+        is_framed = result.folder is not None or result.program == NATIVE_PROGRAM
         output = stdout_of(result.output) if is_framed else result.output
         if (raised := exception_of(output)) is not None:
             traceback = raised[2].encode()[-LOG_BYTES_MAX:]
