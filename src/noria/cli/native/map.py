@@ -133,9 +133,9 @@ class CommandMap:
                 stdout, files = future.result(), tuple(future.files)
             except _PAID as error:
                 stdout, files, failure = b"", (), error
-            cost, log = (future.cost, future.log) if future.settled else (0, "")
+            cost, log = (str(future.cost), future.log) if future.settled else (None, "")
             reason = None if failure is None else one_line(str(failure))
-            self._record.write(line, Ending(attempt, str(cost), log, stdout, files, reason))
+            self._record.write(line, Ending(attempt, cost, log, stdout, files, reason))
         except Exception as error:
             self._ended.put((line, error, False))
         else:

@@ -30,7 +30,7 @@ class Ending(msgspec.Struct, frozen=True):
     """How a line's paid call has ended. `attempt` counts the line's paid calls before it."""
 
     attempt: int
-    cost_wei: str
+    cost_wei: str | None
     log: str
     stdout: bytes = b""
     files: tuple[str, ...] = ()
