@@ -126,6 +126,14 @@ def test_dask_computes_on_an_executor(science):
         assert da.arange(100_000, chunks=-1).sum().compute(scheduler=made) == 4_999_950_000
 
 
+def test_a_graph_that_shuffles_through_a_folder_is_refused():
+    import dask.bag
+
+    groups = dask.bag.from_sequence(range(6), npartitions=2).groupby(abs, shuffle="disk")
+    with LocalExecutor(1, packages=["dask"]) as made, pytest.raises(CannotTravel, match="share no disk"):
+        groups.compute(scheduler=made)
+
+
 def test_cytoolz_travels_as_toolz(science):
     from cytoolz import complement, compose, curry, first, juxt
 

@@ -9,6 +9,7 @@ from functools import cached_property, partial
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
+from noria.client.dask_graphs import refuse_disk_shuffle
 from noria.client.errors import failure
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
@@ -79,7 +80,7 @@ class PreparedFunction:
         self._wrapped: CapturedFunction | None = None
         if caller is not None and self.runtime != SCIENCE:
             self._wrapped = _briefly(choice.capture, partial(caller, function))
-        self._choice, self._streams = choice, streams
+        self._function, self._choice, self._streams = function, choice, streams
         part = self._captured.part
         own = part.replace(packed_modules(), b"") if self.runtime == SCIENCE else part
         # Packages are compressed, so their code cannot be searched.
@@ -114,6 +115,7 @@ class PreparedFunction:
         """Encode one call. After `begin_map`, `index` is its position in the map."""
         captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
         call = _briefly(captured.call, positional, named)
+        refuse_disk_shuffle(self._function, call.pieces[-1])
         if not self._needs_keys(call):
             return call
         return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)

@@ -23,6 +23,7 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, cast
 import msgspec
 
 from noria.client.base_executor import WINDOW
+from noria.client.dask_graphs import refuse_disk_shuffle, shuffle_in_tasks
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
@@ -45,7 +46,6 @@ from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, WorkUnit
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
-from noria.native.client.dask_graphs import refuse_disk_shuffle, shuffle_in_tasks
 from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.future import NativeFuture
 from noria.native.client.limits import limits_of, refuse_options

@@ -185,7 +185,7 @@ def file_advice(error: Exception) -> str:
     if type(error) is OSError and path and error.errno in (errno.EROFS, errno.ENOSYS):
         return f"{NO_FILES}: to write {name}, set files=[] or output=, or return the data instead"
     if type(error) is OSError and error.errno == errno.ENOSPC:
-        return "a call may hold at most 64 MiB in /tmp, and 16,384 new files, folders and links: remove some"
+        return f"{NO_FILES}; it may add 64 MiB in /tmp, and 16,384 new files, folders and links: remove some"
     return ""
 
 

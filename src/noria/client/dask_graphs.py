@@ -10,7 +10,8 @@ from typing import Any, Final
 from noria.work.functions import CannotTravel
 
 METHOD: Final = "dataframe.shuffle.method"
-DISK_STORE: Final = re.compile(rb"maybe_buffered_partd|partd\.(?:encode|file)")
+DISK_STORE: Final = re.compile(rb"maybe_buffered_partd|partd\.(?:encode|file)|s\x05partds")
+"""The names of Dask's store in a pickle, or in the steps of a sandbox's archive."""
 
 
 def shuffle_in_tasks() -> None:
@@ -20,7 +21,7 @@ def shuffle_in_tasks() -> None:
 
 
 def refuse_disk_shuffle(function: Callable[..., Any], arguments: bytes) -> None:
-    """Raise `CannotTravel` if these are pickled tasks of Dask that shuffle through a folder."""
+    """Raise `CannotTravel` if these are encoded tasks of Dask that shuffle through a folder."""
     if getattr(function, "__module__", None) == "dask.local" and DISK_STORE.search(arguments):
         raise CannotTravel(
             "Dask's graph",
