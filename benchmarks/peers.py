@@ -46,7 +46,7 @@ class Node:
     def memory_bytes(self) -> tuple[int, int]:
         """Return the current and peak resident memory of the process and its children."""
         now = peak = 0
-        for pid in _family(self.pid):
+        for pid in family(self.pid):
             status = Path(f"/proc/{pid}/status").read_text()
             fields = dict(re.findall(r"^(VmRSS|VmHWM):\s+(\d+) kB", status, re.MULTILINE))
             now += int(fields.get("VmRSS", 0)) * 1024
@@ -166,9 +166,10 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
             process.wait()
 
 
-def _family(pid: int) -> list[int]:
+def family(pid: int) -> list[int]:
+    """Return a process and its descendants."""
     members = [pid]
     for task in Path(f"/proc/{pid}/task").iterdir():
         for child in (task / "children").read_text().split():
-            members += _family(int(child))
+            members += family(int(child))
     return members
