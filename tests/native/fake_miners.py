@@ -15,7 +15,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
-from noria.native.client.job import NativeJob
+from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.search import MinerOffer
 from noria.native.client.thread import native_config
 from noria.native.outputs import pack_output
@@ -245,7 +245,9 @@ def config_of(miners, budget=10_000 * NOR, replicas=1, first=None, patience=300.
 
 
 @asynccontextmanager
-async def native_job(*miners: Miner, journal=None, spool=None, warn=print, **options) -> AsyncIterator[World]:
+async def native_job(
+    *miners: Miner, journal=None, spool=None, warn=print, queue=QUEUE_SECONDS, **options
+) -> AsyncIterator[World]:
     """Run a job. At its end, check that no miner may charge more than its receipts."""
     config = config_of(miners, **options)
     chain = Chain(list(miners), money=10**6 * NOR, block_seconds=2.0)
@@ -257,6 +259,9 @@ async def native_job(*miners: Miner, journal=None, spool=None, warn=print, **opt
         journal=journal,
         spool_folder=spool,
         warn_machine=warn,
+        warn_waiting=lambda message: warn(message),
+        warn_budget=lambda message: warn(message),
+        queue_seconds=queue,
     )
     running = asyncio.create_task(job.run())
     await asyncio.sleep(chain.block_seconds + 0.1)

@@ -123,6 +123,31 @@ async def test_a_call_leaves_a_busy_miner_for_free_but_a_slow_one_stays():
 
 
 @virtual
+async def test_a_call_waits_for_its_turn_beyond_the_patience_and_says_why():
+    warnings = []
+    async with native_job(Miner(1, busy_until=60), patience=5, warn=warnings.append) as world:
+        (unit,) = await world.run(call_of())
+    assert unit.result().cost == CORE_SECOND
+    assert ["busy with other jobs" in each for each in warnings] == [True]
+
+
+@virtual
+async def test_the_wait_for_a_turn_has_a_limit():
+    async with native_job(Miner(1, busy_until=1000), queue=20) as world:
+        (unit,) = await world.run(call_of())
+        assert 20 < now() < 30
+    assert isinstance(unit.error, JobStalled)
+
+
+@virtual
+async def test_a_waiting_call_tries_every_miner():
+    *busy, idle = Miner(1, busy_until=100), Miner(2, busy_until=100), Miner(3)
+    async with native_job(*busy, idle) as world:
+        (unit,) = await world.run(call_of())
+    assert miner_of(unit) == idle.address
+
+
+@virtual
 async def test_a_call_beyond_the_patience_is_neither_duplicated_nor_failed():
     miners = Miner(1), Miner(2)
     async with native_job(*miners, patience=5) as world:
@@ -142,6 +167,20 @@ async def test_a_kept_unit_goes_to_its_miner_and_needs_no_room():
         world.job.add(kept.unit)
         await asyncio.sleep(1)
         assert (miner_of(kept), kept.result().cost) == (keeper.address, 0)
+
+
+@virtual
+async def test_a_kept_unit_fails_before_a_small_budget_pays_another_miner_for_it():
+    units = [Submitted(call_of(is_resumable=True)) for _ in range(2)]
+    miners = [Miner(number, free_nonces={unit.call.nonce}) for number, unit in enumerate(units)]
+    for miner, unit in zip(miners, units, strict=True):
+        miner.machine = msgspec.structs.replace(miner.machine, kept=[unit.unit.unit_id])
+    async with native_job(*miners, budget=3 * LIMIT // 2) as world:
+        for unit in units:
+            world.job.add(unit.unit)
+        await ended(units)
+        assert world.job.spent == 0
+    assert isinstance(units[1].error, BudgetSpent)
 
 
 # ---------------------------------------------------------------- money
@@ -173,6 +212,18 @@ async def test_no_call_is_ordered_that_the_budget_cannot_cover_in_full():
         assert [type(unit.error) for unit in units[2:]] == [BudgetSpent] * 2
         await world.job.top_up(10 * CORE_SECOND)
         assert (await world.run(call_of(8, limit=10)))[0].result().cost == 8 * CORE_SECOND
+
+
+@virtual
+async def test_a_budget_that_runs_out_warns_once_for_each_top_up():
+    warnings, call = [], lambda: call_of(9, limit=10)
+    async with native_job(Miner(1), budget=10 * CORE_SECOND, first=call(), warn=warnings.append) as world:
+        for count in (1, 2):
+            await world.run(call())
+            await asyncio.sleep(2)
+            assert len(warnings) == count
+            await world.job.top_up(10 * CORE_SECOND)
+    assert warnings[0].startswith("spent 0.09 NOR of the budget of 0.1 NOR")
 
 
 @virtual
@@ -360,15 +411,15 @@ async def test_different_replicas_are_both_paid_and_nobody_is_banned(journal, tm
     assert (len(journal.receipts(world.job.row)), journal.bans(ROOT)) == (2, {})
 
 
-@pytest.mark.parametrize(("size", "is_kept"), [(100, True), (100_000, False)])
 @virtual
-async def test_only_a_small_result_stays_at_its_miner_until_its_replica_arrives(size, is_kept):
-    fast, slow = Miner(1, stdout=bytes(size)), Miner(2, stdout=bytes(size), slowness=10)
+async def test_a_miner_keeps_a_megabyte_of_results_until_their_replicas_arrive():
+    fast, slow = (Miner(number, cores=6, stdout=bytes(250_000)) for number in (1, 2))
+    slow.slowness = 10
     async with native_job(fast, slow, replicas=2) as world:
-        (unit,) = world.submit(call_of())
-        await asyncio.sleep(5)
-        assert bool(fast.side.results) == is_kept
-        assert (await unit).cost == 11 * CORE_SECOND
+        units = world.submit(*(call_of(1 + number / 2) for number in range(6)))
+        await asyncio.sleep(8)
+        assert len(fast.side.results) == 4
+        assert all(unit.result() for unit in await ended(units))
 
 
 @virtual

@@ -106,3 +106,12 @@ def test_a_folder_serves_one_run_and_one_command() -> None:
     Path("out", NAME, "run").write_text("?")
     with pytest.raises(CommandError, match="is damaged"):
         open_and_write("echo", b"1")
+
+
+def test_a_resumed_run_deletes_the_file_that_a_killed_one_was_saving(tmp_path):
+    with opened_record(out := tmp_path / "resumed", ["true"], b""):
+        (out / "frames").mkdir()
+        for name in (".noria-0123456789abcdef.partial", "1.partial"):
+            (out / "frames" / name).touch()
+    with opened_record(out, ["true"], b""):
+        assert [path.name for path in (out / "frames").iterdir()] == ["1.partial"]

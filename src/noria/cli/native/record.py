@@ -93,6 +93,10 @@ def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> 
                     f"begin anew with another --output-dir, or delete {output_dir}"
                 )
             _write(folder / "run", run)
+        # A run that was killed while it saved a file has left its beginning.
+        for partial in output_dir.rglob(".noria-*.partial") if earlier else ():
+            with writing(partial):
+                partial.unlink()
         yield RunRecord(lines, run.id)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import math
 import secrets
 from collections import deque
 from collections.abc import Callable, Container
@@ -66,6 +67,8 @@ class NativeAssignment(DirectedAssignment):
         Tells the session to download chunks.
     uploaded, folder
         The ids of the blobs that the miner has, and of the folder that it got last.
+    left_at
+        When a call last moved to another miner.
     disk_problem
         Why this machine cannot store returned files at present.
     """
@@ -89,12 +92,13 @@ class NativeAssignment(DirectedAssignment):
         self.folder: FolderId | None = None
         self.sent_bytes = self.upload_bytes = 0
         self.disk_problem = self._note = ""
-        self._unsaved: set[int] = set()
+        self._unsaved: dict[int, int] = {}
+        """The bytes that each unacknowledged result takes in an answer, by number."""
         self._fetching: set[int] = set()
         self._fresh_polls: deque[Collect] = deque(maxlen=16)
         """The polls since the last cancellation. An older answer may ask the price of a cancelled call."""
         self._running = self._queued = self._held = self._needed = 0
-        self._retry_at, self.lacks_room = 0.0, False
+        self._retry_at, self.left_at, self.lacks_room = 0.0, -math.inf, False
 
     # ------------------------------------------------------------ queries
 
@@ -112,6 +116,11 @@ class NativeAssignment(DirectedAssignment):
     def slack(self) -> int:
         """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
         return self.budget.cap + self.budget.raising - self.budget.received - self.reserved
+
+    @property
+    def repeated_bytes(self) -> int:
+        """The size of the results that the miner sends again until they are acknowledged."""
+        return sum(self._unsaved.values())
 
     @property
     def is_cancelling(self) -> bool:
@@ -138,6 +147,11 @@ class NativeAssignment(DirectedAssignment):
     def is_busy(self) -> bool:
         """Whether a call of this job waits there for other people's calls."""
         return any(each.queued_seconds for each in self.pending)
+
+    @property
+    def is_in_queue(self) -> bool:
+        """Whether the miner answers, and lets a call wait for its turn."""
+        return self.is_answering and self.is_busy
 
     @property
     def is_downloading(self) -> bool:
@@ -212,7 +226,7 @@ class NativeAssignment(DirectedAssignment):
     def acknowledge(self, attempt: Attempt) -> None:
         """Let the miner forget a result."""
         if attempt.number in self._unsaved:
-            self._unsaved.remove(attempt.number)
+            del self._unsaved[attempt.number]
             self._to_acknowledge.add(attempt.number)
             self.has_news.set()
 
@@ -241,9 +255,12 @@ class NativeAssignment(DirectedAssignment):
                 attempt.away_seconds += seconds * is_online
             return
         queued = self._queued
-        for attempt in reversed([each for each in self.pending if not each.is_released]):
+        # The youngest calls wait. A kept one does so only if the miner has lost it since its offer.
+        for attempt in sorted(self.pending, key=lambda each: (each.is_kept, -each.number)):
+            if attempt.is_released:
+                continue
             if attempt.is_accepted:
-                waits = queued > 0 and not attempt.is_kept
+                waits = queued > 0
                 queued -= waits
                 attempt.ran_seconds += seconds * (not waits)
             else:
@@ -436,7 +453,7 @@ class NativeAssignment(DirectedAssignment):
         except MalformedResult as error:
             raise InvalidClaim(f"the output of unit {result.number} is invalid: {error}") from None
         self._count(signed)
-        self._unsaved.add(result.number)
+        self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         files = None
         if folder is not None and self._spool_folder is not None:
             attempt.spool = self._spool_folder / secrets.token_hex(16)

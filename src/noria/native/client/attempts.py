@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 MOVE_SECONDS: Final = 2.0
 """How long a call waits at a busy miner before it tries another. The time doubles with each move."""
+DOUBLINGS_MAX: Final = 5
 AWAY_SECONDS: Final = (15.0, 600.0)
 """A call waits for an unreachable miner for as long as it has run, within these bounds."""
 
@@ -89,8 +90,12 @@ class Attempt:
 
     @property
     def grace_seconds(self) -> float:
-        """How long the call waits for its miner to come back."""
-        return min(max(AWAY_SECONDS[0], self.ran_seconds), AWAY_SECONDS[1])
+        """How long the call waits for its miner to come back. A paid one waits longest."""
+        return (
+            AWAY_SECONDS[1]
+            if self.is_released
+            else min(max(AWAY_SECONDS[0], self.ran_seconds), AWAY_SECONDS[1])
+        )
 
     @property
     def should_move(self) -> bool:
@@ -98,9 +103,8 @@ class Attempt:
         if self.is_cancelled:
             return False
         if self.assignment.state == "ready":
-            return not self.is_released and self.queued_seconds > MOVE_SECONDS * 2**self.unit.moves
-        if self.is_released:
-            return self.away_seconds > AWAY_SECONDS[1]  # It is paid.
+            limit = MOVE_SECONDS * 2 ** min(self.unit.moves, DOUBLINGS_MAX)
+            return not (self.is_released or self.is_kept) and self.queued_seconds > limit
         return self.away_seconds > (self.grace_seconds if self.is_sent or self.is_kept else MOVE_SECONDS)
 
     def delete_spool(self) -> None:

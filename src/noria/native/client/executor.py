@@ -90,6 +90,9 @@ class NativeExecutor(futures.Executor):
         Number of miners that run each call; one by default. Results that differ raise `NoAgreement`.
     miners
         Highest number of members to hire, 16 by default, or their addresses.
+    patience
+        Seconds without a running call after which the waiting ones raise `JobStalled`. By default that is
+        300, but calls wait a week for their turn at miners that run other jobs.
     packages
         Installed packages that the miners install beside those that a call imports.
     seed
@@ -117,7 +120,7 @@ class NativeExecutor(futures.Executor):
         max_price: str | int | None = None,
         miners: int | Sequence[Address] | None = None,
         deadline: float | None = None,
-        patience: float = PATIENCE_SECONDS,
+        patience: float | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
         wallet: Wallet | None = None,
@@ -136,7 +139,7 @@ class NativeExecutor(futures.Executor):
             max_price=max_price,
             miners=MINERS if miners is None else miners,
             deadline=deadline,
-            patience=patience,
+            patience=PATIENCE_SECONDS if patience is None else patience,
             wallet=wallet,
             public=False,
             title=title,
@@ -145,7 +148,7 @@ class NativeExecutor(futures.Executor):
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
         spools = None if folder is None else PrivateFolder()
         job = NativeJobThread(
-            settings, lambda: folder is not None and folder.is_full, spools.path if spools else None
+            settings, lambda: folder is not None and folder.is_full, spools.path if spools else None, patience
         )
         if spools is not None:
             # `NoAgreement` keeps files in there.

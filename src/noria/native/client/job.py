@@ -17,7 +17,7 @@ import msgspec
 from noria.bindings.access import ChainAccessError
 from noria.market.messages import NativeOffer
 from noria.market.requester.assignment.connection import Connection, WorkTransport
-from noria.market.requester.budget import AssignmentBudget
+from noria.market.requester.budget import WARN_DENOMINATOR, WARN_NUMERATOR, AssignmentBudget
 from noria.market.requester.directed.job import DirectedJob, Exchange
 from noria.market.requester.errors import (
     BudgetSpent,
@@ -46,15 +46,17 @@ from noria.primitives.types import Address, Wei
 
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
-REPEATED_BYTES_MAX: Final = 32 << 10
-"""A larger result is acknowledged while it waits for its replica. Otherwise such results could fill the
-answers of two miners, each of which hides what the other waits for."""
+REPEATED_BYTES_MAX: Final = 1 << 20
+"""Beyond this much at one miner, results are acknowledged while they wait for their replicas. Otherwise they
+could fill the answers of two miners, each of which hides what the other waits for."""
 TICK_SECONDS_MAX: Final = 1.0
 """A longer tick counts as this long, because the process has slept."""
 OFFLINE_SECONDS: Final = 86_400.0
 """How long a job waits while it sees neither miners nor blocks. Miners keep results for as long."""
 BLOCK_SECONDS_MAX: Final = 30.0
 """A job that sees no miner and no block for this long takes its own machine to be offline."""
+QUEUE_SECONDS: Final = 7 * 86_400.0
+"""How long calls wait for their turn at miners that answer, unless the user has set `patience`."""
 WARN_SECONDS: Final = 30.0
 LACKS_MONEY: Final = "calls wait, because each reserves its whole time limit: lower that, or raise the budget"
 
@@ -84,11 +86,14 @@ class NativeJob(DirectedJob[NativeAssignment]):
         spool_folder: Path | None = None,
         warn_machine: Callable[[str], None] = lambda _: None,
         warn_waiting: Callable[[str], None] = lambda _: None,
+        warn_budget: Callable[[str], None] = lambda _: None,
+        queue_seconds: float = QUEUE_SECONDS,
         is_paused: Callable[[], bool] = bool,
     ) -> None:
         super().__init__(chain, transport, config, journal=journal, warn=warn_machine)
         self._machines, self._spool_folder, self._is_paused = machines, spool_folder, is_paused
         self._warn_machine, self._warn_waiting, self._warned = warn_machine, warn_waiting, set[object]()
+        self._warn_budget, self._queue_seconds, self._queued_seconds = warn_budget, queue_seconds, 0.0
         self._loop = asyncio.get_running_loop()
         self._close_seconds += chain.confirmation_wait_seconds
         self._units: dict[WorkUnit, NativeUnit] = {}
@@ -149,6 +154,7 @@ class NativeJob(DirectedJob[NativeAssignment]):
             raise JobNotOpened("the job is not open yet: submit the first call, then try again")
         await self._chain.top_up(self.number, amount)
         self._total += amount
+        self._warned.discard(self._warn_budget)
         self._changed.set()
 
     def _hire(
@@ -220,8 +226,7 @@ class NativeJob(DirectedJob[NativeAssignment]):
             self._deliver(unit)
         elif replicas > 1:
             for attempt in unit.attempts:
-                result = attempt.result if attempt.is_complete else None
-                if result is not None and len(result.output) + len(result.log) > REPEATED_BYTES_MAX:
+                if attempt.is_complete and attempt.assignment.repeated_bytes > REPEATED_BYTES_MAX:
                     attempt.assignment.acknowledge(attempt)
 
     def _deliver(self, unit: NativeUnit) -> None:
@@ -302,8 +307,9 @@ class NativeJob(DirectedJob[NativeAssignment]):
         others = [each for each in fitting if each not in keepers]
         roomy = self._by_preference(unit, [each for each in others if each not in promised])
         chosen = self._payable(unit, [*keepers, *roomy], count)
-        # Another miner would run a kept call again, so it waits while its keeper's money is only reserved.
-        if len(chosen) < count or any(each.pending and each not in chosen for each in keepers[:count]):
+        if sum(each in keepers for each in chosen) < (kept := min(count, len(keepers))):
+            self._wait(unit, kept, keepers, promised)  # Another miner would charge for the call again.
+        elif len(chosen) < count:
             self._wait(unit, count, fitting, promised)
         elif not self._begin(unit):
             self._fail(unit, CancelledError())
@@ -361,8 +367,11 @@ class NativeJob(DirectedJob[NativeAssignment]):
             for attempt in [each for each in assignment.attempts.values() if each.should_move]:
                 unit = attempt.unit
                 idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
-                for target in self._payable(unit, self._by_preference(unit, idle), 1):
+                # A miner's other jobs show only when a call waits there, so the call tries all in turn.
+                idle = sorted(self._by_preference(unit, idle), key=lambda each: each.left_at)
+                for target in self._payable(unit, idle, 1):
                     unit.moves += assignment.state == "ready"
+                    assignment.left_at = self._clock()
                     attempt.assignment.cancel(attempt)
                     target.start(unit)
 
@@ -395,6 +404,10 @@ class NativeJob(DirectedJob[NativeAssignment]):
         self._changed.set()
         if (problem := self._disk_problem) and problem != PAUSED:
             self._warn_once(self._warn_machine, problem)
+        if self.spent * WARN_DENOMINATOR >= self._total * WARN_NUMERATOR:
+            spent, budget = exact_amount(self.spent), exact_amount(self._total)
+            advice = "call executor.top_up(…) if more work remains"
+            self._warn_once(self._warn_budget, f"spent {spent} of the budget of {budget}: {advice}")
         progress = self._counts.done, self._counts.failed, sum(each.pieces for each in self._connections)
         if (
             progress != self._progress
@@ -402,11 +415,15 @@ class NativeJob(DirectedJob[NativeAssignment]):
             or not self._units
             or any(each.is_working for each in assignments)
         ):
-            self._progress, self._stalled_seconds, self._offline_seconds = progress, 0.0, 0.0
+            self._progress = progress
+            self._stalled_seconds = self._offline_seconds = self._queued_seconds = 0.0
             return
         # This machine may be the one that is cut off, unless it reaches a miner or sees new blocks.
         self._offline_seconds += seconds
-        if is_online or self._head != self._seen_head:
+        if any(each.is_in_queue for each in assignments):
+            self._queued_seconds += seconds
+            self._stalled_seconds = self._offline_seconds = 0.0
+        elif is_online or self._head != self._seen_head:
             self._stalled_seconds += self._offline_seconds * (self._offline_seconds <= BLOCK_SECONDS_MAX)
             self._offline_seconds, self._seen_head = 0.0, self._head
         away = [
@@ -417,11 +434,15 @@ class NativeJob(DirectedJob[NativeAssignment]):
         ]
         limit = self._config.patience + self._chain.confirmation_wait_seconds
         limit += max((each.grace_seconds for each in away), default=0.0)
-        if self._stalled_seconds > limit or self._offline_seconds > OFFLINE_SECONDS:
-            waited = rough_duration(max(self._stalled_seconds, self._offline_seconds))
+        if (
+            self._stalled_seconds > limit
+            or self._offline_seconds > OFFLINE_SECONDS
+            or self._queued_seconds > self._queue_seconds
+        ):
+            waited = rough_duration(self._stalled_seconds + self._offline_seconds + self._queued_seconds)
             advice = f"no call has run for {waited}: raise `patience` to wait longer"
             self._fail_all(JobStalled(f"{advice}. {explain(self.view())}"))
-        elif self._stalled_seconds > WARN_SECONDS:
+        elif self._stalled_seconds + self._queued_seconds > WARN_SECONDS:
             self._warn_once(self._warn_waiting, str(explain(self.view())))
 
     def _warn_once(self, warn: Callable[[str], None], message: str) -> None:

@@ -13,7 +13,7 @@ from noria.bindings.members import is_member, read_members
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
-from noria.client.job.warnings import MachineTrouble
+from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS
 from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
@@ -21,7 +21,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
-from noria.native.client.job import NativeJob
+from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.search import MinerOffer, NativeSearch, no_machine
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
@@ -59,7 +59,8 @@ def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call:
 class NativeJobThread(JobThread):
     """A `JobThread` for native units, whose results are `NativeResult`. The first unit chooses the miners.
 
-    Returned files arrive in `spool_folder`; without it, none are downloaded.
+    Returned files arrive in `spool_folder`; without it, none are downloaded. Calls wait `queue_seconds` for
+    their turn at busy miners.
     """
 
     def __init__(
@@ -67,8 +68,9 @@ class NativeJobThread(JobThread):
         settings: JobThreadSettings,
         is_paused: Callable[[], bool] = bool,
         spool_folder: Path | None = None,
+        queue_seconds: float | None = None,
     ) -> None:
-        self._spool_folder = spool_folder
+        self._spool_folder, self._queue_seconds = spool_folder, queue_seconds or QUEUE_SECONDS
         super().__init__(settings, is_paused)
 
     def _find_program(self) -> JobProgram:
@@ -104,6 +106,8 @@ class NativeJobThread(JobThread):
             spool_folder=self._spool_folder,
             warn_machine=partial(self._warn, kind=MachineTrouble),
             warn_waiting=self._warn_waiting,
+            warn_budget=partial(self._warn, kind=BudgetRunsOut),
+            queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,
         )
         return job, config
