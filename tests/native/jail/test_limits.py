@@ -1,11 +1,13 @@
 """A call that exceeds a limit ends, and nothing else does. Every runaway here is bounded by itself too."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 
 from noria._core import MachineFailure
-from noria.native.jail import watch
+from noria.native.calls import Call
+from noria.native.jail import exchange, watch
 from noria.work.receipts import Status
 from tests.native.jails import require_jail
 
@@ -35,6 +37,16 @@ def assert_ends(bench, source, status, reason, **limits):
 def test_runaway_memory_ends_the_call(new_bench, source):
     reason = "it used more than 64 MiB of memory"
     assert_ends(new_bench(), source, Status.MEMORY_LIMIT, reason, memory_bytes=64 * MIB)
+
+
+def test_a_stopped_node_neither_charges_its_pause_nor_ends_the_call(monkeypatch):
+    times = iter([0, 1, 3601, 3603])
+    monkeypatch.setattr(exchange, "time", SimpleNamespace(monotonic=lambda: next(times)))
+    running = exchange.Exchange(None, Call(1, 64 * MIB, 60, b"", ("true",)))
+    running.is_running = True
+    for _ in range(3):
+        running.check_time()
+    assert running.milliseconds == 1000 * (3 + exchange.PAUSE_SECONDS_MAX)
 
 
 def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_path, monkeypatch):

@@ -27,6 +27,8 @@ from noria.work.receipts import Status
 
 COPY_SECONDS: Final = 1800
 """The limit for the free time in which the worker links, sends or removes files."""
+PAUSE_SECONDS_MAX: Final = 5
+"""A longer gap between two checks counts as this long: the node was stopped, and the call may have ended."""
 STDOUT_IN_LOG_BYTES: Final = 4096
 _SIGNALS: Final = {number.value: number.name for number in signal.Signals}
 
@@ -46,7 +48,7 @@ class Exchange:
     def __init__(self, jail: Jail, call: Call) -> None:
         self._jail = jail
         self._call = call
-        self._since = time.monotonic()
+        self._since = self._checked = time.monotonic()
         self.is_running = False
         self.milliseconds = 0
         self.log = b""
@@ -54,7 +56,9 @@ class Exchange:
 
     def check_time(self) -> None:
         """Update `milliseconds`, and raise if the call or the worker has taken too long."""
-        seconds = time.monotonic() - self._since
+        now = time.monotonic()
+        self._since += max(0, now - max(self._checked, self._since) - PAUSE_SECONDS_MAX)
+        self._checked, seconds = now, now - self._since
         if self.is_running:
             self.milliseconds = min(round(seconds * 1000), self._call.seconds * 1000)
             if seconds > self._call.seconds:
