@@ -14,7 +14,6 @@ import inspect
 import json
 import multiprocessing
 import os
-import pwd
 import re
 import shutil
 import statistics
@@ -106,7 +105,9 @@ def need_program(name: str, package: str) -> str:
     return found
 
 
-def output_of(*command: str | Path, **variables: str) -> bytes:
+def output_of(*command: str | Path) -> bytes:
+    """Run a command with the current folder as its home. Blender takes that folder from ``PWD``."""
+    variables = dict.fromkeys(("HOME", "PWD"), str(Path.cwd()))
     return subprocess.check_output(
         command, stdin=subprocess.DEVNULL, env=os.environ | variables, timeout=LIMIT_SECONDS
     )
@@ -202,6 +203,12 @@ def fit(seed: int, trees: int) -> float:
     return float(xgboost.train({"nthread": 1, "eta": 0.02}, data, trees).predict(data).std())
 
 
+def load_xgboost() -> None:
+    """Import it here, so that the miners install the optional packages that Dask's workers import with it."""
+    need_modules("xgboost", "distributed", package="xgboost-cpu distributed")
+    fit(0, 1)
+
+
 def on_dask(calls: int, trees: int) -> Timed:
     """Time the calls on a warm cluster or, without calls, the cluster's start and its first result."""
     # A script of its own, because Dask's workers would import this module and Noria.
@@ -211,9 +218,8 @@ def on_dask(calls: int, trees: int) -> Timed:
 
 
 def measure_fits(run: Run) -> list[Row]:
-    need_modules("xgboost", "distributed", package="xgboost-cpu distributed")
+    load_xgboost()
     calls, trees = run.size(100, 10), 100
-    fit(0, 1)
     for _ in range(2):
         begin = time.process_time()
         fit(0, trees)
@@ -230,7 +236,7 @@ def measure_fits(run: Run) -> list[Row]:
 
 
 def measure_first(run: Run) -> list[Row]:
-    need_modules("xgboost", "distributed", package="xgboost-cpu distributed")
+    load_xgboost()
     with warm_job(run.node, lambda executor: executor.submit(fit, 0, 1)):
         openings = []
 
@@ -277,13 +283,13 @@ def take_frames(folder: Path, count: int) -> list[str]:
 
 def measure_frames(run: Run) -> list[Row]:
     need_program("blender", "blender")
-    parallel, home = need_program("parallel", "parallel"), str(Path.cwd())
-    output_of("blender", "-b", "-P", ROOT / "examples" / "blender" / "scene.py", HOME=home)
+    parallel = need_program("parallel", "parallel")
+    output_of("blender", "-b", "-P", ROOT / "examples" / "blender" / "scene.py")
     frames, seconds = range(1, run.size(20, 4) + 1), run.size(5, 2)
 
     def cost(samples: int) -> float:
         before = sum(os.times()[2:4])
-        output_of(*render(samples, 1), HOME=home)
+        output_of(*render(samples, 1))
         return sum(os.times()[2:4]) - before
 
     least = cost(1)
@@ -299,7 +305,7 @@ def measure_frames(run: Run) -> list[Row]:
 
     def on_parallel() -> Timed:
         begin = time.perf_counter()
-        output_of(parallel, f"-j{MINERS}", "-q", *render(samples, "{}"), ":::", *map(str, frames), HOME=home)
+        output_of(parallel, f"-j{MINERS}", "-q", *render(samples, "{}"), ":::", *map(str, frames))
         return time.perf_counter() - begin, take_frames(Path(), len(frames))
 
     ours, theirs = compare(1, on_miners, on_parallel)
@@ -321,27 +327,24 @@ def upload(node: str, path: Path) -> tuple[float, str, float]:
     return seconds, digest, int(peak) * 1024 / 10**6
 
 
-def sshd_command(sshd: str, user: pwd.struct_passwd, folder: Path, port: int) -> list[str]:
+def sshd_command(sshd: str, folder: Path, port: int) -> list[str]:
     """Write new keys and settings, so that the server needs nothing from the system's or the user's."""
     for name in ("host", "user"):
         output_of("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / name)
     (folder / "known").write_text(f"[127.0.0.1]:{port} {(folder / 'host.pub').read_text()}")
     (folder / "config").write_text(SSHD.format(folder=folder, port=port))
     command = [sshd, "-D", "-e", "-f", str(folder / "config")]
-    if user.pw_uid == os.getuid():
-        return command
-    for path in (folder, folder / "host"):
-        os.chown(path, user.pw_uid, user.pw_gid)
-    return ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", *command]
+    # Root's server needs the folder /run/sshd, so it gets a /run that no other process sees.
+    private = 'mount -t tmpfs none /run && mkdir -m 755 /run/sshd && exec "$@"'
+    return command if os.getuid() else ["unshare", "--mount", "sh", "-c", private, "sh", *command]
 
 
 def measure_upload(run: Run) -> list[Row]:
     scp, sshd = need_program("scp", "openssh-client"), need_program("sshd", "openssh-server")
-    user = pwd.getpwuid(os.getuid()) if os.getuid() else pwd.getpwnam("nobody")
     path, megabytes = Path("large.bin").absolute(), run.size(1000, 100)
     with path.open("wb") as file:
         file.writelines(os.urandom(10**6) for _ in range(megabytes))
-    with running("sshd", partial(sshd_command, sshd, user)) as server, new_process() as client:
+    with running("sshd", partial(sshd_command, sshd)) as server, new_process() as client:
         folder, peaks = server.log.parent, []
 
         def to_miner() -> Timed:
@@ -354,7 +357,7 @@ def measure_upload(run: Run) -> list[Row]:
             options += ["-oIdentityAgent=none", f"-oUserKnownHostsFile={folder}/known"]
             options += ["-oGlobalKnownHostsFile=none", "-l", str(SCP_KIBIBITS_PER_SECOND)]
             begin = time.perf_counter()
-            output_of(scp, *options, path, f"{user.pw_name}@{server.host}:{folder}/copy")
+            output_of(scp, *options, path, f"{server.host}:{folder}/copy")
             seconds = time.perf_counter() - begin
             with (folder / "copy").open("rb") as copy:
                 return seconds, hashlib.file_digest(copy, "sha256").hexdigest()
@@ -398,7 +401,7 @@ def main() -> None:
             except PeerMissing as problem:
                 print(f"{name} skipped: {problem}")
             else:
-                print(f"{name} took {time.monotonic() - begin:.0f} s: {rows[-1].measured}", file=sys.stderr)
+                print(f"{name} took {time.monotonic() - begin:.0f} s", file=sys.stderr)
     if rows:
         notes = [" ".join([*run.notes, verdict(rows)])]
         publish("native", [target_table("The native tier", rows)], notes, record=options.record)
