@@ -128,8 +128,8 @@ def test_plain_values_and_own_classes_return_exactly(run):
 
 def test_a_chunk_returns_a_list_and_shares_its_first_pieces(send):
     function = NativeFunction(lambda n: n + 1)
-    first, second = function.chunk([(1,), (2,)], 0, 2), function.chunk([(3,)], 2, 2)
-    assert (send(first), send(second), send(function.chunk([(3,)], 0, 1))) == ([2, 3], [4], 4)
+    first, second = function.chunk([(1,), (2,)], 2), function.chunk([(3,)], 2)
+    assert (send(first), send(second), send(function.chunk([(3,)], 1))) == ([2, 3], [4], 4)
     assert list(map(id, first.pieces[:3])) == list(map(id, second.pieces[:3]))
     assert first.packages == ()
 

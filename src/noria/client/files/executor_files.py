@@ -51,6 +51,8 @@ class ExecutorFiles:
         Whether to refuse all files, and never to repeat a call.
     bytes_max
         The largest size of a call's folder.
+    keeps_tmp
+        Whether files below a top-level ``tmp`` return.
 
     Attributes
     ----------
@@ -72,6 +74,7 @@ class ExecutorFiles:
         *,
         is_confidential: bool = False,
         bytes_max: int = FOLDER_BYTES_MAX,
+        keeps_tmp: bool = False,
     ) -> None:
         if isinstance(files, str | bytes | os.PathLike):
             raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
@@ -86,7 +89,7 @@ class ExecutorFiles:
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
         self._unsaved = _Unsaved()
-        self._lookups = Lookups()
+        self._lookups = Lookups(keeps_tmp=keeps_tmp)
         self._least = SCRATCH
         self._empty = Snapshot([], self._base, bytes_max)
         self.snapshot()

@@ -49,9 +49,10 @@ SYSTEM: Final = ("/tmp", "/dev", "/dev/null", "/", "//", ".", "..")
 
 
 class Lookups:
-    """Checks the first calls of each function of one executor."""
+    """Checks the first calls of each function of one executor. Native calls keep ``tmp``."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, keeps_tmp: bool = False) -> None:
+        self._keeps_tmp = keeps_tmp
         self._checked: Counter[Hashable] = Counter()
         self._warned: set[tuple[Hashable, type[Warning]]] = set()
 
@@ -72,6 +73,8 @@ class Lookups:
         paths = paths_in(values) if around and source else []
         values += own
         found = surprises(names, texts, values, source)
+        if self._keeps_tmp:
+            found.pop(FileNotWritten, None)
         if moved := next((path for path in paths if path.parts[:2] == ("/", NUMBERED)), None):
             found[FileNotSent] = (
                 f"uses {min(around)}, but gets a path as {str(moved)!r}, without its folders and neighbours: "

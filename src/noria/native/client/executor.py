@@ -46,14 +46,14 @@ from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, WorkUnit
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
-from noria.native.client.functions import NativeCall, NativeFunction
+from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
 from noria.native.client.limits import limits_of, refuse_options
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.requirements import named
-from noria.native.client.seeds import CALL_SEEDED
 from noria.native.client.thread import NativeJobThread
+from noria.native.kit.calls import call_apart, call_seeded
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.functions import Arguments
@@ -132,7 +132,9 @@ class NativeExecutor(futures.Executor):
         **refused: object,
     ) -> None:
         refuse_options(refused)
-        self._configure(limits_of(cores_per_call, memory, time_limit), packages, seed, files, output)
+        self._configure(
+            limits_of(cores_per_call, memory, time_limit), packages, seed, files, output, trust_results
+        )
         options = JobOptions(
             node=node,
             replicas=1 if replicas is None else replicas,
@@ -153,7 +155,7 @@ class NativeExecutor(futures.Executor):
         if spools is not None:
             # `NoAgreement` keeps files in there.
             weakref.finalize(job, PrivateFolder.remove, spools)
-        self._open(job, JobLifetime(job, self._files, console, closing_lines), CALLS_AT_ONCE, trust_results)
+        self._open(job, JobLifetime(job, self._files, console, closing_lines), CALLS_AT_ONCE)
         self.job = JobHandle(job, Corrections(), self._calls.graph)
 
     @classmethod
@@ -192,11 +194,9 @@ class NativeExecutor(futures.Executor):
             limits = limits_of(cores_per_call, min(limits.memory_bytes, total_memory_bytes()), time_limit)
         workers = min(calls_at_once(limits), max_workers or calls_at_once(limits))
         self = cls.__new__(cls)
-        self._configure(limits, packages, seed, files, output)
+        self._configure(limits, packages, seed, files, output, trust_results)
         job = LocalJob(limits, workers)
-        self._open(
-            job, JobLifetime(job, self._files, console_for(progress), local_summary), workers, trust_results
-        )
+        self._open(job, JobLifetime(job, self._files, console_for(progress), local_summary), workers)
         return self
 
     def _configure(
@@ -206,20 +206,22 @@ class NativeExecutor(futures.Executor):
         seed: int | None,
         files: Iterable[AnyPath] | None,
         output: AnyPath | None,
+        trusts: bool,
     ) -> None:
+        if type(trusts) is not bool:
+            raise TypeError(f"trust_results must be True or False, not {trusts!r:.40}")
+        self._trusts = trusts
         self._packages = packages if isinstance(packages, str) else tuple(packages)
         named(self._packages)
         self._limits, self._streams = limits, RandomStreams(seed)
-        self._files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX)
+        self._files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
         self._pins: dict[Hashable, dict[str, str]] = {}
         # The header takes one part.
         self._shared = SharedParts(BUFFERS_MAX - 1)
 
-    def _open(
-        self, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int, trusts: bool
-    ) -> None:
+    def _open(self, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int) -> None:
         self._job, self._lifetime, self._calls = job, lifetime, lifetime.calls
-        self._workers, self._trusts = workers, trusts
+        self._workers = workers
         finish_at_exit(lifetime)
         shuffle_in_tasks()
 
@@ -237,7 +239,7 @@ class NativeExecutor(futures.Executor):
         return self._submit(fn, *self._files.submitted(fn, args, kwargs, is_kept=False))
 
     def _submit(self, fn: Callable[..., T], arguments: Arguments, files: UnitFiles) -> NativeFuture[T]:
-        name, kind = _name(fn), kind_of(fn)
+        name, kind = name_of(fn), kind_of(fn)
 
         def start(function: Any, arguments: Arguments) -> NativeFuture[T]:
             label, call = call_label(name, *arguments), function.call(*arguments)
@@ -297,9 +299,9 @@ class NativeExecutor(futures.Executor):
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         items, is_lazy = zip(*iterables, strict=False), buffersize is not None
         everything = [] if is_lazy else list(items)
-        name, kind, streams, counter = _name(fn), kind_of(fn), self._streams, self._calls.counter
-        target = partial(CALL_SEEDED, fn) if streams.is_seeded else fn
-        function = self._prepare(target if chunksize else partial(CALL_SOME, target))
+        name, kind, streams, counter = name_of(fn), kind_of(fn), self._streams, self._calls.counter
+        target = partial(call_seeded, fn) if streams.is_seeded else fn
+        function = self._prepare(target if chunksize else partial(call_apart, CALL_SOME, target))
         key = streams.next_key(b"map " + name.encode()) if streams.is_seeded else b""
         files = MapFiles(self._files, fn, kind, items if is_lazy else everything)
         counter.expect(len(everything))
@@ -309,7 +311,7 @@ class NativeExecutor(futures.Executor):
             unit, label = files.unit(first, calls), chunk_label(name, calls, first)
             if key:
                 calls = [(streams.key(key, index), *call) for index, call in enumerate(calls, first)]
-            call = function.chunk(calls, first, chunksize) if chunksize else function.call((calls, CHUNK_NS))
+            call = function.chunk(calls, chunksize) if chunksize else function.call((calls, CHUNK_NS))
             may_split = not chunksize and len(calls) > 1
             future = self._start(
                 name, call, unit, kind, label, may_split=may_split, is_next=is_next, is_bounded=True
@@ -383,7 +385,7 @@ class NativeExecutor(futures.Executor):
     def _seeded(self, fn: Callable[..., T]) -> Callable[..., T]:
         if not self._streams.is_seeded:
             return fn
-        return partial(CALL_SEEDED, fn, self._streams.next_key(_name(fn).encode()))
+        return partial(call_seeded, fn, self._streams.next_key(name_of(fn).encode()))
 
     def _header(self, **what: Any) -> Call:
         return msgspec.structs.replace(self._limits, nonce=os.urandom(NONCE_BYTES), **what)
@@ -440,9 +442,3 @@ class NativeExecutor(futures.Executor):
         self._calls.counter.expect(calls)
         self._calls.track(future, calls)
         return future
-
-
-def _name(fn: Callable[..., Any]) -> str:
-    while isinstance(fn, partial):
-        fn = fn.func
-    return str(getattr(fn, "__qualname__", type(fn).__qualname__))

@@ -13,11 +13,12 @@ from typing import Any, Final, NamedTuple
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.native.calls import HEADER_BYTES_MAX
-from noria.native.client.imports import Needs, needs_of
+from noria.native.client.imports import Needs, needs_of, warn_of_gaps
 from noria.native.client.kit import packed_kit
 from noria.native.client.pickling import Parcel
 from noria.native.client.requirements import named
 from noria.native.client.results import decode_output
+from noria.native.kit.calls import call_apart, call_seeded
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import CannotTravel
 from noria.work.guest.container import MAX_ARCHIVE_BYTES
@@ -78,7 +79,7 @@ class NativeFunction:
     ) -> None:
         if not callable(fn):
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
-        self.name = str(getattr(fn, "__qualname__", None) or type(fn).__qualname__)
+        self.name = name_of(fn)
         self.kind = kind_of(fn)
         self._fn, self._trusts, self._streams = fn, trusts, streams
         modules, self._pins = named(packages)
@@ -96,14 +97,12 @@ class NativeFunction:
     def freeze(self) -> None:
         """Do nothing: the function and its data are copied already."""
 
-    def call(
-        self, positional: Sequence[object], named: Mapping[str, object] | None = None, *, index: int = 0
-    ) -> NativeCall:
+    def call(self, positional: Sequence[object], named: Mapping[str, object] | None = None) -> NativeCall:
         """Encode one call."""
         return self._unit([tuple(positional)], dict(named or {}), is_chunk=False)
 
-    def chunk(self, calls: list[tuple[Any, ...]], first: int, chunksize: int) -> NativeCall:
-        """Encode calls of a map, from position `first`. With `chunksize` 1, the unit returns no list."""
+    def chunk(self, calls: list[tuple[Any, ...]], chunksize: int) -> NativeCall:
+        """Encode calls of a map. With `chunksize` 1, the unit returns no list."""
         return self._unit(calls, {}, is_chunk=chunksize > 1)
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
@@ -117,7 +116,8 @@ class NativeFunction:
                 states = self._generators | generator_states((*call, *named.values()))
                 self._streams.check_generators(self.name, states)
         pins = arguments.needs.pins | self._pins
-        pieces = packed_kit(), arguments.sources, function.parcel.data, arguments.parcel.data
+        seeded = b"torch" if "torch" in pins and self._streams and self._streams.is_seeded else b""
+        pieces = packed_kit(), arguments.sources, function.parcel.data, arguments.parcel.data + seeded
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
             raise ArchiveTooLarge(
                 f"{self.name} and its arguments have {size:,} bytes, and a call has at most "
@@ -139,8 +139,18 @@ class NativeFunction:
             key = imports, frozenset(parcel.words | (base.parcel.words if base else set()))
             if key not in self._found:
                 needs = needs_of(*key)
+                warn_of_gaps(
+                    self.name, needs.words, [*parcel.lines, *(one.file for one in needs.sources.values())]
+                )
                 is_same = base is not None and needs.sources == base.needs.sources
                 self._found[key] = needs, base.sources if base and is_same else pickle.dumps(needs.sources)
             sourced = self._found[key][0].sources
             if parcel.copied.isdisjoint(sourced):
                 return _Packed(parcel, imports, *self._found[key])
+
+
+def name_of(fn: Callable[..., Any]) -> str:
+    """Return the name of the user's function, also behind the executor's wrappers."""
+    while isinstance(fn, partial):
+        fn = fn.args[0] if fn.func is call_seeded else fn.args[1] if fn.func is call_apart else fn.func
+    return str(getattr(fn, "__qualname__", type(fn).__qualname__))

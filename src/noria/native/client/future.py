@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import UserDict
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -9,13 +10,15 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from noria.client.errors import failure
-from noria.client.files.errors import NeedsOwnUnit
+from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.output import OutputFolder, Streamed, saved_names
 from noria.client.files.unit_files import UnitFiles
+from noria.client.job.warnings import warn_of_job
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.calls import Call
 from noria.native.client.result import NativeResult
+from noria.native.jail.worker import ESCAPE, LOST
 from noria.native.outputs import split_output
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
@@ -26,6 +29,8 @@ from noria.work.workers import Outcome
 T = TypeVar("T")
 
 REASON_BYTES: Final = 300
+ESCAPED: Final = re.compile(rf"\A{ESCAPE}(?=(tmp|dev)(/|\Z))")
+LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})\n\Z")
 FAILURES: Final = {
     Status.OUT_OF_FUEL: "{name} reached its time limit of {seconds:,} s: raise time_limit (--time-limit)",
     Status.MEMORY_LIMIT: "{name} was ended, because {reason}: raise memory (--memory)",
@@ -100,13 +105,18 @@ class NativeFuture(NetworkFuture[T]):
         if entries and files.deliver is not None:
             assert isinstance(result, NativeResult)
             read = (result.files or FolderSource(EMPTY_FOLDER, {})).read
-            streams = {each.path: Streamed(each.size, partial(map, read, each.chunks)) for each in entries}
+            streams = {
+                ESCAPED.sub("", each.path): Streamed(each.size, partial(map, read, each.chunks))
+                for each in entries
+            }
             try:
                 files.deliver(streams, result.unit_id)
             except (OSError, MalformedResult) as error:
                 self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
                 raise
             self._saved = saved_names(streams)
+        if lost := LOSS.search(outcome.log.decode(errors="replace")):
+            warn_of_job(f"files of {self._name} may be incomplete: {printable(lost[1])}", FileNotWritten)
         return value
 
 

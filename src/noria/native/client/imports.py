@@ -4,26 +4,37 @@ from __future__ import annotations
 
 import ast
 import dis
+import io
+import os
 import pickle
+import re
 import sys
+import warnings
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import is_dataclass
+from enum import Enum
 from functools import lru_cache
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import decode_source, resolve_name
+from itertools import product
 from pathlib import Path
-from types import CodeType
-from typing import Final, NamedTuple
+from types import CodeType, FunctionType
+from typing import Any, Final, NamedTuple
 
+from noria.client.files.errors import FileNotSent
+from noria.client.files.lookups import LOOKUPS
 from noria.native.client.requirements import Installed, pinned, places, providers
 from noria.native.kit.modules import Source
 from noria.work.capture.origins import CannotTravel
-from noria.work.guest.encoder import WRITERS
+from noria.work.results.notices import SandboxWarning
 
 PRESENT: Final = sys.stdlib_module_names | {"__main__", "cloudpickle", "noria"}
 """The top-level modules that every jail has."""
-DATA: Final = frozenset({"ndarray", "DataFrame", "Series", "SimpleNamespace", "Namespace", "defaultdict"})
+GENERATORS: Final = frozenset({"Random", "RandomState", "Generator"})
+TEXT: Final = "'"
+"""Marks the short string constants among the names that code reads."""
+TEXT_MAX: Final = 100
+JAILS_OWN: Final = re.compile(r"HOME|PATH|PYTHONPATH|TMPDIR|LANG|\w+_THREADS")
 NEVER_TRUE: Final = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 
 
@@ -32,6 +43,7 @@ class Needs(NamedTuple):
 
     sources: dict[str, Source]
     pins: dict[str, str]
+    words: set[str]
 
 
 def needs_of(imports: Iterable[str], words: Iterable[str]) -> Needs:
@@ -67,7 +79,24 @@ def needs_of(imports: Iterable[str], words: Iterable[str]) -> Needs:
             for name, (file, text) in sorted(files.items())
         },
         pins,
+        used,
     )
+
+
+def warn_of_gaps(name: str, words: set[str], files: Iterable[str]) -> None:
+    """Warn if the code in these files would silently miss an environment variable or a file beside it."""
+    texts = sorted(word[1:] for word in words if word[0] == TEXT)
+    if not words.isdisjoint(("environ", "getenv")):
+        for text in (one for one in texts if one in os.environ and not JAILS_OWN.fullmatch(one)):
+            remedy = "read it in the main program, and pass the value"
+            warnings.warn(f"{name} may read ${text}, which a call lacks: {remedy}", SandboxWarning, 1)
+    if "__file__" in words and not words.isdisjoint(LOOKUPS):
+        for folder, text in product({Path(file).parent for file in files}, texts):
+            if text.strip("/.") and text[0] != "/" and os.path.lexists(path := folder / text):
+                remedy = "pass it as a Path argument"
+                warnings.warn(
+                    f"{name} may look for {str(path)!r}, which stays here: {remedy}", FileNotSent, 1
+                )
 
 
 @lru_cache(maxsize=4096)
@@ -82,6 +111,8 @@ def scan(code: CodeType, package: str) -> tuple[frozenset[str], frozenset[str]]:
         if isinstance(inner, CodeType):
             more, read = scan(inner, package)
             imports, words = imports | more, words | read
+        elif type(inner) is str and len(inner) <= TEXT_MAX:
+            words.add(TEXT + inner)
     return frozenset(imports), frozenset(words)
 
 
@@ -140,18 +171,37 @@ def _parsed(text: str, package: str) -> tuple[set[str], set[str]]:
             words.update(names)
         elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
             words.add(node.id if isinstance(node, ast.Name) else node.attr)
+        elif isinstance(node, ast.Constant) and type(node.value) is str and len(node.value) <= TEXT_MAX:
+            words.add(TEXT + node.value)
         is_skipped = isinstance(node, ast.If) and ast.unparse(node.test) in NEVER_TRUE
         nodes += node.orelse if is_skipped else ast.iter_child_nodes(node)  # type: ignore[attr-defined]
     return imports, words
 
 
 def _data(module: str, used: set[str]) -> dict[str, bytes]:
-    """Pickle the variables of a loaded module that hold data and that some code reads."""
-    data = {}
-    for name, value in list(getattr(sys.modules.get(module), "__dict__", {}).items()):
-        kind = type(value)
-        is_data = kind in WRITERS or kind.__name__ in DATA or kind.__module__ == "numpy" or is_dataclass(kind)
-        if is_data and name in used and not name.startswith("__") and not callable(value):
-            with suppress(Exception):
-                data[name] = pickle.dumps(value, 5)
+    """Pickle the variables of a loaded module and of its classes, if some code reads them."""
+    data, variables = {}, dict(getattr(sys.modules.get(module), "__dict__", {}))
+    for owner, kind in list(variables.items()):
+        if isinstance(kind, type) and kind.__module__ == module and not issubclass(kind, Enum):
+            members = vars(kind).items()
+            variables |= {
+                f"{owner}.{name}": one for name, one in members if not hasattr(type(one), "__get__")
+            }
+    for path, value in variables.items():
+        if (name := path.rpartition(".")[2]) not in used or name.startswith("__"):
+            continue
+        if type(value) is FunctionType and value.__module__ == "__main__":
+            reason = "the main program has put its own function there, and the module travels as source"
+            raise CannotTravel(f"{module}.{path}", reason, "pass that function as an argument", "")
+        with suppress(Exception):
+            _DataPickler(file := io.BytesIO(), 5).dump(value)
+            data[path] = file.getvalue()
     return data
+
+
+class _DataPickler(pickle.Pickler):
+    def reducer_override(self, value: object) -> Any:
+        """Refuse random generators, so that each jail's import creates its own."""
+        if type(value).__name__ in GENERATORS:
+            raise pickle.PicklingError
+        return NotImplemented

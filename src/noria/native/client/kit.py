@@ -12,7 +12,7 @@ from typing import Any, Final
 PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
-    "noria.native.kit": "modules references results runner",
+    "noria.native.kit": "calls modules references results runner",
     "noria.work": "object_guest restore_guest results_guest science_forms",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (

@@ -11,7 +11,6 @@ import linecache
 import marshal
 import pickle
 import pkgutil
-import random
 import sys
 from collections.abc import Container
 from contextlib import suppress
@@ -46,6 +45,8 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
         The modules that the value needs, and the names that its code reads.
     copied
         The modules whose contents went by value.
+    lines
+        The source of its functions, by file and line number.
     variables
         The values that its functions hold.
 
@@ -62,7 +63,7 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
         self.variables: list[object] = []
         self._sourced, self._is_own = sourced, cache(_is_own)
         self._known = {key: number for number, key in enumerate(base.code)} if base else {}
-        self._lines: dict[str, dict[int, str]] = {}
+        self.lines: dict[str, dict[int, str]] = {}
         try:
             self.dump(value)
             self.dump(list(self.code.values()))
@@ -71,7 +72,7 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
         except Exception as error:
             reason = f"{type(error).__name__}: {error}"[:300]
             raise CannotTravel(what, reason, "create that object inside the function", "") from None
-        self.data = pickle.dumps(self._lines) + file.getvalue()
+        self.data = pickle.dumps(self.lines) + file.getvalue()
 
     def reducer_override(self, value: Any) -> Any:
         """Choose how an object travels. `pickle` calls this for all but the basic types."""
@@ -84,12 +85,9 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
             if content.runtime == SCIENCE_RUNTIME:
                 self.imports.update(name for name in LIBRARIES if name.encode() in content.data)
             return restore_object, (content.data, content.code, False)
-        # A copy of a global generator would give every call the same numbers.
-        if value is vars(random)["_inst"]:
-            return pkgutil.resolve_name, ("random:_inst",)
-        if kind.__name__ == "RandomState" and value is sys.modules["numpy.random"].mtrand._rand:
-            self.imports.add("numpy")
-            return pkgutil.resolve_name, ("numpy.random.mtrand:_rand",)
+        if name := references.global_name(value):
+            self.imports.add(name.partition(":")[0])
+            return pkgutil.resolve_name, (name,)
         if kind is CodeType:
             # cloudpickle would drop the name of the file, which tracebacks show.
             return marshal.loads, (marshal.dumps(value),)
@@ -150,7 +148,7 @@ class Parcel(cloudpickle.Pickler):  # type: ignore[misc]
                 self.variables.append(cell.cell_contents)
         last = max((end or 0 for _, end, _, _ in code.co_positions()), default=0)
         if lines := linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last]:
-            self._lines.setdefault(code.co_filename, {}).update(enumerate(lines, code.co_firstlineno))
+            self.lines.setdefault(code.co_filename, {}).update(enumerate(lines, code.co_firstlineno))
 
 
 def _is_own(module: str) -> bool:

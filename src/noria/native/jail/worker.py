@@ -10,8 +10,11 @@ A frame is ``kind u8 ‖ length u32 ‖ data``. The node sends ORDER and the pay
 
 from __future__ import annotations
 
+import atexit
 import ctypes
+import gc
 import importlib
+import io
 import json
 import os
 import resource
@@ -22,6 +25,7 @@ import socket
 import stat
 import struct
 import sys
+import threading
 import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, suppress
@@ -37,6 +41,10 @@ LOG_SECONDS = 0.05
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
+ESCAPE = "noria-escaped-"
+"""Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
+LOST = "noria: incomplete files: "
+"""Begins the last line of a log if a link does not return, or a process was ended while it wrote."""
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
 
@@ -96,7 +104,7 @@ def link_files(folder: str = "") -> None:
             link_files(path + "/")
 
 
-def new_files() -> Iterator[str]:
+def new_files(lost: list[str]) -> Iterator[str]:
     """Yield the new files and the new empty folders. A link counts if it leads to a regular file."""
     pending = [""]
     while pending:
@@ -110,8 +118,6 @@ def new_files() -> Iterator[str]:
             yield folder
         for entry in entries:
             path = folder + entry.name
-            if path == "tmp":
-                continue
             if entry.is_dir(follow_symlinks=False):
                 pending.append(path + "/")
             elif entry.is_file(follow_symlinks=False):
@@ -119,6 +125,50 @@ def new_files() -> Iterator[str]:
                 yield path
             elif os.path.isfile(path) and os.readlink(path) != f"{FILES}/{path}" and os.access(path, os.R_OK):
                 yield path
+            elif os.path.isdir(path) and not os.path.realpath(path).startswith((WORK, FILES)):
+                lost.append(f"{path!r} is only a link to a folder")
+
+
+def escaped(path: str) -> bytes:
+    """Return the name under which a new file travels."""
+    return os.fsencode(ESCAPE + path if path.partition("/")[0] in ("tmp", "dev") else path)
+
+
+def open_files(process: str) -> Iterator[tuple[int, str]]:
+    """Yield the descriptors and names of the files in the working folder that a process may write to."""
+    with suppress(OSError):
+        for number in os.listdir(f"/proc/{process}/fd"):
+            with suppress(OSError):
+                path = os.readlink(link := f"/proc/{process}/fd/{number}")
+                if (
+                    path.startswith(f"{WORK}/")
+                    and os.lstat(link).st_mode & stat.S_IWUSR
+                    and os.path.isfile(path)
+                ):
+                    yield int(number), path[len(WORK) + 1 :]
+
+
+def wind_up() -> bool:
+    """End like a script if the call has left a thread or an open file, and return whether it has.
+
+    The runner cannot serve another call then: a log handler, for example, would write to a deleted file.
+    """
+    idle = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", ())
+    has_thread = any(not (one.daemon or one in idle) for one in threading.enumerate()[1:])
+    if not has_thread and not any(open_files("self")):
+        return False
+    vars(threading)["_shutdown"]()
+    atexit._run_exitfuncs()
+    numbers, files = dict(open_files("self")), []
+    for one in gc.get_objects():
+        with suppress(Exception):
+            if issubclass(type(one), io.IOBase) and one.fileno() in numbers:
+                files.append(one)
+    # Each layer writes to the next: text, compression, buffer, descriptor.
+    layers: dict[type, int] = {io.TextIOWrapper: 0, io.BufferedWriter: 2, io.BufferedRandom: 2, io.FileIO: 3}
+    for file in sorted(files, key=lambda file: layers.get(type(file), 1)):
+        file.close()
+    return True
 
 
 def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None:
@@ -130,15 +180,19 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
     for folder in packages:
         site.addsitedir(folder)
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
-    main = importlib.import_module("noria_kit").main
+    main, flush = importlib.import_module("noria_kit").main, ctypes.CDLL(None).fflush
+    streams = sys.stdout, sys.stderr
     with open(pipe, "wb") as stream:
         while True:
             length = int.from_bytes(receive(channel, 8), "little")
             os.chdir(WORK)
             stdout, has_succeeded = main(receive(channel, length))
-            for printed in sys.stdout, sys.stderr:
+            is_spent = os.getpid() == runner and wind_up()
+            for printed in sys.stdout, sys.stderr, *streams:
                 with suppress(Exception):
                     printed.flush()
+            sys.stdout, sys.stderr = streams
+            flush(None)
             if os.getpid() != runner:
                 return
             if process := sys.modules.get("multiprocessing.process"):
@@ -147,7 +201,7 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
             stream.write(stdout)
             stream.flush()
             del stdout
-            channel.sendall(b"\1" if has_succeeded else b"\0")
+            channel.sendall(bytes([has_succeeded | is_spent << 1]))
 
 
 class Worker:
@@ -162,6 +216,7 @@ class Worker:
         self.child = 0
         self.pipes = ExitStack()
         self.cores: list[int] = []
+        self.lost: list[str] = []
         # The handler does nothing, but each signal leaves a byte in the pipe.
         self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -185,9 +240,14 @@ class Worker:
                 self.pass_payload(order["length"])
             code = self.follow()
             code = SUCCEEDED if order["command"] and code == 0 else code
+            paths = sorted(
+                islice(new_files(self.lost), FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped
+            )
+            if self.lost and code == SUCCEEDED:
+                send(self.node, LOG, f"\n{LOST}{min(self.lost)[:300]}\n".encode())
+            self.lost.clear()
             send(self.node, ENDED, str(code).encode())
-            paths = islice(new_files(), FILES_MAX + 1 if code == SUCCEEDED else 0)
-            for path in sorted(paths, key=os.fsencode):
+            for path in paths:
                 self.send_file(path)
             for folder in WORK, "/tmp", "/dev/shm":
                 empty(folder, self.mounts if folder == "/tmp" else ())
@@ -269,9 +329,9 @@ class Worker:
                 elif source == self.log:
                     log = clip(log + data)
                 elif code is None:
-                    code = self.reap() if source == self.exits else SUCCEEDED if data == b"\1" else RAISED
+                    code = self.reap() if source == self.exits else SUCCEEDED if data[0] & 1 else RAISED
                     if code is not None:
-                        self.halt(may_keep_runner=source != self.exits)
+                        self.halt(may_keep_runner=source != self.exits and data[0] < 2)
             # However much a call prints, the node gets little.
             if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
                 send(self.node, LOG, log)
@@ -293,6 +353,8 @@ class Worker:
             is_stopped = os.WIFSTOPPED(os.waitpid(self.child, os.WUNTRACED)[1])
             if is_stopped and sum(name.isdigit() for name in os.listdir("/proc")) == 2:
                 return
+        for process in set(filter(str.isdigit, os.listdir("/proc"))) - {"1", str(self.child)}:
+            self.lost += [f"a process still had {name!r} open" for _, name in open_files(process)]
         self.child = 0
         with suppress(ProcessLookupError, ChildProcessError):
             os.kill(-1, signal.SIGKILL)
@@ -302,7 +364,7 @@ class Worker:
     def send_file(self, path: str) -> None:
         """Send a file's size and name, and then its chunks."""
         size = 0 if path.endswith("/") else os.stat(path).st_size
-        send(self.node, FILE, size.to_bytes(8, "little") + os.fsencode(path))
+        send(self.node, FILE, size.to_bytes(8, "little") + escaped(path))
         if size:
             with open(path, "rb") as file:
                 for at in range(0, size, FRAME_BYTES_MAX):

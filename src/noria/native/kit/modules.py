@@ -48,12 +48,9 @@ class OwnModules:
         module.__file__ = source.file
         show_lines(source.file, source.text.splitlines(keepends=True))
         exec(compile(source.text, source.file, "exec", dont_inherit=True), vars(module))
-        for name, data in source.data.items():
-            with suppress(Exception):
-                # An unchanged value keeps its identity.
-                if pickle.dumps(vars(module)[name], 5) == data:
-                    continue
-            vars(module)[name] = pickle.loads(data)
+        for path, data in source.data.items():
+            kind, _, name = path.rpartition(".")
+            _update(getattr(module, kind) if kind else module, name, data)
 
 
 class AbsentNoria(OwnModules):
@@ -74,6 +71,15 @@ class AbsentNoria(OwnModules):
             return type(name, (Exception,), members)
 
         vars(module)["__getattr__"] = absent
+
+
+def _update(owner: object, name: str, data: bytes) -> None:
+    """Give a variable the client's value. An unchanged value keeps its identity."""
+    old = vars(owner).get(name)
+    with suppress(Exception):
+        if name in vars(owner) and pickle.dumps(old, 5) == data:
+            return
+    setattr(owner, name, pickle.loads(data))
 
 
 def show_lines(file: str, lines: list[str]) -> None:

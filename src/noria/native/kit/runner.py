@@ -2,13 +2,15 @@
 
 ::
 
-    rest = pickle of the user's modules ‖ pickles of the function ‖ pickles of the calls
+    rest = pickle of the user's modules ‖ pickles of the function ‖ pickles of the calls ‖ module
 
-The last two each hold three pickles: the lines for tracebacks, the value, and the code that came by value.
+The function and the calls each have three pickles: the lines for tracebacks, the value, and the code that
+came by value. The optional name of a module ends the unit. It is imported first, so that a seed reaches it.
 """
 
 from __future__ import annotations
 
+import importlib
 import io
 import pickle
 import random
@@ -29,6 +31,8 @@ def main(rest: bytes) -> tuple[bytes, bool]:
         lines: dict[str, dict[int, str]] = {}
         function = _load(file, lines)
         calls, named, is_chunk = _load(file, lines)
+        if seeded := file.read().decode():
+            importlib.import_module(seeded)
         _reseed()
         values = [function(*positional, **named) for positional in calls]
         return results.returned(

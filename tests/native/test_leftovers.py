@@ -1,0 +1,142 @@
+"""What a native call leaves behind reaches the user, and does not reach another call."""
+
+import ctypes
+import gzip
+import importlib
+import logging
+import os
+import subprocess
+import sys
+import threading
+from functools import partial
+from os import environ
+from pathlib import Path
+
+import pytest
+
+from noria import CannotTravel, FileNotSent, FileNotWritten, NativeExecutor, SandboxWarning
+from noria.native.client.functions import NativeFunction
+from tests.native.jails import require_jail
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def executor(tmp_path_factory):
+    require_jail()
+    with NativeExecutor.local(1, memory="512 MiB", output=tmp_path_factory.mktemp("output")) as executor:
+        yield executor
+
+
+def ended(future):
+    future.result()
+    return future
+
+
+def test_open_files_return_whole_and_each_call_has_its_log_file(executor):
+    def work(name):
+        logging.basicConfig(filename=f"{name}.log", format="%(message)s")
+        logging.getLogger().warning(name)
+        sys.kept = gzip.open(f"{name}.gz", "wt"), Path(f"{name}.txt").open("w")  # noqa: SIM115
+        for file in sys.kept:
+            file.write(name)
+
+    for name in ("a", "b"):
+        files = ended(executor.submit(work, name)).files
+        assert gzip.decompress(files[f"{name}.gz"]) == files[f"{name}.txt"] == name.encode()
+        assert files[f"{name}.log"] == f"{name}\n".encode()
+
+
+def test_a_call_waits_for_its_threads(executor):
+    def work():
+        threading.Timer(0.05, Path("late.txt").write_text, ["late"]).start()
+
+    assert dict(ended(executor.submit(work)).files) == {"late.txt": b"late"}
+
+
+def test_each_call_gets_what_it_prints(executor):
+    def work():
+        print("Python")
+        ctypes.CDLL(None).printf(b"C\n")
+        sys.stdout = None
+
+    assert [ended(executor.submit(work)).log for _ in range(2)] == ["Python\nC\n"] * 2
+
+
+def test_folders_with_the_sandboxs_reserved_names_return(executor, recwarn):
+    def work():
+        for name in ("tmp/a", "dev/a", "other/a"):
+            Path(name).parent.mkdir()
+            Path(name).write_text(name)
+
+    files = ended(executor.submit(work)).files
+    assert dict(files) == {name: name.encode() for name in ("tmp/a", "dev/a", "other/a")}
+    assert not [one for one in recwarn if one.category is FileNotWritten]
+
+
+def test_files_that_may_be_incomplete_give_a_warning(executor):
+    def leave_writer():
+        with Path("half.txt").open("w") as file:
+            subprocess.Popen(["sleep", "100"], stdout=file)
+
+    with pytest.warns(FileNotWritten, match="still had 'half.txt' open"):
+        executor.submit(leave_writer).result()
+    with pytest.warns(FileNotWritten, match="'results' is only a link"):
+        executor.submit_command(["ln", "-s", "/tmp", "results"]).result()
+
+
+def test_calls_of_an_automatic_chunk_share_no_data(plain_executor):
+    buffer = [0]
+
+    def work(bound, given, number):
+        bound.append(1)
+        given.append(1)
+        buffer[0] = number
+        return len(bound), len(given), buffer
+
+    results = plain_executor.map(partial(work, []), [[]] * 300, range(300))
+    assert list(results) == [(1, 1, [number]) for number in range(300)]
+    assert plain_executor.stats().units < 300
+
+
+@pytest.fixture
+def plain_executor():
+    require_jail()
+    with NativeExecutor.local(1, memory="512 MiB") as executor:
+        yield executor
+
+
+def test_a_module_has_its_current_objects_and_class_variables(executor, tmp_path, monkeypatch):
+    (tmp_path / "own_settings.py").write_text(
+        "import random\nclass Settings:\n rate = 1\nsettings, rounding = Settings(), abs\n"
+        "generator = random.Random()\n"
+        "def read(): return Settings.rate, vars(settings), rounding(1.5), generator.random()"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(sys.modules, "own_settings", module := importlib.import_module("own_settings"))
+    module.Settings.rate, module.settings.depth, module.rounding = 2, 3, round
+    *state, drawn = executor.submit(lambda: module.read()).result()
+    assert state == [2, {"depth": 3}, 2]
+    assert drawn != module.generator.random()
+    module.rounding = eval("lambda x: x", {"__name__": "__main__"})
+    with pytest.raises(CannotTravel, match=r"own_settings\.rounding"):
+        executor.submit(lambda: module.read()).result()
+
+
+def test_the_environment_stays_on_this_machine(monkeypatch):
+    monkeypatch.setenv("TOKEN", os.urandom(8).hex())
+    pieces = NativeFunction(lambda: environ.get("HOME")).call(()).pieces
+    assert environ["TOKEN"].encode() not in b"".join(pieces)
+
+
+def test_a_variable_or_a_file_that_a_call_would_miss_gives_a_warning(monkeypatch):
+    monkeypatch.setenv("RATE", "2")
+    with pytest.warns(SandboxWarning, match=r"\$RATE"):
+        NativeFunction(lambda: os.getenv("RATE", "1"))
+    with pytest.warns(FileNotSent, match=r"jails\.py"):
+        NativeFunction(lambda: Path(__file__).with_name("jails.py").exists())
+
+
+def test_only_true_trusts_results():
+    with pytest.raises(TypeError, match="trust_results"):
+        NativeExecutor.local(trust_results="no")
