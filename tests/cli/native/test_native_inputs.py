@@ -1,12 +1,22 @@
 """What `noria job run --native` reads and refuses before it pays."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from noria.cli.native.lines import Line, plan_lines
+from noria.cli.native.map import CommandMap
 from noria.cli.native.record import NAME, Ending, opened_record
+from noria.cli.run.folder import UnitFolder
 from noria.cli.shared.errors import CommandError
+from noria.client.files.unit_files import UnitFiles
+from noria.native.calls import PROGRAM, Call
+from noria.native.client.future import NativeFuture
+from noria.native.client.result import NativeResult
+from noria.native.outputs import pack_output
+from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
 
 TEXTS = ["Zoë's scene.blend", "$(id); {} *", "007", "007"]
@@ -115,3 +125,35 @@ def test_a_resumed_run_deletes_the_file_that_a_killed_one_was_saving(tmp_path):
             (out / "frames" / name).touch()
     with opened_record(out, ["true"], b""):
         assert [path.name for path in (out / "frames").iterdir()] == ["1.partial"]
+
+
+@pytest.mark.parametrize("trouble", ["", "no record", "given up"])
+def test_a_miner_may_forget_a_result_only_once_its_line_is_recorded(trouble: str) -> None:
+    released: list[bool] = []
+    result = NativeResult(
+        unit_id=bytes(32),
+        program=PROGRAM,
+        input_id=bytes(32),
+        fuel_limit=1,
+        status=Status.OK,
+        output=pack_output(b"paid", EMPTY_FOLDER),
+        fuel=1,
+        log=b"",
+        replicas=(),
+        own_run=False,
+        cost=1,
+        seconds=1,
+        release=partial(released.append, True),
+    )
+    call = Call(1, 64 << 20, 1, b"", ("echo",), is_resumable=True)
+    future = NativeFuture("echo", bytes, call, UnitFiles(), None)
+    with opened_record(Path("out"), ["echo"], b"") as record:
+        calls = CommandMap(["echo"], [Line()], record, UnitFolder((), None), as_json=False)
+        if trouble == "given up":
+            future.cancel()
+        else:
+            future.add_done_callback(partial(calls._store, Line(), 0))
+        if trouble == "no record":
+            Path("out", NAME, "lines", Line().key).mkdir()
+        future.receive(result)
+    assert bool(released) == (not trouble)

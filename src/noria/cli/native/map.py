@@ -22,14 +22,14 @@ from noria.cli.run.program import output_fields
 from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.output import note
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
-from noria.client.network_futures import NetworkFuture
 from noria.market.requester.errors import NoAgreement
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.future import NativeFuture
 from noria.work.functions import MalformedResult
 
 IN_FLIGHT_MAX: Final = 4096
 """Most calls queued or running at once."""
-_PAID: Final = (UnitFailed, NoAgreement, FileExistsError, MalformedResult)
+_PAID: Final = (UnitFailed, NoAgreement, FileExistsError)
 """The errors of a call that has run. Any other leaves the line's nonce in place."""
 
 
@@ -112,6 +112,8 @@ class CommandMap:
 
     def check(self) -> None:
         """Raise the error that has stopped the run, or `CommandError` if a line has failed."""
+        if isinstance(self._obstacle, MalformedResult):
+            raise CommandError(str(self._obstacle))
         if self._obstacle is not None:
             raise self._obstacle
         if self._failure is not None:
@@ -126,7 +128,7 @@ class CommandMap:
 
     def _store(self, line: Line, attempt: int, future: Future[bytes]) -> None:
         """Record a call's ending. The miner gets its acknowledgement only after this callback."""
-        assert isinstance(future, NetworkFuture)
+        assert isinstance(future, NativeFuture)
         failure: Exception | None = None
         try:
             try:
@@ -137,6 +139,7 @@ class CommandMap:
             reason = None if failure is None else one_line(str(failure))
             self._record.write(line, Ending(attempt, cost, log, stdout, files, reason))
         except Exception as error:
+            future.keep_at_miner()
             self._ended.put((line, error, False))
         else:
             self._ended.put((line, failure, True))

@@ -59,7 +59,7 @@ class NativeFuture(NetworkFuture[T]):
         super().__init__(name, partial(self._finish, decode, call, files, may_split))
         self._output = output
         self._saved: dict[str, str] = {}
-        self._is_kept = False
+        self._is_kept = self._is_resumable = call.is_resumable
 
     @property
     def paths(self) -> dict[str, Path]:
@@ -74,6 +74,10 @@ class NativeFuture(NetworkFuture[T]):
         """The files of `paths`. Looking one up reads it from the disk."""
         return _Files(self.paths)
 
+    def keep_at_miner(self) -> None:
+        """Leave a resumable call's result to a later job. Call it from a callback that could not save it."""
+        self._is_kept = self._is_resumable
+
     def receive(self, result: VerifiedResult) -> None:
         """Complete the future, and release the result unless a later job may save what this one could not."""
         assert isinstance(result, NativeResult)
@@ -86,6 +90,7 @@ class NativeFuture(NetworkFuture[T]):
     def _finish(
         self, decode: Callable[[bytes], T], call: Call, files: UnitFiles, may_split: bool, outcome: Outcome
     ) -> T:
+        self._is_kept = False
         if outcome.status != Status.OK:
             if may_split:
                 # Halving the chunk would pay for the failing call a dozen times.
