@@ -33,6 +33,7 @@ def ended(future):
     return future
 
 
+@pytest.mark.long
 def test_open_files_return_whole_and_each_call_has_its_log_file(executor):
     def work(name):
         logging.basicConfig(filename=f"{name}.log", format="%(message)s")
@@ -85,6 +86,7 @@ def test_files_that_may_be_incomplete_give_a_warning(executor):
         executor.submit_command(["ln", "-s", "/tmp", "results"]).result()
 
 
+@pytest.mark.long
 def test_calls_of_an_automatic_chunk_share_no_data(plain_executor):
     buffer = [0]
 
@@ -106,6 +108,7 @@ def plain_executor():
         yield executor
 
 
+@pytest.mark.long
 def test_a_module_has_its_current_objects_and_class_variables(executor, tmp_path, monkeypatch):
     (tmp_path / "own_settings.py").write_text(
         "import random\nclass Settings:\n rate = 1\nsettings, rounding = Settings(), abs\n"

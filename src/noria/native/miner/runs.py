@@ -263,13 +263,13 @@ class Runs:
         await asyncio.wait([outcome])
         if outcome.cancelled() or (outcome.exception() is not None and running.is_stopped):
             if running.is_stopped:
-                return False
+                return False  # type: ignore[unreachable]
             raise MachineFailure("this miner has stopped the call")
         ended = outcome.result()
         offset = await asyncio.to_thread(self.kept.complete, spool, ended.output, ended.log)
         output_id = await asyncio.to_thread(blob_id, ended.output)
         if running.is_stopped:
-            return False
+            return False  # type: ignore[unreachable]
         kept = KeptResult(
             file=spool.name,
             chunk_bytes=offset,
