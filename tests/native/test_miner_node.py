@@ -106,6 +106,21 @@ async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_
         assert (boss.failures, boss.last.earned) == ({1: "not-member"}, str(result.fuel * PRICE))
 
 
+async def test_the_default_storage_holds_pytorch_on_a_disk_with_30_gb_free(tmp_path, monkeypatch):
+    shares = []
+
+    def measure(settings, package_bytes):
+        shares.extend([package_bytes, settings.storage_bytes])
+        raise JailUnavailable("no jail", "install it")
+
+    disk = SimpleNamespace(free=30 * 10**9)
+    monkeypatch.setattr(native, "shutil", SimpleNamespace(disk_usage=lambda _: disk))
+    monkeypatch.setattr(native, "Packages", lambda _, bytes_max: bytes_max)
+    monkeypatch.setattr(native, "Machine", measure)
+    async with a_node(tmp_path):
+        assert shares == [7.5 * 10**9, 2.5 * 10**9]
+
+
 async def test_a_node_without_a_jail_offers_no_native_work_and_names_the_remedy(tmp_path, monkeypatch):
     def fail(*_):
         raise JailUnavailable("no jail", "install it")

@@ -165,6 +165,21 @@ def test_each_wheel_is_installed_once_and_no_other_can_alter_it(tmp_path, publis
 
 
 @pytest.mark.long
+def test_a_wheel_is_on_the_disk_before_it_counts_as_installed(tmp_path, publish, monkeypatch):
+    publish("one", "1", files={"one/inner/data.bin": "x"})
+    wheels, flushed = tmp_path / "packages" / "wheels", set()
+
+    def flush(descriptor):
+        if not any(wheels.iterdir()):
+            flushed.add(os.fstat(descriptor).st_ino)
+
+    monkeypatch.setattr(os, "fsync", flush)
+    with use(Packages(tmp_path / "packages", 1 << 30), "one==1"):
+        assert list(wheels.glob("*/one/inner/data.bin"))
+        assert {path.stat().st_ino for path in wheels.rglob("*")} <= flushed
+
+
+@pytest.mark.long
 def test_only_unused_packages_make_room(tmp_path, publish):
     for name in ("one", "two"):
         publish(name, "1", files={f"{name}.bin": "x" * (2 << 20)})

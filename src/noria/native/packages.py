@@ -22,6 +22,7 @@ from typing import Final
 
 from noria._core import MachineFailure
 from noria.native.metadata import LINE, Dependency, dependencies
+from noria.primitives.disk.files import sync_folder
 from noria.primitives.hashes import blake3
 from noria.work.runtimes.download import pip_command
 
@@ -144,6 +145,7 @@ class Packages:
                 target.mkdir(parents=True)
                 self._pip(python, line, target, check)
                 self._make_room(size := _size(target), line)
+                _sync(target, check)
                 with self._lock:
                     self._sizes[target.rename(wheel)] = size
         finally:
@@ -199,6 +201,16 @@ class Packages:
 
 def _key(*words: str) -> str:
     return blake3("\0".join(words).encode()).hex()[:32]
+
+
+def _sync(root: Path, check: Callable[[], None]) -> None:
+    """Flush all files and folders. Otherwise a power loss could leave empty files that count as installed."""
+    for folder, _, files in os.walk(root):
+        for name in files:
+            check()
+            with Path(folder, name).open("rb") as file:
+                os.fsync(file.fileno())
+        sync_folder(Path(folder))
 
 
 def _link(wheels: Sequence[Path], tree: Path) -> None:

@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 
 MEMORY_SHARE: Final = 0.75
 """The share of the machine's memory that running calls may reserve."""
-STORES: Final = 4
-"""Uploads, packages, the calls' working folders and kept results get equal parts of the storage."""
 
 _log = structlog.get_logger(__name__)
 
@@ -58,7 +56,8 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         storage_bytes = (await asyncio.to_thread(shutil.disk_usage, node.folder.jobs)).free // 2
     else:
         storage_bytes = config.native_storage_mb << 20
-    part = storage_bytes // STORES
+    # PyTorch alone takes 6 GB. Uploads, the calls' working folders and kept results share the other half.
+    package_bytes, part = storage_bytes // 2, storage_bytes // 6
     secrets = (node.folder.path, config.miner_account_keystore, config.miner_keystore, config.password_file)
     settings = MachineSettings(
         folder=folder / "machine",
@@ -69,7 +68,8 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         pythons=tuple(map(Path, config.native_pythons)),
         hidden=tuple(Path(path) for path in secrets if path is not None),
     )
-    machine = await asyncio.to_thread(lambda: Machine(settings, Packages(folder / "packages", part)))
+    packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)
+    machine = await asyncio.to_thread(Machine, settings, packages)
     stack.push_async_callback(asyncio.to_thread, machine.close)
     uploads = await asyncio.to_thread(
         UploadStore,
