@@ -121,6 +121,7 @@ def test_the_blender_example_renders_a_frame() -> None:
     options = ("--files", "scene.blend", "--output-dir", "frames", "--map", "frames.txt")
     outcome = noria(*RUN, *options, "--", "blender", "-b", "scene.blend", "-o", "//frame-####", "-f", "{}")
     assert outcome.returncode == 0, outcome
+    assert "mounted file-systems" not in outcome.stderr
     with Image.open("frames/frame-0007.png") as frame:
         assert frame.size == (64, 36)
         assert len(set(frame.tobytes())) > 100

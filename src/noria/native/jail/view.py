@@ -138,6 +138,8 @@ class View:
             words += "--ro-bind", source, f"/packages/{index}"
         for name in ETC:
             words += "--symlink", f"{OWN}/{name}", f"/etc/{name}"
+        # Blender prints an error in each call without it.
+        words += "--symlink", "/proc/self/mounts", "/etc/mtab"
         words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", WORK
         for fixed in (*covers, "/dev", "/"):
             words += "--remount-ro", fixed
