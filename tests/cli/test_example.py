@@ -39,6 +39,13 @@ def test_a_copy_names_no_module_of_the_repository(name: str) -> None:
         assert program not in ("python", "cat") or Path(argument) in files
 
 
+@pytest.mark.parametrize("name", ["blender", "torch"])
+def test_a_native_example_tells_a_group_to_start_no_local_network(name: str) -> None:
+    (command,) = [command for command in CATALOGUE[name].commands if "network up" in command]
+    assert command.endswith("# in a group, leave this out")
+    assert command.encode() in files_of(name)[Path("README.md")]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("name", sorted(set(CATALOGUE) - {"words"}))
 def test_each_module_of_a_copy_imports_in_its_folder(name: str, tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ EXAMPLES: Final = examples("noria example", "noria example raytrace", "noria exa
 FILES: Final = Path(__file__).with_name("_example-files")
 PILLOW: Final = "pip install pillow"
 NETWORK: Final = "noria network up"
+NATIVE: Final = f"{NETWORK} --native    # in a group, leave this out"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +63,14 @@ CATALOGUE: Final = {
         (
             "blender -b -P scene.py",
             "seq 48 > frames.txt",
-            f"{NETWORK} --native",
+            NATIVE,
             "noria job run --native --files scene.blend --output-dir frames --map frames.txt "
             "-- blender -b scene.blend -o //frame-#### -f {}",
         ),
     ),
     "torch": Example(
         "Train neural networks with PyTorch, on the native tier.",
-        ("pip install torch", f"{NETWORK} --native", "python spirals.py"),
+        ("pip install torch", NATIVE, "python spirals.py"),
     ),
     "words": Example("Count words in C, Rust and AssemblyScript.", ("cat README.md",)),
     "court": Example("Catch a miner that lies, and get a refund.", ("python refund.py",)),
