@@ -173,7 +173,8 @@ async def test_stopped_finality_is_reported(
     nodes: list[Node], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(network_access, "FINALITY_POLL_SECONDS", 0)
-    lags = iter([9, 2, 4, 5])
+    # The lag of 30 lasts for one poll, as after a sleep.
+    lags = iter([9, 2, 30, 4, 6, 5])
     nodes[0].answers["noria_finality"] = lambda: {"lagEpochs": next(lags)}
     async with connected(nodes[0].url) as access:
         await watch_finality(access, print)

@@ -184,13 +184,18 @@ async def finality_problem(access: RequesterAccess) -> str:
     if lag <= FINALITY_LAG_MAX:
         return ""
     return (
-        f"finality has stopped: {observer} has seen no block become final for {lag} epochs. Results are "
-        "still verified, but payments can be reverted: bring the network's offline machines back"
+        f"finality has stopped: {observer} has seen no block become final for {lag} epochs. Jobs "
+        "still run, but payments can be reverted: bring the network's offline machines back"
     )
 
 
 async def watch_finality(access: RequesterAccess, warn: Callable[[str], None]) -> None:
-    """Call `warn` once and return, as soon as finality has stopped."""
-    while not (problem := await finality_problem(access)):
+    """Call `warn` once and return, as soon as two polls in a row find that finality has stopped.
+
+    One poll does not suffice, because a machine that has just woken has not seen the latest blocks.
+    """
+    before = ""
+    while not ((problem := await finality_problem(access)) and before):
+        before = problem
         await asyncio.sleep(FINALITY_POLL_SECONDS)
     warn(problem)
