@@ -106,6 +106,13 @@ def test_the_client_pins_dependencies_and_loaded_options(install):
 
 
 @pytest.mark.slow
+def test_pytorch_brings_numpy_although_it_does_not_name_it(install):
+    install("torch", "2.0", files={"tiny_top.py": "VERSION = 1"})
+    install("numpy", "1.5", files={"tiny_numbers.py": ""})
+    assert NativeFunction(version).call(()).packages == ("numpy==1.5", "torch==2.0")
+
+
+@pytest.mark.slow
 def test_a_package_from_a_url_is_never_named(install):
     install("tiny_top", "1", url="{}")
     call = NativeFunction(version).call(())

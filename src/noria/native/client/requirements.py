@@ -17,6 +17,8 @@ from noria.work.capture.origins import CannotTravel
 PIN: Final = re.compile(r"([A-Za-z0-9][\w.-]*)==([0-9][0-9A-Za-z.!]*)(\+[\w.]+)?", re.ASCII)
 FOR_DEVELOPERS: Final = re.compile(r"test|dev|doc|lint|bench|typ|build|example|check|maint|^all$")
 """The extras whose packages a library does not use at run time."""
+UNDECLARED: Final = {"torch": "numpy"}
+"""A package that a library uses if it is installed, but does not name. ``tensor.numpy()`` needs it."""
 
 
 class Installed(NamedTuple):
@@ -92,6 +94,8 @@ def pinned(roots: Iterable[Installed]) -> tuple[dict[str, str], set[str]]:
             pins[distribution.name] = distribution.pin
         else:
             unpinned |= distribution.modules
+        if helper := known.get(UNDECLARED.get(distribution.name, "")):
+            waiting.append((helper, frozenset()))
         for name, more, only_for, _ in distribution.dependencies:
             if (other := known.get(name)) and (
                 not only_for

@@ -60,7 +60,8 @@ def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
     lines = [f"{checksum_address(miner)} {problem}" for miner, problem in problems.items()]
     who = "no miner" if replicas == 1 else f"fewer than {replicas} miners"
     listed = lines[-LISTED_MAX:] or ["the network has too few miners that are members"]
-    return NoMachine("\n  ".join([f"{who} can run this call:", *listed]))
+    # The command line prints an error as one line.
+    return NoMachine(f"{who} can run this call:\n  " + ";\n  ".join(listed))
 
 
 class NativeSearch:
@@ -110,7 +111,9 @@ class NativeSearch:
         except MinerRefused as refusal:
             if refusal.name == "malformed":
                 return "runs an older release, which has no native tier"
-            verb = "serves only members" if refusal.name == NOT_MEMBER else "runs no native code"
+            if refusal.name == "no-native":
+                return "runs no native code: its owner can start it with --native"
+            verb = "serves only members" if refusal.name == NOT_MEMBER else "refuses"
             return f"{verb}: {plain_text(str(refusal).partition(':')[2], 300) or plain_text(refusal.name)}"
         except (NotReachable, MalformedWorkMessage) as error:
             return f"is unreachable: {plain_text(str(error))}"
