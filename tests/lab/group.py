@@ -19,15 +19,16 @@ def add_workstations(lab: Lab, count: int) -> list[Machine]:
     return [lab.add(f"ws{number}", f"10.77.0.{10 + number}") for number in range(1, count + 1)]
 
 
-def start_founding(machines: Sequence[Machine]) -> tuple[str, list[Command]]:
+def start_founding(machines: Sequence[Machine], options: str = "") -> tuple[str, list[Command]]:
     """Start `create` on the first machine and `join` on the others. Return the invitation and commands."""
-    create = machines[0].noria(f"network create uni --machines {len(machines)} --cores 1")
+    options += " --cores 1"
+    create = machines[0].noria(f"network create uni --machines {len(machines)} {options}")
     line = invitation_of(create)
-    return line, [create, *(machine.noria(f"network join {line} --cores 1") for machine in machines[1:])]
+    return line, [create, *(machine.noria(f"network join {line} {options}") for machine in machines[1:])]
 
 
 def invitation_of(command: Command) -> str:
-    return command.line_with("noria network join").split()[-1]
+    return command.line_with("noria network join").removesuffix(" --native").split()[-1]
 
 
 def start_job(machine: Machine, options: str = "", *, turns: int = 0) -> Command:
