@@ -231,7 +231,7 @@ def measure_fits(run: Run) -> list[Row]:
             results = list(executor.map(fit, range(calls), [trees] * calls, timeout=LIMIT_SECONDS))
             return time.perf_counter() - begin, results
 
-    ours, theirs = compare(run.size(2), on_miners, partial(on_dask, calls, trees))
+    ours, theirs = compare(1, on_miners, partial(on_dask, calls, trees))
     return [row(f"{calls} XGBoost fits of 1 s", ours, "`dask.distributed`", theirs, "s", 1.15)]
 
 
