@@ -104,9 +104,8 @@ class AssignmentTable:
         """
         self._next_id = 1 + max([record.id for record in await self._journal.assignments(limit=1)], default=0)
         waiting = await self._journal.open_assignments(ASSIGNMENTS_MAX)
-        for uploads in filter(
-            None, (self._context.uploads, self._context.native and self._context.native.uploads)
-        ):
+        native = self._context.native
+        for uploads in filter(None, (self._context.uploads, native.uploads if native else None)):
             await asyncio.to_thread(uploads.clean, [record.id for record in waiting])
         for record in reversed(waiting):
             await self.resume(record)

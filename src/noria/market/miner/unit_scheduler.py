@@ -183,9 +183,8 @@ class UnitScheduler:
     def note(self, assignment: Assignment) -> str:
         """Describe the progress of loading a program or installing packages; empty if there is none."""
         if assignment.is_native:
-            return next(
-                filter(None, (unit.native and unit.native.note for unit in assignment.units.values())), ""
-            )
+            notes = (unit.native.note for unit in assignment.units.values() if unit.native)
+            return next(filter(None, notes), "")
         load = self._lane(assignment).pool.loading()
         if load is None:
             return ""
