@@ -12,7 +12,7 @@ import pytest
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.status import closing_lines, explain
+from noria.market.requester.status import closing_lines, explain, shortfalls
 from noria.native.client import assignment, session
 from noria.native.outputs import split_output, spooled
 from noria.primitives.hashes import blake3
@@ -224,6 +224,18 @@ async def test_a_budget_that_runs_out_warns_once_for_each_top_up():
             assert len(warnings) == count
             await world.job.top_up(10 * CORE_SECOND)
     assert warnings[0].startswith("spent 0.09 NOR of the budget of 0.1 NOR")
+
+
+@virtual
+async def test_the_last_lines_name_a_voucher_whose_result_did_not_arrive():
+    async with native_job(Miner(1)) as world:
+        await world.run(call_of())
+    view = world.job.view()
+    assert shortfalls(view) == []
+    away = msgspec.structs.replace(view.places[0], earned="0")
+    assert shortfalls(msgspec.structs.replace(view, places=(away,))) == [
+        "miners may charge 0.01 NOR more, for results that did not arrive"
+    ]
 
 
 @virtual

@@ -273,7 +273,7 @@ def closing_lines(view: JobView) -> list[str]:
 
 
 def shortfalls(view: JobView) -> list[str]:
-    """Return a line for each way in which fewer miners worked on a job than it asked for."""
+    """Return a line for each way in which fewer miners worked on a job, or answered, than it asked for."""
     lines = []
     reached = sum(assignment.workers > 0 for assignment in view.places)
     if view.done and reached < view.miners:
@@ -283,6 +283,9 @@ def shortfalls(view: JobView) -> list[str]:
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
             f"{view.replicas} miners ran them"
         )
+    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.places)
+    if view.is_native and view.state == "closing" and unanswered:
+        lines.append(f"miners may charge {_money(str(unanswered))} more, for results that did not arrive")
     return lines
 
 
