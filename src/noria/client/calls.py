@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 from noria.client.dask_graphs import refuse_disk_shuffle
 from noria.client.errors import failure
+from noria.client.maps.apart import CALL_APART, share_objects
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
@@ -55,7 +56,7 @@ class PreparedFunction:
     choice
         The executor's runtime and packages.
     caller
-        `CALL_EACH` or `CALL_SOME`, if the function is for `group`.
+        `CALL_EACH` or `CALL_APART`, if the function is for `group`.
     streams
         The executor's random streams; None leaves each call with the random numbers of its unit.
 
@@ -78,6 +79,7 @@ class PreparedFunction:
         self.name, self.runtime = self._captured.name, self._captured.runtime
         self.libraries, self.kind = self._captured.libraries, kind_of(function)
         self._wrapped: CapturedFunction | None = None
+        self._is_apart = caller is CALL_APART
         if caller is not None and self.runtime != SCIENCE:
             self._wrapped = _briefly(choice.capture, partial(caller, function))
         self._function, self._choice, self._streams = function, choice, streams
@@ -121,7 +123,7 @@ class PreparedFunction:
         return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)
 
     def group(self, calls: list[tuple[Any, ...]], fuel: int | None = None, first: int = 0) -> Call:
-        """Encode several calls as one unit. It returns what `CALL_EACH` does, or with `fuel`, `CALL_SOME`.
+        """Encode several calls as one unit. It returns what `CALL_EACH` does, or with `fuel`, `CALL_APART`.
 
         `first` is the position of the first call in its map.
         """
@@ -181,7 +183,8 @@ class PreparedFunction:
 
     def _group(self, calls: list[tuple[Any, ...]], fuel: int | None) -> Call:
         if (wrapped := self._wrapped) is not None and not self._is_on_science:
-            call = _briefly(wrapped.call, (calls,) if fuel is None else (calls, fuel))
+            rest = () if fuel is None else (fuel, share_objects(calls)) if self._is_apart else (fuel,)
+            call = _briefly(wrapped.call, (calls, *rest))
             if call.runtime != SCIENCE:
                 return call
         return _briefly(self._captured.group, calls, fuel)

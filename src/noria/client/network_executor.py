@@ -31,8 +31,9 @@ from noria.client.job.inputs import JobInputs
 from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.labels import call_label, chunk_label
 from noria.client.local_executor import LocalExecutor
+from noria.client.maps.apart import CALL_APART
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import CALL_SOME, each_result
+from noria.client.maps.chunks import each_result
 from noria.client.maps.map_chunks import MapChunks
 from noria.client.maps.mapping import Group, check_arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
@@ -289,7 +290,7 @@ class Executor(futures.Executor):
         self._base.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
-        caller = CALL_SOME if chunksize is None else CALL_EACH if chunksize > 1 else None
+        caller = CALL_APART if chunksize is None else CALL_EACH if chunksize > 1 else None
         items = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
         everything = [] if is_lazy else list(items)
