@@ -105,7 +105,7 @@ class World:
 
     async def hire(self, job=1, details=NATIVE_DETAILS, **changes):
         terms = {"terms": terms_hash(PROGRAM, details_hash(details)), "public": False, "directed": True}
-        self.miner.chain.open(job, program=PROGRAM, cap=RICH, replicas=1, **terms | changes)
+        self.miner.chain.open(job, program=PROGRAM, cap=RICH, **{"replicas": 1} | terms | changes)
         boss = Requester(self.miner, PROGRAM, job)
         await boss.hello(details=details)
         return boss
@@ -313,6 +313,22 @@ async def test_a_later_job_gets_a_paid_result_free_and_still_settles(world, rest
     await second.collect_all(2)
     await settled(world, second)
     assert (await world.offer()).kept == []
+
+
+async def test_an_acknowledged_replica_stays_free_until_its_room_is_needed(world, monkeypatch):
+    monkeypatch.setattr(kept, "KEPT_MAX", 1)
+    for job, fuel in ((1, SECOND), (2, 0)):
+        boss = await world.hire(job, replicas=2)
+        await boss.order(call(boss, 0, is_resumable=True), voucher=RICH)
+        if fuel:
+            (await world.run(0)).end()
+        await boss.collect_all(1)
+        await boss.collect(0)
+        assert (boss.results[0].fuel, len((await world.offer()).kept)) == (fuel, 1)
+    await boss.order(call(boss, 1))
+    while len(world.runs) < 2:
+        await world.next_head()
+    assert world.status("kept") == 0
 
 
 async def test_two_jobs_that_hold_one_result_pay_for_it_once(world):

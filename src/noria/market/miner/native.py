@@ -99,7 +99,7 @@ class NativeHost(Protocol):
     async def read(self, account: Address, unit: bytes, read: Read) -> bytes:
         """Return a piece of a kept output or one chunk of its files, or raise `Declined`."""
 
-    def acknowledge(self, account: Address, units: Iterable[bytes]) -> None:
+    def acknowledge(self, job: Job, units: Iterable[bytes]) -> None:
         """Let `sweep` delete results that their requester has saved."""
 
     def sweep(self, assignments: Sequence[Assignment]) -> None:

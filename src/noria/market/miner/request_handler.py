@@ -399,7 +399,7 @@ class WorkRequestHandler:
                 *(journal_records.mark_acknowledged(assignment.record.id, index) for index in indices)
             )
             if assignment.is_native:
-                self._host().acknowledge(assignment.job.requester, saved)
+                self._host().acknowledge(assignment.job, saved)
                 self._assignments.sweep()
         assignment.reveal(collect.open)
         self._assignments.scheduler.cancel(assignment, collect.cancel)

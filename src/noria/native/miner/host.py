@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.market.values import Job
 from noria.market.messages import (
     NOT_MEMBER,
     PIECE_BYTES_MAX,
@@ -191,12 +192,14 @@ class Host:
             raise Declined("malformed", f"the files of unit {read.number} have no chunk {read.chunk.hex()}")
         return data
 
-    def acknowledge(self, account: Address, units: Iterable[bytes]) -> None:
+    def acknowledge(self, job: Job, units: Iterable[bytes]) -> None:
         """Let `sweep` delete results that their requester has saved."""
         for unit in units:
-            if (kept := self._kept.results.get((account, unit))) is not None and kept.is_paid:
-                kept.is_acknowledged = True
-                self._kept.save((account, unit))
+            if (kept := self._kept.results.get((job.requester, unit))) is not None and kept.is_paid:
+                # A requester may acknowledge a replica before it has the other, and die before it saves both.
+                kept.is_spare = kept.is_resumable and job.replicas > 1
+                kept.is_acknowledged = not kept.is_spare
+                self._kept.save((job.requester, unit))
 
     def sweep(self, assignments: Sequence[Assignment]) -> None:
         """Delete the results that are due, and end the idle jails of jobs that are over."""

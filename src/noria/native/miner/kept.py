@@ -45,6 +45,8 @@ class KeptResult(msgspec.Struct):
         The journal's id of the assignment that has ordered it last.
     ended_seconds
         The Unix time at which that assignment's job was first seen to be over; 0 until then.
+    is_spare
+        Whether it is acknowledged, but stays while there is room.
     """
 
     file: str
@@ -60,11 +62,17 @@ class KeptResult(msgspec.Struct):
     ended_seconds: int = 0
     is_paid: bool = False
     is_acknowledged: bool = False
+    is_spare: bool = False
 
     @property
     def size(self) -> int:
         """The bytes of its file."""
         return self.chunk_bytes + self.output_bytes + self.log_bytes
+
+    @property
+    def worth(self) -> tuple[bool, bool, int]:
+        """Lowest for the result to delete first. The requester of a paid one would pay for a second run."""
+        return not self.is_spare, self.is_paid, self.ended_seconds
 
 
 class KeptResults:
@@ -134,10 +142,8 @@ class KeptResults:
             if key not in needed and (kept.is_acknowledged or 0 < kept.ended_seconds <= now - KEEP_SECONDS):
                 self.delete(key)
         if needs_room and not self.has_room:
-            # A paid result goes last, because its requester would pay for a second run.
-            ended = [(kept.is_paid, kept.ended_seconds, key) for key, kept in self.results.items()]
-            for _, ended_seconds, key in sorted(ended):
-                if ended_seconds and key not in needed and not self.has_room:
+            for key, kept in sorted(self.results.items(), key=lambda item: item[1].worth):
+                if (kept.ended_seconds or kept.is_spare) and key not in needed and not self.has_room:
                     self.delete(key)
 
     # ------------------------------------------------------------ files; these methods block
