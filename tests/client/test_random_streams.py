@@ -105,6 +105,8 @@ def test_numpy_follows_the_stream(science):
 
 @pytest.mark.long
 def test_miners_draw_the_local_numbers_in_adaptive_groups(monkeypatch, tmp_path):
+    # The start of one such unit takes a quarter of the test network's usual limit.
+    monkeypatch.setattr("tests.client.network_world.UNIT_FUEL_MAX", 600_000_000)
     with world(monkeypatch, tmp_path), executor(seed=5) as network:
         rows = list(network.map(plain, [0] * 300))
         assert network.stats().units < 300
