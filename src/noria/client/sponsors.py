@@ -109,7 +109,7 @@ async def seek_admission(
     if await is_member(access, account.address):
         return None
     shown, why = checksum_address(account.address), f" ({'; '.join(reasons)})" if reasons else ""
-    return f"{shown} is no member{why}: ask a founder to run `noria network admit {shown}`"
+    return f"{shown} is not a member{why}: ask a founder to run `noria network admit {shown}`"
 
 
 def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:

@@ -153,15 +153,17 @@ def run(
 
     native.check()
     if native.native:
-        of_sandbox: dict[str, object]
-        of_sandbox = {
+        of_sandbox: dict[str, object] = {
             "confidence": confidence,
             "audit": audit,
             "dispute": dispute,
             "fuel": fuel,
             "seed": seed,
+            "confidential": confidential,
+            "developer": developer,
+            "text": text,
+            "decimal": decimal,
         }
-        of_sandbox |= {"confidential": confidential, "developer": developer, "text": text, "decimal": decimal}
         refuse_sandbox_options(files, of_sandbox)
     if budget is None:
         budget = NATIVE_BUDGET if native.native else BUDGET

@@ -77,9 +77,8 @@ async def why_bound(access: RpcAccess, miner: Address) -> str:
     bond = await read_bond(access, miner)
     if bond is None or not bond.free_epoch:
         return f"{checksum_address(miner)} has unbonded nothing: run `noria miner unbond` first"
-    return _wait_for(bond, int(await access.ask("noria_epoch", kind=int)), access, "`noria miner withdraw`")[
-        1
-    ]
+    epoch = int(await access.ask("noria_epoch", kind=int))
+    return _wait_for(bond, epoch, access, "`noria miner withdraw`")[1]
 
 
 def _wait_for(bond: Bond, epoch: int, access: RpcAccess, command: str) -> tuple[float, str]:

@@ -114,7 +114,7 @@ class Host:
                 NOT_MEMBER, f"this miner serves a fixed list: its owner can add {name} to --native-for"
             )
         raise Declined(
-            NOT_MEMBER, f"the account is no member: a founder can run `noria network admit {name}`"
+            NOT_MEMBER, f"the account is not a member: a founder can run `noria network admit {name}`"
         )
 
     async def expel(self, accounts: Iterable[Address]) -> set[Address]:

@@ -8,17 +8,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Container
 from typing import Final
 
-from noria.market.messages import (
-    Allow,
-    Collect,
-    Collected,
-    Result,
-    Welcome,
-)
+from noria.market.messages import Allow, Collect, Collected, Result, Welcome
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
-from noria.market.requester.assignment.state import (
-    FINAL_REFUSALS,
-)
+from noria.market.requester.assignment.state import FINAL_REFUSALS
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.job_config import JobTerms
