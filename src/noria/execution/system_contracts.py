@@ -66,6 +66,9 @@ REPORTER_REGISTRY: Final = Address(_NAMESPACE + b"\x00\x0e")
 MEMBERS: Final = Address(_NAMESPACE + b"\x00\x0f")
 """The accounts that may run native code, from the fork ``native`` on."""
 
+PORTAL: Final = Address(_NAMESPACE + b"\x00\x10")
+"""Requests, messages and tokens, on the main chain and on its children, from the fork ``applications`` on."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,
