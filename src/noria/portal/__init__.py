@@ -1,0 +1,1 @@
+"""Requests and letters of `Portal`: where each one is, and the courier that carries them."""
