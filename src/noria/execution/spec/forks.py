@@ -71,6 +71,9 @@ SAFEGUARDS: Final = "safeguards"
 NATIVE: Final = "native"
 """The fork that records who may run native code on the machines of a group."""
 
+APPLICATIONS: Final = "applications"
+"""The fork that gives contracts on every chain data, computations, messages and tokens at one address."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fork:
@@ -127,6 +130,7 @@ FORKS: Final = {
         }
     ),
     NATIVE: Fork(contracts={MEMBERS: "Members"}),
+    APPLICATIONS: Fork(contracts={ORACLE_HUB: "OracleHub.applications"}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
