@@ -666,7 +666,9 @@ def split_blocks(blocks: bytes) -> list[tuple[bytes, bytes, int, int]]:
     Each row is (posted bytes, block hash, time, entries taken). The transactions are not checked.
     """
 
-def execute_proof(input: bytes, gateway: bytes, gas: int, now: int) -> tuple[bytes, int]:
+def execute_proof(
+    input: bytes, gateway: bytes, gas: int, now: int, letters: bool = True
+) -> tuple[bytes, int]:
     """Run ``EXECUTE`` at the main chain's time ``now``. Return output and gas used, or raise `InvalidBlock`."""
 
 # ---------------------------------------------------------------- conformance

@@ -127,6 +127,9 @@ pub enum Precompile {
     Execute {
         /// The code of every child's `Gateway`.
         gateway: Bytes,
+        /// Whether blocks can take letters. Stores hash the JSON of earlier forks, which lacks this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        letters: bool,
     },
     /// At [`BLOCKS_ADDRESS`].
     Blocks,
@@ -158,7 +161,9 @@ impl Precompile {
             Self::Blake3 => blake3(input, gas_limit, reservoir),
             Self::BlsVerify => bls_verify(input, gas_limit, reservoir),
             Self::Quote { root } => verify_quote(root, input, gas_limit, reservoir),
-            Self::Execute { gateway } => metered("EXECUTE", proof::execute(input, gateway, gas_limit, now), reservoir),
+            Self::Execute { gateway, letters } => {
+                metered("EXECUTE", proof::execute(input, gateway, *letters, gas_limit, now), reservoir)
+            }
             Self::Blocks => metered("BLOCKS", posted::summarise(input, gas_limit), reservoir),
         }
     }

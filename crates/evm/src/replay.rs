@@ -7,7 +7,7 @@ use noria_state::StoreError;
 use crate::block::open_block;
 use crate::block_codec::decode_system_calls;
 use crate::child::entry::Entry;
-use crate::child::rules::credit;
+use crate::child::rules::apply;
 use crate::engine::{Engine, sealed, transactions};
 use crate::errors::RequestError;
 use crate::evm::Machine;
@@ -33,7 +33,7 @@ impl Engine {
         reader.require_state(block.header.number - 1)?;
         let parent = sealed(&reader, block.header.parent_hash)?;
         let transactions = transactions(&reader, hash, count)?;
-        let (machine, deposits): (_, Vec<Vec<Entry>>) = if self.spec.child {
+        let (machine, entries): (_, Vec<Vec<Entry>>) = if self.spec.child {
             self.open_child_block(reader, &parent, &block)?
         } else {
             let calls = reader.system_calls(hash)?.and_then(decode_system_calls);
@@ -42,8 +42,8 @@ impl Engine {
         };
         let mut machine = machine.with_inspector(inspector);
         for (index, tx) in transactions.iter().enumerate() {
-            for deposit in deposits.get(index).into_iter().flatten() {
-                credit(machine.state(), deposit)?;
+            for entry in entries.get(index).into_iter().flatten() {
+                apply(machine.state(), entry)?;
             }
             // A development chain may have impersonated a contract, or changed its id since.
             machine.0.ctx.cfg.disable_eip3607 = true;

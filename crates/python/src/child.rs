@@ -110,14 +110,16 @@ fn split_blocks<'py>(py: Python<'py>, blocks: &[u8]) -> PyResult<Bound<'py, PyLi
 }
 
 #[pyfunction]
+#[pyo3(signature = (input, gateway, gas, now, letters = true))]
 fn execute_proof<'py>(
     py: Python<'py>,
     input: &[u8],
     gateway: &[u8],
     gas: u64,
     now: u64,
+    letters: bool,
 ) -> PyResult<(Bound<'py, PyBytes>, u64)> {
-    let (output, used) = py.detach(|| proof::execute(input, gateway, gas, now)).map_err(errors::block)?;
+    let (output, used) = py.detach(|| proof::execute(input, gateway, letters, gas, now)).map_err(errors::block)?;
     Ok((convert::bytes(py, output), used))
 }
 

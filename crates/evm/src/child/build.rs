@@ -51,7 +51,7 @@ pub fn build(
         let empty_bytes = block.proof_bytes;
         for (index, entry) in entries.iter().enumerate() {
             block.take(entry)?;
-            // Deposits are not measured, and can exceed their room in a trie that an attacker has made deep.
+            // Deposits and letters are not measured, and can exceed their room in a trie that an attacker has made deep.
             if index > 0 && block.proof_bytes > limits.proof_bytes {
                 taken = index;
                 continue 'pass;

@@ -1,4 +1,4 @@
-//! Inbox entries: deposits and forced transactions (rules 6 and 9).
+//! Inbox entries: deposits, forced transactions and letters (rules 6 and 9).
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
@@ -8,6 +8,7 @@ use crate::errors::BlockError;
 
 pub(super) const DEPOSIT: u8 = 0;
 pub(super) const FORCED: u8 = 1;
+pub(super) const LETTER: u8 = 2;
 /// Bytes of witness for all entries of a block.
 pub(super) const MAX_ROOM: u64 = 250_000;
 /// A forced transaction's room exceeds its length by at least this.
@@ -18,12 +19,15 @@ pub(super) const GAS_PER_ROOM: u64 = 24;
 pub(super) const AMOUNT_BITS: usize = 100;
 const DEPOSIT_ROOM: u64 = 8_000;
 const DEPOSIT_WORK: u64 = 10_000;
+/// A letter's room exceeds its length by this.
+const LETTER_ROOM: u64 = 16_000;
+const LETTER_WORK: u64 = 40_000;
 const LIFETIME_SECONDS: u64 = 30 * 24 * 3_600;
 
 /// An entry as the hub logs it.
 #[derive(Debug, Clone, Default, RlpEncodable, RlpDecodable)]
 pub struct Entry {
-    /// 0 for a deposit, 1 for a forced transaction.
+    /// 0 for a deposit, 1 for a forced transaction, 2 for a letter.
     pub kind: u8,
     /// The account that sent the entry.
     pub sender: Address,
@@ -31,11 +35,11 @@ pub struct Entry {
     pub to: Address,
     /// Amount of a deposit, in wei.
     pub value: U256,
-    /// The witness size that a forced transaction has paid for, in bytes.
+    /// The witness size that a forced transaction or a letter has paid for, in bytes.
     pub room: u64,
     /// When the hub received the entry, in Unix seconds.
     pub time: u64,
-    /// The forced transaction: any bytes.
+    /// The forced transaction or the letter: any bytes.
     pub raw: Bytes,
 }
 
@@ -56,7 +60,11 @@ impl Entry {
 
     /// The most work that the entry can count as.
     pub(super) fn max_work(&self) -> u64 {
-        if self.kind == DEPOSIT { DEPOSIT_WORK } else { GAS_PER_ROOM * self.room }
+        match self.kind {
+            DEPOSIT => DEPOSIT_WORK,
+            LETTER => LETTER_WORK,
+            _ => GAS_PER_ROOM * self.room,
+        }
     }
 
     pub(super) fn is_expired(&self, now: u64) -> bool {
@@ -70,6 +78,7 @@ impl Entry {
             && match self.kind {
                 DEPOSIT => self.room == 0 && self.raw.is_empty(),
                 FORCED => self.raw.len() <= MAX_FORCED_BYTES && rooms.contains(&self.room),
+                LETTER => self.raw.len() <= MAX_FORCED_BYTES && self.room == LETTER_ROOM + self.raw.len() as u64,
                 _ => false,
             }
     }

@@ -16,7 +16,11 @@ pub const GAS_LIMIT: u64 = 17_000_000;
 pub const BASE_FEE: u64 = 7;
 /// The contract that holds the inbox position and the outbox.
 pub const GATEWAY: Address = address!("4e6f72696100000000000000000000000000000c");
+/// The contract that receives letters. Only some children have it, so it is ordinary state and no system contract.
+pub const PORTAL: Address = address!("4e6f726961000000000000000000000000000010");
 
+/// `Portal`'s mapping from a letter's hash to whether it has arrived.
+pub(super) const ARRIVED_SLOT: B256 = B256::ZERO;
 pub(super) const INBOX_COUNT_SLOT: U256 = U256::ZERO;
 pub(super) const INBOX_HASH_SLOT: U256 = U256::ONE;
 pub(super) const OUTBOX_ROOT_SLOT: U256 = U256::from_limbs([2, 0, 0, 0]);

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use alloy_consensus::Header;
 use alloy_primitives::{Bytes, U256, keccak256};
 
-use super::entry::{AMOUNT_BITS, Entry};
+use super::entry::{AMOUNT_BITS, Entry, LETTER};
 use super::fields::{Fields, join, list, word};
 use super::genesis::{self, BASE_FEE, GAS_LIMIT};
 use super::posted::{Posted, charge, input_gas};
@@ -113,9 +113,17 @@ impl<'a> Proof<'a> {
 }
 
 /// `EXECUTE` in a main-chain block with the time `now`. Returns the output and the gas used.
-pub fn execute(input: &[u8], gateway: &[u8], gas_limit: u64, now: u64) -> Result<(Bytes, u64), BlockError> {
+///
+/// Without `letters`, it refuses entries of that kind.
+pub fn execute(
+    input: &[u8],
+    gateway: &[u8],
+    letters: bool,
+    gas_limit: u64,
+    now: u64,
+) -> Result<(Bytes, u64), BlockError> {
     // No input is known to panic. If one does, it must fail this call and not stop the main chain.
-    match catch_unwind(AssertUnwindSafe(|| run(input, gateway, gas_limit, now))) {
+    match catch_unwind(AssertUnwindSafe(|| run(input, gateway, letters, gas_limit, now))) {
         Ok(Err(BlockError::Store(_))) => {
             Err(BlockError::invalid("witness", "the block reads state that is missing from the proof or malformed"))
         }
@@ -128,7 +136,7 @@ fn child_spec(chain_id: u64, gateway: &[u8]) -> ChainSpec {
     ChainSpec::parse(&genesis::specification(chain_id, gateway)).expect("a child's specification is valid")
 }
 
-fn run(input: &[u8], gateway: &[u8], gas_limit: u64, now: u64) -> Result<(Bytes, u64), BlockError> {
+fn run(input: &[u8], gateway: &[u8], letters: bool, gas_limit: u64, now: u64) -> Result<(Bytes, u64), BlockError> {
     let mut gas = charge(gas_limit, BASE_GAS + input_gas(input))?;
     if input.is_empty() {
         return Ok((genesis_block(&child_spec(0, gateway))?.hash.into(), BASE_GAS));
@@ -141,6 +149,9 @@ fn run(input: &[u8], gateway: &[u8], gas_limit: u64, now: u64) -> Result<(Bytes,
     let spec = child_spec(proof.chain_id, gateway);
     let previous = proof.previous_header()?;
     let witness = proof.witness(&spec, &previous)?;
+    if !letters && let Some(index) = proof.entries.iter().position(|entry| entry.kind == LETTER) {
+        return Err(BlockError::invalid("entry", format!("entry {index} is outside the hub's limits")));
+    }
     let parent = Parent { header: &previous, hash: keccak256(proof.previous), state: witness.root };
     let block = rules::execute(&spec, &witness, parent, proof.anchor, &proof.entries, posted, gas)?;
     let output = join(&[

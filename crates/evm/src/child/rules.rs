@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use alloy_consensus::{Header, Transaction as _};
-use alloy_primitives::{Address, B256, Bytes, keccak256};
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_rlp::{Encodable, RlpDecodable, RlpEncodable};
 use noria_state::{MAX_NODE_BYTES, StoreError};
 use revm::context::result::ResultAndState;
 use revm::state::EvmState;
 use revm::{Database, ExecuteCommitEvm, ExecuteEvm};
 
-use super::entry::{self, DEPOSIT, Entry, MAX_ROOM};
+use super::entry::{self, Entry, FORCED, LETTER, MAX_ROOM};
 use super::fields::{Fields, join, word};
-use super::genesis::{self, BASE_FEE, GAS_LIMIT, GATEWAY, INBOX_COUNT_SLOT, INBOX_HASH_SLOT, OUTBOX_ROOT_SLOT};
+use super::genesis::{
+    self, ARRIVED_SLOT, BASE_FEE, GAS_LIMIT, GATEWAY, INBOX_COUNT_SLOT, INBOX_HASH_SLOT, OUTBOX_ROOT_SLOT, PORTAL,
+};
 use super::posted::{self, EMPTY_POSTED_BYTES, Posted, charge};
 use crate::block::{Executed, MIN_TRANSACTION_GAS, Parent, Progress, open_block, seal};
 use crate::errors::{BlockError, TransactionError};
@@ -177,12 +179,19 @@ pub(super) fn open_machine<S: StateSource>(
     Ok(machine)
 }
 
-/// Credits a deposit. As in EIP-4895, an amount of zero creates no account.
-pub(crate) fn credit<S: StateSource>(state: &mut Overlay<S>, deposit: &Entry) -> Result<(), StoreError> {
-    if deposit.value.is_zero() {
+/// Applies an entry that runs no code: marks a letter as arrived, or credits a deposit.
+pub(crate) fn apply<S: StateSource>(state: &mut Overlay<S>, entry: &Entry) -> Result<(), StoreError> {
+    if entry.kind == LETTER {
+        let slot = keccak256(join(&[ARRIVED_SLOT, keccak256(&entry.raw)])).into();
+        // Without this read, the bound for the proof's size would miss the path to the slot.
+        state.storage(PORTAL, slot).map_err(|error| error.0)?;
+        return state.set_slots(PORTAL, [(slot, U256::ONE)], false);
+    }
+    // As in EIP-4895, an amount of zero creates no account.
+    if entry.value.is_zero() {
         return Ok(());
     }
-    state.edit(deposit.to, |account| account.balance = account.balance.saturating_add(deposit.value))
+    state.edit(entry.to, |account| account.balance = account.balance.saturating_add(entry.value))
 }
 
 /// The number of touched accounts, other than the fee recipient, and of changed slots.
@@ -247,8 +256,12 @@ impl<'a> OpenBlock<'a> {
     /// Processes the next entry (rule 6).
     pub fn take(&mut self, entry: &Entry) -> Result<(), BlockError> {
         let mut result = EntryResult { left_out: None, meter: Meter::new(entry.room as usize) };
-        if entry.kind == DEPOSIT {
-            credit(self.machine.state(), entry)?;
+        if entry.kind != FORCED {
+            let state = self.machine.state();
+            if entry.kind == LETTER && state.basic(PORTAL)?.is_none_or(|portal| portal.is_empty_code_hash()) {
+                return Err(BlockError::invalid("entry", "a child without Portal cannot take a letter"));
+            }
+            apply(state, entry)?;
             self.work += entry.max_work();
         } else {
             match self.force(entry, &mut result.meter) {

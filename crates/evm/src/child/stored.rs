@@ -8,7 +8,7 @@ use noria_state::{Reader, StoreError};
 use serde_json::json;
 
 use super::build::{Limits, build};
-use super::entry::{DEPOSIT, Entry, FORCED, GAS_PER_ROOM, MAX_FORCED_BYTES, MAX_ROOM, MIN_EXTRA_ROOM};
+use super::entry::{Entry, FORCED, GAS_PER_ROOM, MAX_FORCED_BYTES, MAX_ROOM, MIN_EXTRA_ROOM};
 use super::posted::{self, Posted};
 use super::rules::{self, Anchor, ChildBlock, Inputs, MAX_WORK, Record};
 use super::{genesis, proof};
@@ -97,7 +97,7 @@ impl Engine {
         Ok(for_gas.max(result.meter.needed as u64).max(raw.len() as u64 + MIN_EXTRA_ROOM))
     }
 
-    /// The EVM at the start of a stored block, and for each transaction the deposits that precede it.
+    /// The EVM at the start of a stored block, and for each transaction the deposits and letters that precede it.
     pub(crate) fn open_child_block(
         &self,
         reader: Snapshot,
@@ -107,11 +107,11 @@ impl Engine {
         let Record { entries, forced, .. } = record(&reader, block.hash)?;
         let machine = rules::open_machine(self.spec(), reader, parent.parent(), &block.header, &entries)?;
         let mut start = 0;
-        let deposits_until = |end: usize| {
+        let until = |end: usize| {
             let taken = entries.iter().take(end).skip(std::mem::replace(&mut start, end));
-            taken.filter(|entry| entry.kind == DEPOSIT).cloned().collect()
+            taken.filter(|entry| entry.kind != FORCED).cloned().collect()
         };
-        Ok((machine, forced.iter().copied().chain([entries.len()]).map(deposits_until).collect()))
+        Ok((machine, forced.iter().copied().chain([entries.len()]).map(until).collect()))
     }
 
     fn replay(&self, hash: B256) -> Result<Replay, RequestError> {
