@@ -78,6 +78,7 @@ CATALOGUE: Final = {
     "confidential": Example("Score records in enclaves.", (f"{NETWORK} --enclaves", "python risk.py")),
     "inference": Example("Chat with a language model, and catch a miner that cheats.", ("cat README.md",)),
     "oracle": Example("Bring data to contracts. Has the interfaces for Solidity.", ("cat README.md",)),
+    "insurer": Example("Ask a website and a model from a child chain, and pay a token.", ("cat README.md",)),
     "erc20": Example(
         "Deploy and use a token with web3.py.",
         ("pip install web3 vyper==0.4.3", "python erc20_demo.py"),
