@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from noria.bindings.execution_access import LOGS_MAX
 from noria.chain import certificate_checker, operation_pool, recovery, slasher, vote_pool, work_archive
 from noria.chain.blocks import batch_verification, import_queue, intake, tree
 from noria.consensus import alarms
@@ -31,7 +32,6 @@ from noria.market.miner.payment import settlement
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
 from noria.node import fork_watch, gossip
-from noria.node.services.market_access import LOGS_MAX
 from noria.node.sync import block_lookup, input_transfer, peer_heads, ranges
 from noria.node.sync import service as sync
 from noria.oracle.hub.views import REQUESTS_SEARCHED

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from noria.node.services.market_access import TIP_MIN, NodeAccess
+from noria.bindings.execution_access import TIP_MIN
+from noria.node.services.market_access import NodeAccess
 
 LIMIT, USUAL = 36_000_000, 10**9
 

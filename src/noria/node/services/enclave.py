@@ -12,13 +12,13 @@ import structlog
 from noria.attestation.download import INTEL_PCS
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.bindings.access import Head
+from noria.bindings.execution_access import head_of
 from noria.bindings.sending import TransactionSender
 from noria.enclave.hosts import EnclaveHost, SgxHost, SimulatedHost
 from noria.enclave.machine import plan_launch
 from noria.enclave.registration import EnclaveRegistration
 from noria.enclave.supervisor import EnclaveSupervisor
 from noria.node.errors import InvalidConfiguration
-from noria.node.services.market_access import head_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.hexes import format_data
