@@ -75,13 +75,14 @@ class EntryKind(IntEnum):
 
     DEPOSIT = 0
     FORCED = 1
+    LETTER = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A deposit of `value` wei for `to`, or a forced transaction `raw` with `room` bytes of witness.
+    """A deposit of `value` wei for `to`, or a forced transaction or letter `raw` with `room` bytes.
 
-    The fields of the other kind are zero or empty. `time` is that of the entry's main-chain block.
+    The fields of the other kinds are zero or empty. `time` is that of the entry's main-chain block.
     """
 
     kind: EntryKind

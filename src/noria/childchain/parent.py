@@ -123,6 +123,10 @@ class ParentHistory:
         """Return the number of the main-chain block that queued an entry."""
         return self._value(int, "SELECT block FROM entries WHERE id = ?", index)
 
+    def last_letter_block(self, through: int) -> int | None:
+        """Return the number of the last main-chain block up to `through` that queued a letter."""
+        return self._value(int, "SELECT max(block) FROM letter_blocks WHERE block <= ?", through)
+
     def queued_at(self, index: int) -> tuple[int, int] | None:
         """Return the time and the main-chain block at which an entry's periods begin."""
         block = self.entry_block(index)

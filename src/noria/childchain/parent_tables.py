@@ -12,7 +12,7 @@ from msgspec.json import encode
 
 from noria.bindings.access import ChainAccessError, EventLog
 from noria.childchain.hub import events
-from noria.childchain.messages import Batch
+from noria.childchain.messages import Batch, EntryKind
 from noria.primitives.hashes import keccak256
 
 _SCHEMA: Final = """
@@ -20,6 +20,7 @@ CREATE TABLE IF NOT EXISTS operators (block INTEGER, operator BLOB);
 CREATE TABLE IF NOT EXISTS entries (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB, hash BLOB, entry BLOB);
 CREATE INDEX IF NOT EXISTS entries_by_block ON entries (block);
 CREATE INDEX IF NOT EXISTS entries_by_transaction ON entries (sent);
+CREATE TABLE IF NOT EXISTS letter_blocks (block INTEGER PRIMARY KEY ON CONFLICT IGNORE);
 CREATE TABLE IF NOT EXISTS batches (
     hash BLOB PRIMARY KEY, lineage BLOB UNIQUE, block INTEGER, removed INTEGER, n INTEGER, last INTEGER,
     batch BLOB, blocks BLOB);
@@ -35,7 +36,7 @@ CREATE INDEX IF NOT EXISTS challenges_by_deadline ON challenges (closed, removed
 CREATE TABLE IF NOT EXISTS claims (id INTEGER PRIMARY KEY, block INTEGER, sent BLOB);
 CREATE INDEX IF NOT EXISTS claims_by_block ON claims (block);
 """
-_TABLES: Final = ("operators", "entries", "batches", "finals", "challenges", "claims")
+_TABLES: Final = ("operators", "entries", "letter_blocks", "batches", "finals", "challenges", "claims")
 _CHANGES: Final = (("batches", "removed"), ("challenges", "removed"), ("challenges", "closed"))
 
 
@@ -62,6 +63,8 @@ class HubTables:
                 self._check_next("entry", event.index, "SELECT coalesce(max(id), -1) FROM entries")
                 entry = encode(event.entry)
                 self._insert("entries", event.index, block, log.transaction, event.inbox_hash, entry)
+                if event.entry.kind == EntryKind.LETTER:
+                    self._insert("letter_blocks", block)
             case events.Committed():
                 self._add_batch(block, event.batch, event.blocks)
             case events.Escaped():

@@ -13,6 +13,8 @@ MAX_ROOM: Final = 250_000
 """Bytes of witness for all entries of a block, and so for one forced transaction."""
 MIN_EXTRA_ROOM: Final = 1_000
 """A forced transaction's room exceeds its length by at least this many bytes."""
+LETTER_ROOM: Final = 16_000
+"""A letter's room exceeds its length by this many bytes."""
 GAS_PER_ROOM: Final = 24
 MAX_FORCED_BYTES: Final = 16_384
 MAX_BLOCK_ENTRIES: Final = MAX_ROOM // MIN_EXTRA_ROOM

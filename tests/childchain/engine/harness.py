@@ -23,7 +23,8 @@ from noria._core import (
 )
 from noria.childchain.genesis import child_chain_id, child_engine_json
 from noria.childchain.messages import Entry, EntryKind
-from noria.execution.system_contracts import artifact
+from noria.childchain.rules import LETTER_ROOM
+from noria.execution.system_contracts import PORTAL, artifact
 from noria.primitives.rlp import integer_to_bytes
 
 PARENT_ID = 5132114
@@ -125,6 +126,10 @@ def deposit(to: bytes = BOB, value: int = 1) -> Entry:
 
 def forced(raw: bytes, room: int = 50_000, time: int = NOW) -> Entry:
     return Entry(EntryKind.FORCED, CAROL, ZERO, 0, room, time, raw)
+
+
+def letter(raw: bytes) -> Entry:
+    return Entry(EntryKind.LETTER, PORTAL, ZERO, 0, LETTER_ROOM + len(raw), NOW, raw)
 
 
 def entry_fields(entry: Entry) -> list[Any]:

@@ -10,11 +10,13 @@ from noria.execution.contract import ChainHub, Gateway
 from noria.primitives.types import Address
 
 
-def create_call(rate: int | None = None) -> bytes:
+def create_call(rate: int | None = None, *, portal: bool = False) -> bytes:
     """Start a child, with the transaction's value as the bond.
 
-    A `rate`, in gas per second, needs the fork ``safeguards``.
+    A `rate`, in gas per second, needs the fork ``safeguards``. `portal` needs a rate and ``applications``.
     """
+    if portal:
+        return ChainHub.encode("create", rate, True)
     return ChainHub.encode("create") if rate is None else ChainHub.encode("create", rate)
 
 

@@ -82,6 +82,19 @@ async def has_safeguards(access: ChainAccess) -> bool:
     return await read_price(access, 0, 0, 0) is not None
 
 
+async def has_applications(access: ChainAccess) -> bool:
+    """Return whether the fork ``applications`` is active."""
+    return await has_portal(access, 0) is not None
+
+
+async def has_portal(access: ChainAccess, child: int) -> bool | None:
+    """Return whether a child has `Portal`, or None before the fork ``applications``."""
+    try:
+        return bool(await _read(access, "has_portal", child))
+    except CallReverted:
+        return None
+
+
 async def read_parameters(access: ChainAccess) -> HubParameters:
     """Return the hub's periods and limits."""
     try:

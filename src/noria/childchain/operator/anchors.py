@@ -48,10 +48,15 @@ class Anchor:
         return cls.decode(cast(bytes, rlp.decode(proof, max_bytes=len(proof))[1]))
 
 
-def anchor_number(history: ParentHistory, force_seconds: int) -> int:
-    """Return the block to anchor to: the last final one, unless waiting for finality would block commits."""
+def anchor_number(history: ParentHistory, force_seconds: int, confirmations: int | None = None) -> int:
+    """Return the block to anchor to: the last final one, unless waiting for finality would block commits.
+
+    With `confirmations`, a letter waits only until so many blocks follow its own.
+    """
     head, last = history.head, history.last_batch
     number = max(history.final_number, last.anchor if last else 0, head.number - ANCHOR_DEPTH_MAX // 2)
+    if confirmations is not None:
+        number = max(number, history.last_letter_block(head.number - confirmations) or 0)
     waiting = range(history.inbox_count(number), history.inbox_count())
     urgent = bisect_right(
         waiting,

@@ -56,10 +56,11 @@ async def create_child(
     *,
     epoch_seconds: int,
     rate: int | None = None,
+    portal: bool = False,
 ) -> int:
     """Create the child that `file` records, and return its number once the creation is final.
 
-    A `rate` is as in `create_call`.
+    `rate` and `portal` are as in `create_call`.
 
     Raises
     ------
@@ -73,7 +74,7 @@ async def create_child(
                     head = await access.head()
                     final = await access.finalised_number()
                     if (result := await creation_result(access, file)) is None:
-                        reason = await _send(access, key, create_call(rate), bond, file)
+                        reason = await _send(access, key, create_call(rate, portal=portal), bond, file)
                         report(Wait("posting the bond", reason, None), head)
                     elif result.block_number <= final:
                         return _conclude(result, file)

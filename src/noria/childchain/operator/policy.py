@@ -14,6 +14,7 @@ from noria.childchain.rules import MAX_BATCH_BYTES
 
 BATCH_TRANSACTIONS: Final = 1_000
 COMMIT_SECONDS: Final = 60
+CONFIRMATIONS: Final = 10
 PAUSE_SECONDS: Final = 3_600
 BACKLOG_BYTES_MAX: Final = 4_000_000
 PAUSE_BATCHES: Final = 250_000
@@ -34,11 +35,14 @@ class Policy:
         The age of the oldest uncommitted block at which the operator commits, and at which it stops building.
     price
         The tip in wei per gas, or None to follow the main chain's gas price.
+    confirmations
+        The main-chain blocks after which the operator takes a letter, or None to wait for finality.
     """
 
     commit_seconds: float
     pause_seconds: float
     price: int | None = None
+    confirmations: int | None = CONFIRMATIONS
 
     @classmethod
     def of(

@@ -182,7 +182,7 @@ class Sequencer:
             if is_on_safe:
                 await self._load_backlog(safe)
         anchors = await self._canonical_anchors()
-        number = anchor_number(history, replica.terms.force_seconds)
+        number = anchor_number(history, replica.terms.force_seconds, self._policy.confirmations)
         number = max([number, *(each.number for each in anchors.values())])
         anchor = Anchor.decode(await replica.anchor(number))
         async with self._lock:

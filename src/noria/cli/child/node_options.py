@@ -78,3 +78,11 @@ class Terms:
             show_default="60, or 5 on a local network",
         ),
     ] = None
+    confirmations: Annotated[
+        str | None,
+        typer.Option(
+            help="Main-chain blocks to wait before the child takes an answer, message or token, or `final`.",
+            metavar="BLOCKS",
+            show_default="10",
+        ),
+    ] = None

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -197,7 +199,12 @@ def _operator_config(
 async def _policy(access: RpcAccess, terms: Terms, limits: Limits) -> Policy:
     price = None if terms.price is None else amount_option(terms.price, "--price")
     force_seconds = (await read_parameters(access)).force_seconds
-    return Policy.of(force_seconds, terms.commit_seconds, price, lag_seconds=limits.lag_seconds)
+    policy = Policy.of(force_seconds, terms.commit_seconds, price, lag_seconds=limits.lag_seconds)
+    if (text := terms.confirmations) is None:
+        return policy
+    if not re.fullmatch("final|[0-9]{1,4}", text):
+        raise BadArgument(f"--confirmations: {text!r} is not a number of blocks: choose 0 to 9999, or final")
+    return replace(policy, confirmations=None if text == "final" else int(text))
 
 
 async def _rate(access: RpcAccess, rate: int | None) -> int | None:

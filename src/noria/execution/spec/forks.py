@@ -84,7 +84,7 @@ class Fork:
     contracts
         The artefact to install at each address. A replacement must keep the storage layout.
     precompiles
-        The engine's names of the precompiles to enable.
+        The engine's names of the precompiles to enable. A suffix selects other settings.
     changes_results
         Whether any unit gets another result. Such a fork must install `Court` again, which voids all earlier
         cases and receipts.
@@ -130,7 +130,7 @@ FORKS: Final = {
         }
     ),
     NATIVE: Fork(contracts={MEMBERS: "Members"}),
-    APPLICATIONS: Fork(contracts={ORACLE_HUB: "OracleHub.applications"}),
+    APPLICATIONS: Fork(contracts={ORACLE_HUB: "OracleHub.applications"}, precompiles=("execute.letters",)),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -156,9 +156,11 @@ def engine_forks(
     # Each copy of OracleFeed gets its own MAX_AGE.
     values: dict[str, int | bytes] = {**immutables, "MAX_AGE": 0, "ROOT_HASH": keccak256(root)}
     values["FOUNDERS"] = len(founders).to_bytes(32) + b"".join(founders).ljust(32 * FOUNDERS_MAX, b"\0")
-    settings = {
+    execute = {"name": "execute", "gateway": artifact("Gateway").runtime_bytecode}
+    settings: dict[str, Mapping[str, object]] = {
         "quote": {"root": format_data(root)},
-        "execute": {"gateway": artifact("Gateway").runtime_bytecode},
+        "execute": execute,
+        "execute.letters": {**execute, "letters": True},
     }
     versions = itertools.accumulate(int(FORKS[name].changes_results) for name, _ in forks)
     return [
