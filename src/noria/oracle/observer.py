@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 from noria.market.requester.errors import plain_text
 from noria.oracle import extract
+from noria.oracle.computations.units import compute
 from noria.oracle.fetching.page import CONTENT_BYTES_MAX, FetchError, Page
 from noria.oracle.observation import error_value, is_number, text_value
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
@@ -84,7 +85,7 @@ async def observe(
 ) -> Reading:
     """Fetch the pages of the round at `time`, in Unix seconds, and compute the value.
 
-    Bad arguments, pages and functions give a reading with an error.
+    Bad arguments, pages and functions give a reading with an error. A computation ignores the time.
 
     Raises
     ------
@@ -92,6 +93,8 @@ async def observe(
         If this machine's sandbox, deny list, rate limit or proxy is the reason why there is no value, or a
         site has asked it to pause.
     """
+    if source.computation is not None:
+        return await observe_computation(source, args, sandbox)
 
     async def attempt(url: str, rule: PageRule) -> Page | FetchError:
         try:
@@ -111,6 +114,16 @@ async def observe(
         if reading.error and isinstance(reply, FetchError) and reply.rule in LOCAL_RULES:
             raise CannotObserve(str(reply))
     return reading
+
+
+async def observe_computation(source: SourceDocument, args: bytes, sandbox: FunctionSandbox) -> Reading:
+    """Run a source without pages, or raise `CannotObserve`."""
+    assert source.computation is not None
+    result = await compute(source.computation, args, source.terms.fuel, sandbox)
+    if isinstance(result.value, bytes):
+        return Reading(None, result.value, None, result.record, (), fuel=result.fuel)
+    detail = plain_text(result.detail, 1000)
+    return Reading(None, None, result.value.encode(), result.record, (), detail, fuel=result.fuel)
 
 
 async def replay(

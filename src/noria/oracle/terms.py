@@ -20,6 +20,7 @@ TEXT_BYTES_MAX: Final = 1_024
 PAGES_MAX: Final = 5
 DECIMALS_MAX: Final = 36
 FUEL_MAX: Final = 10**9
+COMPUTATION_FUEL_MAX: Final = 2 * 10**10
 FEE_MAX: Final = 2**96 - 1
 EVERY_SECONDS_MAX: Final = 86_400
 SIGNERS_MAX: Final = 31
@@ -48,7 +49,7 @@ class Kind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class SourceTerms:
-    """What the hub knows of a source. `owner` earns `fee` wei for each answered request."""
+    """What the hub knows of a source. A computation has no pages. `owner` earns `fee` wei for each answer."""
 
     kind: Kind
     pages: int
@@ -58,9 +59,9 @@ class SourceTerms:
     fee: int = 0
 
     def __post_init__(self) -> None:
-        _check("pages", self.pages, 1, PAGES_MAX)
+        _check("pages", self.pages, 0 if self.kind == Kind.TEXT else 1, PAGES_MAX)
         _check("decimals", self.decimals, 0, DECIMALS_MAX)
-        _check("fuel", self.fuel, 0, FUEL_MAX)
+        _check("fuel", self.fuel, *((0, FUEL_MAX) if self.pages else (1, COMPUTATION_FUEL_MAX)))
         _check("fee", self.fee, 0, FEE_MAX, " wei")
         if self.fee and self.owner == ZERO_ADDRESS:
             raise InvalidTerms("fee: nobody would earn it: name an owner")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
+from noria.cli.oracle.loading import ComputationOptions, InputOption, load_source, read_input
 from noria.cli.oracle.session import run_as, run_on_node
-from noria.cli.oracle.source_options import ArgOption, CheckOptions, parse_arg_options
+from noria.cli.oracle.source_options import ArgOption, CheckOptions
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import CommandError, bad_argument
+from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
@@ -21,20 +21,24 @@ from noria.oracle.client.requests import await_answer, request_number, send_requ
 from noria.oracle.client.trust import require_panel
 from noria.oracle.descriptions import published_document
 from noria.oracle.sources.document import SourceDocument
-from noria.oracle.sources.file import read_source
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
-EXAMPLES: Final = examples("noria oracle ask weather.json --arg city=Berlin")
+EXAMPLES: Final = examples(
+    "noria oracle ask weather.json --arg city=Berlin",
+    "noria oracle ask damage.py:price --arg mm=12 --arg crop=wheat",
+)
 
 
 @with_groups
 def ask(
     *,
     reference: Annotated[
-        str, typer.Argument(help="A source's file, or a published source's name.", metavar="FILE|NAME")
+        str, typer.Argument(help="A source as for `publish`, or a published one's name.", metavar="FILE|NAME")
     ],
     arg: ArgOption = None,
+    whole: InputOption = None,
+    fields: ComputationOptions,
     max_price: Annotated[str, typer.Option(help="Refuse a dearer request.", metavar="AMOUNT")] = "1 NOR",
     wait: Annotated[
         int, typer.Option(min=0, max=86_400, help="Seconds to wait; 0 prints the request's number.")
@@ -45,8 +49,9 @@ def ask(
     json_output: JsonOption = False,
 ) -> None:
     """Ask the panel once. The source and the arguments become public."""
-    args, limit = parse_arg_options(arg), amount_option(max_price, "--max-price")
-    source = _find_source(reference, node)
+    limit = amount_option(max_price, "--max-price")
+    source = _find_source(reference, fields, node)
+    args = read_input(source, arg, whole)
     check_source(source, args, checks)
 
     async def request(account: OracleAccount) -> None:
@@ -61,7 +66,8 @@ def ask(
             raise CommandError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
         note(f"check the answer with `noria oracle verify {answer.id}`")
         if source.returns == "text":
-            show(json_output, shown, id=answer.id, answer=answer.answer.decode(errors="replace"))
+            text = answer.answer.decode(errors="replace")
+            show(json_output, shown, id=answer.id, answer=text, data=answer.answer)
         else:
             value = str(int.from_bytes(answer.answer, signed=True))
             show(json_output, shown, id=answer.id, value=value, decimals=source.decimals)
@@ -69,9 +75,11 @@ def ask(
     run_as(keys.key(), node, request)
 
 
-def _find_source(reference: str, node: str | None) -> SourceDocument:
+def _find_source(reference: str, fields: ComputationOptions, node: str | None) -> SourceDocument:
     if not reference.startswith("0x") or "." in reference:
-        return read_source(Path(reference))
+        return load_source(reference, fields)
+    if fields.given():
+        raise BadArgument("a published source never changes: remove the options that set its fields")
     with bad_argument(ValueError, prefix="not a source's name, as `noria oracle publish` prints it: "):
         name = Hash32(parse_data(reference.strip(), size=HASH_BYTES))
     if (source := run_on_node(node, lambda access: published_document(access, name))) is None:

@@ -7,9 +7,15 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.oracle.loading import (
+    ComputationOptions,
+    InputOption,
+    ReferenceArgument,
+    load_source,
+    read_input,
+)
 from noria.cli.oracle.new_dialogue import Choices, create_source
 from noria.cli.oracle.source_options import (
-    SourceArgument,
     TrialOptions,
     fetch_settings,
     named_values,
@@ -20,7 +26,7 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show
-from noria.oracle.sources.file import read_source
+from noria.primitives.hexes import format_data
 
 app = typer.Typer()
 
@@ -76,20 +82,34 @@ def new(
 
 @app.command("try", epilog=examples("noria oracle try price.json --arg pair=ETH-USD --expect 3000"))
 @with_groups
-def try_source(file: SourceArgument, options: TrialOptions, json_output: JsonOption = False) -> None:
+def try_source(
+    *,
+    file: ReferenceArgument,
+    options: TrialOptions,
+    whole: InputOption = None,
+    fields: ComputationOptions,
+    as_hex: Annotated[
+        bool, typer.Option("--hex", help="Print only the bytes that a callback gets, for forge's vm.ffi.")
+    ] = False,
+    json_output: JsonOption = False,
+) -> None:
     """Show what reporters would answer, without a node and free of charge.
 
     Warns of wrong decimals, a wrong value, stale pages and changing texts. The exit code is then 1.
     """
-    source, args = read_source(file), parse_arg_options(options.arg)
+    source = load_source(file, fields)
+    args = read_input(source, options.arg, whole)
     trial = trial_of(source, args, fetch_settings(options, trusted=options.private), options.expect)
     reading = trial.reading
+    answer = reading.value.to_bytes(32, signed=True) if reading.text is None else reading.text
     show(
         json_output,
-        "\n".join(describe(source, reading)),
+        format_data(answer) if as_hex else "\n".join(describe(source, reading)),
         source=source.name,
         title=source.title,
-        args=args.decode(),
+        args=args.decode(errors="replace"),
+        input=args,
+        data=answer,
         returns=source.returns,
         value=str(reading.number) if reading.text is None else reading.text.decode(errors="replace"),
         decimals=source.decimals,

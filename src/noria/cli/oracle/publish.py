@@ -2,32 +2,54 @@
 
 from __future__ import annotations
 
-from noria.cli.oracle.session import run_on_node
-from noria.cli.oracle.source_options import (
-    ArgOption,
-    CheckOptions,
-    ExpectOption,
-    SourceArgument,
-    parse_arg_options,
+from typing import Annotated
+
+import typer
+
+from noria.cli.oracle.loading import (
+    ComputationOptions,
+    InputOption,
+    ReferenceArgument,
+    load_source,
+    read_input,
 )
-from noria.cli.oracle.trial import check_source
+from noria.cli.oracle.session import run_on_node
+from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption
+from noria.cli.oracle.trial import check_source, heed, run_computation
+from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
+from noria.client.providers.rpc_access import RpcAccess
+from noria.execution.system_contracts import PORTAL
 from noria.oracle.client.account import OracleAccount
-from noria.oracle.sources.file import read_source
+from noria.oracle.client.budget import Budget, read_budget
+from noria.oracle.extract import BAD_ARGUMENTS
+from noria.oracle.observer_sandbox import SandboxUnavailable
+from noria.oracle.sources.checks import explain_error
+from noria.oracle.sources.document import SourceDocument
+from noria.primitives.amounts import exact_amount
 
-EXAMPLES = examples("noria oracle publish weather.json --arg city=Berlin")
+EXAMPLES = examples(
+    "noria oracle publish weather.json --arg city=Berlin",
+    "noria oracle publish damage.py:price --arg mm=12 --arg crop=wheat",
+    "noria oracle publish smollm2 --system 'Answer yes or no.' --max-tokens 2",
+)
 
 
 @with_groups
 def publish(
     *,
-    file: SourceArgument,
+    file: ReferenceArgument,
     arg: ArgOption = None,
+    whole: InputOption = None,
     expect: ExpectOption = None,
+    fields: ComputationOptions,
+    callback_gas: Annotated[
+        int, typer.Option(min=0, max=1_500_000, help="The callback's gas in the printed budget.")
+    ] = 200_000,
     checks: CheckOptions,
     node: NodeOption = None,
     keys: KeyOptions,
@@ -35,10 +57,40 @@ def publish(
 ) -> None:
     """Store a source on chain, and print the name by which contracts ask for it.
 
-    Tries the source first, with --arg as an example. A published source is public and never changes.
+    Tries the source first, with --arg or --input as an example. A published source is public and never
+    changes. The command also tells the budget for one request through Portal.
     """
-    source = read_source(file)
-    check_source(source, parse_arg_options(arg), checks, expect=expect)
+    source = load_source(file, fields)
+    if source.computation is not None and not arg and whole is None and expect is None:
+        _check_without_example(source, force=checks.force)
+    else:
+        check_source(source, read_input(source, arg, whole), checks, expect=expect)
     key = keys.key()
-    name = run_on_node(node, lambda access: OracleAccount(access, key, note).publish(source), pays=True)
-    show(json_output, f"0x{name.hex()}", source=name, title=source.title)
+
+    async def store(access: RpcAccess) -> Budget | None:
+        await OracleAccount(access, key, note).publish(source)
+        return await read_budget(access, source.name, callback_gas) if await access.code(PORTAL) else None
+
+    if budget := run_on_node(node, store, pays=True):
+        note(
+            f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main chain, "
+            f"{exact_amount(budget.child)} on a child; Portal returns what it does not use"
+        )
+    budgets = budget and {"main": str(budget.main), "child": str(budget.child)}
+    show(json_output, f"0x{source.name.hex()}", source=source.name, title=source.title, budget=budgets)
+
+
+def _check_without_example(source: SourceDocument, *, force: bool) -> None:
+    """Run a computation on the empty input. Code that refuses it as malformed has at least loaded."""
+    assert source.computation is not None
+    try:
+        reading = run_computation(source, b"")
+    except SandboxUnavailable as error:
+        heed([f"the source was not tried: {error}"], force=force)
+        return
+    if reading.error in (None, BAD_ARGUMENTS.encode()):
+        note(f"{source.title}: each request pays for {source.terms.fuel:,} fuel; measure it with an example")
+    elif source.computation.output is not None:
+        raise CommandError(explain_error(source, reading))
+    else:
+        heed([f"with the empty input, {explain_error(source, reading)}; give --input"], force=force)

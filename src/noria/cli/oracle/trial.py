@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from pathlib import Path
 
 from noria.cli.oracle.source_options import CheckOptions, fetch_settings
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import note
+from noria.node.programs.files import PACKAGED
+from noria.oracle.computations.typed_values import show_data
 from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.observer import Reading, fuel_limit
-from noria.oracle.sources.checks import ZERO, selections, unexpected
+from noria.oracle.sources.checks import ZERO, explain_error, selections, unexpected
 from noria.oracle.sources.document import InvalidArguments, InvalidSource, SourceDocument
 from noria.oracle.sources.paths import format_path
-from noria.oracle.sources.trial import Trial, run_trial
+from noria.oracle.sources.trial import Trial, run_trial, try_computation
 from noria.oracle.sources.values import number_or_none, show_leaf
+from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes import ensure_installed
 
 
@@ -43,6 +47,10 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
     expected = number_or_none(expect)
     if expect is not None and (expected is None or source.returns != "number"):
         raise BadArgument("--expect needs a number such as 3000.5, and a source that returns a number")
+    if source.computation is not None:
+        if (reading := run_computation(source, args)).error is not None:
+            raise CommandError(explain_error(source, reading))
+        return Trial(reading, [], [])
     if source.function is not None:
         ensure_installed()
     try:
@@ -56,8 +64,28 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
     return trial
 
 
+def run_computation(source: SourceDocument, data: bytes) -> Reading:
+    """Run a computation with the programs of this machine. The reading may hold an error."""
+    assert source.computation is not None
+    if source.computation.function is not None:
+        ensure_installed(source.computation.runtime)
+    return asyncio.run(try_computation(source, data, packaged_programs()))
+
+
+def packaged_programs() -> dict[ProgramId, Path]:
+    """Return the pinned programs that come with Noria."""
+    return {program_id(path.read_bytes()): path for path in PACKAGED.glob("*.wasm")}
+
+
 def describe(source: SourceDocument, reading: Reading) -> list[str]:
     """Return the lines that show a value, where it comes from, and what contracts get."""
+    if source.computation is not None:
+        answer = reading.text or b""
+        return [
+            f"{source.title}: {show_data(answer, [source.computation.output])}",
+            f"  contracts read {count_of(len(answer), 'byte')}",
+            f"  it burned {reading.fuel:,} of the {source.terms.fuel:,} fuel that it pays for (--fuel)",
+        ]
     if reading.number is None:
         value = f"{show_leaf(reading.text, 1100)}, text of {count_of(len(reading.text or b''), 'byte')}"
     else:

@@ -11,6 +11,7 @@ import typer
 
 from noria.cli.oracle.descriptions import conclusion, table
 from noria.cli.oracle.session import run_on_node
+from noria.cli.oracle.trial import packaged_programs
 from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
@@ -61,11 +62,11 @@ def verify(
             posted = await round_report(access, await find_feed(access, subject), round_number)
         else:
             posted = await answer_report(access, number)
-        if posted.source is not None:
+        if posted.source is not None and posted.source.pages:
             note(f"fetching and running the records of {len(posted.signers)} reporters")
         return await verify_report(access, posted, sandbox, codes)
 
-    with FunctionSandbox(install=True) as sandbox:
+    with FunctionSandbox(install=True, programs=packaged_programs()) as sandbox:
         found = run_on_node(node, check)
     show(json_output, table(_rows(found)), **_fields(found))
     if found.verdict in ("false", "gone"):
@@ -100,6 +101,7 @@ def _rows(found: Verification) -> Iterator[tuple[str, str]]:
         yield "signers", f"{len(posted.signers)} of the {posted.eligible} members of panel {report.panel}"
         for each in found.observations:
             yield "reporter", f"{checksum_address(each.miner)} {each.outcome}: {each.detail}"
+    if posted.source is not None and posted.source.pages:
         pages = [page for each in found.observations for page in each.pages if page]
         for (url, status), count in Counter((page.url, page.status) for page in pages).items():
             versions = count_of(

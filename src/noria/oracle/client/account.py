@@ -6,18 +6,20 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+import msgspec
+
 from noria.bindings.access import TransactionResult
 from noria.bindings.sending import SEND_SECONDS
 from noria.bindings.unblocking_sender import parent_sender
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
-from noria.execution.system_contracts import ORACLE_HUB
+from noria.execution.system_contracts import ORACLE_HUB, PORTAL
 from noria.oracle.client.errors import NotTheSigner, OracleError
 from noria.oracle.hub.calls import open_call, publish_call, report_call
 from noria.oracle.hub.events import Reported, decode_event
 from noria.oracle.hub.views import read_genesis_root, read_miner_of, read_source
 from noria.oracle.observation import Observation, Report, quorum
-from noria.oracle.sources.document import SourceDocument
+from noria.oracle.sources.document import Computation, SourceDocument
 from noria.oracle.terms import LATE_SECONDS, FeedDefinition
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -25,6 +27,11 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Hash32, Wei
 
 GAS_RESERVE_WEI: Final = NOR // 10
+
+
+class _Chain(msgspec.Struct):
+    reporterPrograms: list[str] | None = None
+    """None on a development chain, which runs any installed program."""
 
 
 class OracleAccount:
@@ -53,6 +60,8 @@ class OracleAccount:
     async def publish(self, source: SourceDocument) -> Hash32:
         """Store a source on the chain, unless it is there, and return its name."""
         source.check_public()
+        if source.computation is not None:
+            await _require_served(self.access, source.computation)
         if await read_source(self.access, source.name) is None:
             await self.call_hub("publishing the source", publish_call(source.terms, source.data))
         return source.name
@@ -86,3 +95,18 @@ class OracleAccount:
             if isinstance(event := decode_event(log), Reported):
                 return event
         raise OracleError("the feed kept a report that is at least as new: does another process sign it?")
+
+
+async def _require_served(access: RpcAccess, computation: Computation) -> None:
+    if not await access.code(PORTAL):
+        raise OracleError(
+            "computations need the fork `applications`, which this chain has not activated: upgrade the "
+            "network, or use `noria dev --oracle`"
+        )
+    served = (await access.ask("noria_parameters", kind=_Chain)).reporterPrograms
+    if computation.program and served is not None and f"0x{computation.program.hex()}" not in served:
+        name = computation.runtime if computation.function else f"0x{computation.program.hex()}"
+        raise OracleError(
+            f"this chain's reporters do not run {name}: add it to `reporter_programs` in the chain's "
+            f"specification, on a local network with `noria network up --reporter-program {name}`"
+        )

@@ -14,6 +14,7 @@ from noria.oracle.client.errors import NotVerifiable
 from noria.oracle.client.history import TOO_OLD, find_event, find_request
 from noria.oracle.client.requests import quote, show_answer
 from noria.oracle.client.trust import require_panel
+from noria.oracle.computations.typed_values import show_data
 from noria.oracle.descriptions import published_document
 from noria.oracle.hub.events import Answered
 from noria.oracle.hub.state import FeedState
@@ -52,7 +53,8 @@ async def explain_request(access: RpcAccess, number: int) -> list[str]:
         state, until = f"was answered with {show_answer(source, found[0])}", found[0].time
     else:
         state = "has expired" if request is None else "is still open"
-    lines = [f"request {number} for {quote(source.title.encode())} with {quote(asked.args)} {state}"]
+    given = show_data(asked.args, source.computation.inputs) if source.computation else quote(asked.args)
+    lines = [f"request {number} for {quote(source.title.encode())} with {given} {state}"]
     question = request_question(access.chain_id, number, asked.requester, asked.source, asked.args)
     for attempt, delay in enumerate(TRY_DELAYS_SECONDS, 1):
         if (time := block.timestamp + delay) <= until:
@@ -131,5 +133,7 @@ def _show(source: SourceDocument, view: MemberView, around: int) -> str:
     text = parse_data(view.text)
     if _is_error(view):
         return f"the error {quote(text)}"
+    if source.computation is not None:
+        return show_data(text, [source.computation.output])
     start, stop = max(around - EXCERPT_BYTES, 0), around + EXCERPT_BYTES
     return "…" * (start > 0) + quote(text[start:stop]) + "…" * (stop < len(text))

@@ -12,6 +12,7 @@ from noria.bindings.sending import HEAD_SECONDS, TransactionReverted
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.errors import OracleError, Unanswered
 from noria.oracle.client.history import find_event
+from noria.oracle.computations.typed_values import show_data
 from noria.oracle.hub.calls import ask_call, expire_call
 from noria.oracle.hub.events import Answered, Asked, decode_event
 from noria.oracle.hub.views import read_credit, read_price, read_request
@@ -82,6 +83,8 @@ def show_answer(source: SourceDocument, answer: Answered) -> str:
     """Format an answer as a number, a quoted text or an error."""
     if answer.error:
         return f"the error {quote(answer.error)}"
+    if source.computation is not None:
+        return show_data(answer.answer, [source.computation.output])
     if source.returns == "text":
         return quote(answer.answer)
     return source.show(int.from_bytes(answer.answer, signed=True))

@@ -13,11 +13,12 @@ from noria.client.providers.node_errors import NO_METHOD, CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.reports import PostedReport
 from noria.oracle.client.requests import quote
+from noria.oracle.computations.typed_values import show_data
 from noria.oracle.evidence import EvidenceSummary, InvalidEvidence, summarise, verify_evidence
 from noria.oracle.fetching.page import Page
 from noria.oracle.hub.views import read_miner_of
 from noria.oracle.observation import SignedObservation, is_number
-from noria.oracle.observer import Reading, replay
+from noria.oracle.observer import Reading, observe_computation, replay
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.record import InvalidRecord
 from noria.oracle.sources.document import SourceDocument
@@ -77,6 +78,8 @@ async def verify_report(
     """Fetch each signer's record through the node and run it. `codes` are the accepted enclave codes."""
     if (source := posted.source) is None:
         return Verification(posted, ())
+    if source.computation is not None:
+        return await _verify_computation(access, posted, source, sandbox)
     simulated = (await access.ask("noria_parameters", kind=_Chain)).simulatedEnclaves
     slots, time = asyncio.Semaphore(RECORDS_AT_ONCE), posted.report.time
 
@@ -113,6 +116,22 @@ async def verify_report(
     return Verification(posted, tuple(await asyncio.gather(*checks)))
 
 
+async def _verify_computation(
+    access: RpcAccess, posted: PostedReport, source: SourceDocument, sandbox: FunctionSandbox
+) -> Verification:
+    """The record follows from the source and the input, so one run checks every signer at any later time."""
+    reading = await observe_computation(source, posted.args, sandbox)
+    detail, checked = f"a new run gives {_show(source, reading)}", []
+    for signer, signed in zip(posted.signers, posted.report.observations, strict=True):
+        miner = await read_miner_of(access, signer) or signer
+        if signed.value == reading.value:
+            checked.append(CheckedObservation(signer, miner, signed, "reproduced", detail))
+        else:
+            lie = f"it signed {posted.shown}, but {detail}"
+            checked.append(CheckedObservation(signer, miner, signed, "false", lie))
+    return Verification(posted, tuple(checked))
+
+
 async def _fetch_record(access: RpcAccess, signer: Address, signed: SignedObservation) -> bytes | None:
     try:
         found = await access.ask(
@@ -130,4 +149,6 @@ async def _fetch_record(access: RpcAccess, signer: Address, signed: SignedObserv
 def _show(source: SourceDocument, reading: Reading) -> str:
     if reading.error is not None:
         return f"the error {quote(reading.error)}"
+    if source.computation is not None:
+        return show_data(reading.text or b"", [source.computation.output])
     return source.show(reading.value) if reading.text is None else quote(reading.text)

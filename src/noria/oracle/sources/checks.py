@@ -89,7 +89,7 @@ def selections(source: SourceDocument, reading: Reading) -> list[Selection]:
 def explain_error(source: SourceDocument, reading: Reading) -> str:
     """Say why a reading has no value, in more detail than reporters have time for."""
     reason = (reading.error or b"").decode()
-    if source.function is not None or reason == BAD_ARGUMENTS:
+    if source.function or source.computation or reason == BAD_ARGUMENTS:
         return f"{reason}: {reading.detail}"
     problems, selected = _explained_problems(source, reading), selections(source, reading)
     causes = [f"page {number}: {problem}" for number, problem in enumerate(problems, 1) if problem]

@@ -1,8 +1,8 @@
-"""A source's document: which pages reporters fetch, and how they get a value from them.
+"""A source's document: which pages reporters fetch and how they get a value, or what they compute.
 
-A document is JSON, followed by a zero byte and Python code if it has a function. Any account can publish one,
-so this module treats the code as text and never compiles it. ``docs/guide/oracle-sources.md`` lists the
-fields.
+A document is JSON, followed by a zero byte and code if it has any. Any account can publish one, so this
+module never compiles the code. ``docs/guide/oracle-sources.md`` and ``docs/protocol/oracle-computations.md``
+list the fields.
 """
 
 from __future__ import annotations
@@ -29,10 +29,12 @@ from noria.oracle.sources.urls import (
 )
 from noria.oracle.sources.values import show_leaf, show_number
 from noria.oracle.terms import (
+    COMPUTATION_FUEL_MAX,
     DECIMALS_MAX,
     DOCUMENT_BYTES_MAX,
     FUEL_MAX,
     PAGES_MAX,
+    TEXT_BYTES_MAX,
     Kind,
     SourceTerms,
     source_id,
@@ -40,9 +42,12 @@ from noria.oracle.terms import (
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import ZERO_ADDRESS, Hash32
+from noria.work.ids import ProgramId
+from noria.work.runtimes.catalogue import NAMES, pinned
 
 __all__ = [
     "DOCUMENT_BYTES_MAX",
+    "Computation",
     "InvalidArguments",
     "InvalidSource",
     "PageRule",
@@ -53,11 +58,19 @@ __all__ = [
 ]
 
 FORMAT: Final = "source/1"
+COMPUTATION_FORMAT: Final = "source/2"
 TITLE_CHARACTERS_MAX: Final = 100
 DEFAULT_DECIMALS: Final = 8
 """What tools propose. A document always states its decimals."""
 
 _FIELDS: Final = ("noria", "title", "returns", "decimals", "need", "get", "function", "fuel", "owner", "fee")
+_RUNTIME_FIELDS: Final = {
+    **dict.fromkeys(NAMES, ("function", "inputs", "output")),
+    "wasm": (),
+    "program": ("program",),
+    "model": ("program", "max_tokens", "system"),
+}
+_ABI_TYPE: Final = r"(int256|bool|string|bytes)(\[\]){0,3}"
 # `str.isprintable` depends on the version of Unicode, and all reporters must accept the same documents.
 _CONTROLS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
@@ -84,8 +97,36 @@ class PageRule:
 
 
 @dataclass(frozen=True, slots=True)
+class Computation:
+    """What a source without pages runs.
+
+    Attributes
+    ----------
+    program
+        The id of the runtime, program or model. It is None if `code` is a WebAssembly module.
+    inputs, output
+        The parameters as ``TYPE NAME`` and the result's type, if the function claims to use Solidity's ABI.
+        Only commands read them.
+    max_tokens, system
+        A model's settings.
+    """
+
+    runtime: str
+    program: ProgramId | None
+    code: bytes = field(default=b"", repr=False)
+    function: str | None = None
+    inputs: tuple[str, ...] = ()
+    output: str | None = None
+    max_tokens: int = 0
+    system: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class SourceDocument:
-    """A valid document. `data` holds its exact bytes, and `function` names a function in its `code`."""
+    """A valid document. `data` holds its exact bytes, and `function` names a function in its `code`.
+
+    A `computation` returns a text, and has neither `pages` nor such a function.
+    """
 
     data: bytes = field(repr=False)
     terms: SourceTerms
@@ -94,6 +135,7 @@ class SourceDocument:
     pages: tuple[PageRule, ...]
     function: str | None
     code: str = field(repr=False)
+    computation: Computation | None = None
 
     @property
     def name(self) -> Hash32:
@@ -152,15 +194,22 @@ def parse_source(data: bytes) -> SourceDocument:
     head, separator, tail = data.partition(b"\0")
     with _about("the document"):
         fields = parse_json(head)
-    if not isinstance(fields, dict) or fields.get("noria") != FORMAT:
-        raise InvalidSource(f'this release reads only sources that contain "noria": "{FORMAT}"')
-    _check_fields(fields, _FIELDS)
+    if not isinstance(fields, dict) or fields.get("noria") not in (FORMAT, COMPUTATION_FORMAT):
+        raise InvalidSource(
+            f'this release reads only sources that contain "noria": "{FORMAT}" or "{COMPUTATION_FORMAT}"'
+        )
+    if fields["noria"] == FORMAT:
+        _check_fields(fields, _FIELDS)
     title = _text(fields, "title")
     if not 0 < len(title) <= TITLE_CHARACTERS_MAX or _CONTROLS.search(title):
         raise InvalidSource(
             f'"title" must be one line of 1 to {TITLE_CHARACTERS_MAX} printable characters, '
             f"not {show_leaf(title)}"
         )
+    if fields["noria"] == COMPUTATION_FORMAT:
+        computation = _computation(fields, tail if separator else None)
+        terms = _priced(fields, Kind.TEXT, 0, 0, _integer(fields, "fuel", 1, COMPUTATION_FUEL_MAX))
+        return SourceDocument(data, terms, title, 0, (), None, "", computation)
     function, code = _function(fields, tail if separator else None)
     pages = _pages(fields.get("get"), has_function=function is not None)
     need = _integer(fields, "need", 1, len(pages), default=len(pages) // 2 + 1)
@@ -176,14 +225,56 @@ def parse_published(terms: SourceTerms, data: bytes) -> SourceDocument:
     return source
 
 
-def build_source(fields: Mapping[str, object], code: str = "") -> SourceDocument:
+def build_source(fields: Mapping[str, object], code: str | bytes = "") -> SourceDocument:
     """Make a document whose name does not depend on the order or the layout of its fields."""
     try:
         head = json.dumps({"noria": FORMAT, **fields}, sort_keys=True, separators=(",", ":"))
-        data = head.encode() + (b"\0" + code.encode() if code else b"")
+        tail = code.encode() if isinstance(code, str) else code
+        data = head.encode() + (tail and b"\0" + tail)
     except (TypeError, ValueError) as error:
         raise InvalidSource(f"a source holds only texts and whole numbers: {error}") from None
     return parse_source(data)
+
+
+def _computation(fields: Mapping[str, Any], code: bytes | None) -> Computation:
+    runtime = _text(fields, "runtime")
+    if runtime not in _RUNTIME_FIELDS:
+        raise InvalidSource(f'"runtime" must be one of {", ".join(_RUNTIME_FIELDS)}')
+    _check_fields(fields, ("noria", "title", "runtime", "fuel", "owner", "fee", *_RUNTIME_FIELDS[runtime]))
+    if runtime == "wasm":
+        if code is None or not code.startswith(b"\0asm"):
+            raise InvalidSource("the code is not a WebAssembly module: compile it for wasm32-wasip1")
+        return Computation(runtime, None, code)
+    if runtime in NAMES:
+        _text(fields, "function")
+        function, text = _function(fields, code)
+        return Computation(runtime, pinned(runtime).program_id, text.encode(), function, *_abi(fields))
+    if code is not None or not re.fullmatch(r"0x[0-9a-f]{64}", _text(fields, "program")):
+        raise InvalidSource('"program" must be an id in lower-case hexadecimal, and the source has no code')
+    program = ProgramId(Hash32(bytes.fromhex(fields["program"][2:])))
+    if runtime == "program":
+        return Computation(runtime, program)
+    system = _text(fields, "system") if "system" in fields else ""
+    if re.search(r"[\ud800-\udfff]", system) or len(system.encode()) > TEXT_BYTES_MAX:
+        raise InvalidSource(f'"system" must be valid Unicode of at most {TEXT_BYTES_MAX:,} bytes')
+    max_tokens = _integer(fields, "max_tokens", 1, TEXT_BYTES_MAX)
+    return Computation(runtime, program, max_tokens=max_tokens, system=system)
+
+
+def _abi(fields: Mapping[str, Any]) -> tuple[tuple[str, ...], str | None]:
+    if "inputs" not in fields and "output" not in fields:
+        return (), None
+    inputs, output = fields.get("inputs"), _text(fields, "output")
+    if not (
+        isinstance(inputs, list)
+        and all(type(one) is str and re.fullmatch(f"{_ABI_TYPE} {NAME.pattern}", one) for one in inputs)
+        and re.fullmatch(_ABI_TYPE, output)
+    ):
+        raise InvalidSource(
+            '"inputs" and "output" must be like ["int256 mm"] and "bool[]": give parameters plain names, and '
+            "nest at most three lists"
+        )
+    return tuple(inputs), output
 
 
 def _function(fields: Mapping[str, Any], code: bytes | None) -> tuple[str | None, str]:
@@ -256,6 +347,10 @@ def _terms(fields: Mapping[str, Any], pages: int) -> SourceTerms:
     else:
         kind, decimals = Kind.TEXT, 0
     fuel = _integer(fields, "fuel", 1, FUEL_MAX, default=FUEL_MAX) if "function" in fields else 0
+    return _priced(fields, kind, pages, decimals, fuel)
+
+
+def _priced(fields: Mapping[str, Any], kind: Kind, pages: int, decimals: int, fuel: int) -> SourceTerms:
     with _about('"owner"'):
         owner = parse_address(fields["owner"]) if "owner" in fields else ZERO_ADDRESS
     amount = _text(fields, "fee") if "fee" in fields else "0 NOR"

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.oracle.extract import NoValue, parse_json
-from noria.oracle.sources.document import InvalidSource, SourceDocument, build_source
+from noria.oracle.sources.document import COMPUTATION_FORMAT, InvalidSource, SourceDocument, build_source
 
 FILE_BYTES_MAX: Final = 1 << 20
 _ORDER: Final = ("noria", "title", "returns", "decimals", "need", "function", "fuel", "owner", "fee", "get")
@@ -17,17 +17,19 @@ _ORDER: Final = ("noria", "title", "returns", "decimals", "need", "function", "f
 def read_source(path: Path) -> SourceDocument:
     """Read a source, or raise `InvalidSource`. Encoding, line ends and layout do not affect its name."""
     path = path.expanduser()
-    head, _, code = _read_text(path).partition("\0")
+    head, _, code = read_text(path).partition("\0")
     try:
         fields = parse_json(head.encode(), float)
         if not isinstance(fields, dict) or "noria" not in fields:
             raise InvalidSource("this is not a source: create one with `noria oracle new URL`")
+        if fields["noria"] == COMPUTATION_FORMAT:
+            raise InvalidSource("a computation has no JSON file: give FILE.py:NAME, FILE.wasm or a model")
         if not code and isinstance(reference := fields.get("function"), str) and ":" in reference:
             file, _, fields["function"] = reference.rpartition(":")
             # The code gets published, so a downloaded source must not reach into other folders.
             if not re.fullmatch(r"(\./)?[^/\\\0\ud800-\udfff]+\.py", file):
                 raise InvalidSource('"function" must name a file in the same folder: write "FILE.py:NAME"')
-            code = _read_text(path.parent / file)
+            code = read_text(path.parent / file)
         return build_source(fields, code)
     except NoValue as error:
         raise InvalidSource(f"{path}: {error}: {_remedy(head)}") from None
@@ -48,15 +50,23 @@ def write_source(source: SourceDocument, path: Path) -> None:
     path.write_text(json.dumps(ordered, indent=2, ensure_ascii=False) + "\n", "utf-8")
 
 
-def _read_text(path: Path) -> str:
+def read_bytes(path: Path) -> bytes:
+    """Read a file that belongs to a source, or raise `InvalidSource`."""
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
-        if len(data) > FILE_BYTES_MAX:
-            raise InvalidSource(f"{path} has more than 1 MiB, so it is not a source: check the file's name")
-        return re.sub(r"\r\n?", "\n", data.decode(json.detect_encoding(data)))
     except OSError as error:
         raise InvalidSource(f"cannot read {path}: {error.strerror}") from None
+    if len(data) > FILE_BYTES_MAX:
+        raise InvalidSource(f"{path} has more than 1 MiB, so it is not a source: check the file's name")
+    return data
+
+
+def read_text(path: Path) -> str:
+    """Read such a file as text with Unix line ends."""
+    data = read_bytes(path)
+    try:
+        return re.sub(r"\r\n?", "\n", data.decode(json.detect_encoding(data)))
     except UnicodeError:
         raise InvalidSource(f"{path} is in an unknown encoding: save it as UTF-8") from None
 

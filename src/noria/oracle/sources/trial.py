@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from noria.oracle.fetching.fetcher import Fetcher
 from noria.oracle.fetching.settings import FetchSettings
-from noria.oracle.observer import Reading, observe
+from noria.oracle.observer import Reading, observe, observe_computation
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.sources.checks import explain_error, exposed_secrets, find_mistakes, stale_pages, volatile
 from noria.oracle.sources.document import SourceDocument
+from noria.work.ids import ProgramId
 
 SECOND_TRY_SECONDS: Final = 1.1
 """Long enough for a clock in the text to change."""
@@ -29,6 +32,12 @@ class Trial:
     reading: Reading
     warnings: list[str]
     stale: list[str]
+
+
+async def try_computation(source: SourceDocument, data: bytes, programs: Mapping[ProgramId, Path]) -> Reading:
+    """Run a computation, or raise `CannotObserve`. The reading may hold an error."""
+    with FunctionSandbox(programs=programs) as sandbox:
+        return await observe_computation(source, data, sandbox)
 
 
 async def run_trial(source: SourceDocument, args: bytes, settings: FetchSettings) -> Trial:

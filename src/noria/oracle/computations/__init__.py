@@ -1,0 +1,1 @@
+"""Sources without pages: Python functions, WebAssembly commands, programs and language models."""
