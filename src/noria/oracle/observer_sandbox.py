@@ -35,7 +35,7 @@ WALL_SECONDS: Final = 60.0
 """Fuel ends a function long before this. The limit only detects a hung worker."""
 COMPILE_SECONDS: Final = 2.0
 COMPILE_BYTES: Final = 512 << 20
-"""With `COMPILE_SECONDS` of processor time, the limit for starting a worker and compiling a source's module."""
+"""With `COMPILE_SECONDS` of processor time, the limit for a worker that compiles a source's module."""
 MODELS_KEPT: Final = 4
 
 _FAULTS: Final = (

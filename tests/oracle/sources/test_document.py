@@ -58,7 +58,7 @@ def test_a_private_source_is_valid_but_not_served(url):
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
-        ({"noria": "source/2"}, "this release"),
+        ({"noria": "source/3"}, "this release"),
         ({"decimal": 8}, '"decimal" is not a field'),
         *(({"decimals": value}, "from 0 to 36") for value in (37, -1, True, 8.0, "8")),
         *(({"title": value}, "one line") for value in ("", "x" * 101, "\x1b[2J", "a\u202e")),

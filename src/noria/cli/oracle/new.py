@@ -19,7 +19,6 @@ from noria.cli.oracle.source_options import (
     TrialOptions,
     fetch_settings,
     named_values,
-    parse_arg_options,
 )
 from noria.cli.oracle.trial import describe, heed, trial_of
 from noria.cli.shared.help import examples

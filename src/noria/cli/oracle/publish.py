@@ -73,8 +73,8 @@ def publish(
 
     if budget := run_on_node(node, store, pays=True):
         note(
-            f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main chain, "
-            f"{exact_amount(budget.child)} on a child; Portal returns what it does not use"
+            f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main "
+            f"chain, {exact_amount(budget.child)} on a child; Portal returns what it does not use"
         )
     budgets = budget and {"main": str(budget.main), "child": str(budget.child)}
     show(json_output, f"0x{source.name.hex()}", source=source.name, title=source.title, budget=budgets)

@@ -8,12 +8,12 @@ from typing import Final
 
 import msgspec
 
-from noria.bindings.access import TransactionResult
+from noria.bindings.access import CallReverted, TransactionResult
 from noria.bindings.sending import SEND_SECONDS
 from noria.bindings.unblocking_sender import parent_sender
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
-from noria.execution.system_contracts import ORACLE_HUB, PORTAL
+from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.client.errors import NotTheSigner, OracleError
 from noria.oracle.hub.calls import open_call, publish_call, report_call
 from noria.oracle.hub.events import Reported, decode_event
@@ -61,7 +61,7 @@ class OracleAccount:
         """Store a source on the chain, unless it is there, and return its name."""
         source.check_public()
         if source.computation is not None:
-            await _require_served(self.access, source.computation)
+            await _require_served(self.access, source, source.computation)
         if await read_source(self.access, source.name) is None:
             await self.call_hub("publishing the source", publish_call(source.terms, source.data))
         return source.name
@@ -97,12 +97,14 @@ class OracleAccount:
         raise OracleError("the feed kept a report that is at least as new: does another process sign it?")
 
 
-async def _require_served(access: RpcAccess, computation: Computation) -> None:
-    if not await access.code(PORTAL):
+async def _require_served(access: RpcAccess, source: SourceDocument, computation: Computation) -> None:
+    try:
+        await access.call(ORACLE_HUB, publish_call(source.terms, source.data))
+    except CallReverted:
         raise OracleError(
             "computations need the fork `applications`, which this chain has not activated: upgrade the "
             "network, or use `noria dev --oracle`"
-        )
+        ) from None
     served = (await access.ask("noria_parameters", kind=_Chain)).reporterPrograms
     if computation.program and served is not None and f"0x{computation.program.hex()}" not in served:
         name = computation.runtime if computation.function else f"0x{computation.program.hex()}"

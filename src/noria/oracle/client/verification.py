@@ -119,7 +119,7 @@ async def verify_report(
 async def _verify_computation(
     access: RpcAccess, posted: PostedReport, source: SourceDocument, sandbox: FunctionSandbox
 ) -> Verification:
-    """The record follows from the source and the input, so one run checks every signer at any later time."""
+    """Check every signer with one run. The record follows from the request, so nobody has to keep it."""
     reading = await observe_computation(source, posted.args, sandbox)
     detail, checked = f"a new run gives {_show(source, reading)}", []
     for signer, signed in zip(posted.signers, posted.report.observations, strict=True):

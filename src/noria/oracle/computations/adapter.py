@@ -8,7 +8,7 @@ from typing import Any
 def _with_abi(function: Any, takes: list[str], returns: str) -> Any:
     """Return a function from abi.encode(arguments) to abi.encode(result)."""
     # The module may have given these names other meanings.
-    from builtins import bool, bytes, int, len, list, range, str, tuple, type, zip  # noqa: A004, UP029
+    from builtins import bool, bytes, int, len, list, range, str, tuple, type, zip  # noqa: UP029
 
     def word(number: int) -> bytes:
         return number.to_bytes(32, signed=True)
@@ -17,7 +17,7 @@ def _with_abi(function: Any, takes: list[str], returns: str) -> Any:
         head = tail = b""
         for kind, value in zip(kinds, values, strict=True):
             if type(value).__module__ == "numpy" and value.dtype.kind not in "mM":
-                value = value.tolist()  # noqa: PLW2901
+                value = value.tolist()
             if (kind, type(value)) in (("int256", int), ("bool", bool)):
                 head += word(value)
                 continue

@@ -109,8 +109,8 @@ def _signature(function: ast.FunctionDef) -> tuple[dict[str, str], str] | None:
     names = [each.arg for each in parameters]
     if "" in kinds:
         raise InvalidSource(
-            f"{function.name}: annotate {[*names, 'the result'][kinds.index('')]} as int, bool, str, bytes or "
-            "a list[…] of them. Contracts have no floats: scale such a number to an int"
+            f"{function.name}: annotate {[*names, 'the result'][kinds.index('')]} as int, bool, str, bytes "
+            "or a list[…] of them. Contracts have no floats: scale such a number to an int"
         )
     return dict(zip(names, takes, strict=True)), returns
 

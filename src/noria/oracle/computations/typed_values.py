@@ -30,7 +30,7 @@ def encode_typed(computation: Computation, texts: Mapping[str, str]) -> bytes:
             encode([kind], values[-1:])
         except (ValueError, RecursionError, EncodingError):
             raise InvalidArguments(
-                f'{name} must have the type {kind}: write values like -5, true, wheat, 0x01ff or [1, 2] and ["a"]'
+                f'{name} must have the type {kind}: write values like -5, true, wheat, 0x01ff or ["a", "b"]'
             ) from None
     return encode(list(kinds.values()), values)
 
@@ -42,7 +42,7 @@ def _value(kind: str, value: Any) -> Any:
 
 
 def show_data(data: bytes, kinds: Sequence[str | None] = ()) -> str:
-    """Format untrusted bytes as values of these ABI types if they fit, or else as a text or in hexadecimal."""
+    """Format untrusted bytes as values of these ABI types if they fit, else as text or in hexadecimal."""
     from eth_abi.abi import decode, encode
 
     if types := [kind.split()[0] for kind in kinds if kind]:
