@@ -9,6 +9,11 @@
      because a recipient that calls the hub when it is paid could then never receive its money.
 """
 
+# fork applications
+interface Portal:
+    def arrive(child: uint256, hash: bytes32): payable
+
+# end fork
 struct Batch:
     child: uint256
     n: uint256
@@ -218,6 +223,13 @@ RATED_LAG_SECONDS: constant(uint256) = 3_600
 # The first genesis, with WrongChain at the addresses of the main chain's contracts.
 GUARDED_GENESIS: constant(bytes32) = 0x9e267d608e791557e7652add2a7b348406ac724cbd748404a1a09a48c4cd4229
 # end fork
+# fork applications
+PORTAL: constant(address) = 0x4E6f726961000000000000000000000000000010
+LETTER: constant(uint256) = 2
+LETTER_ROOM: constant(uint256) = 16_000
+# The guarded genesis, with ChildPortal, PortalToken, the CREATE2 deployer and Multicall3.
+PORTAL_GENESIS: constant(bytes32) = 0xe025f87a10b65239b303b9e5e91b98e5040607aff671debf9f56d612760e5db9
+# end fork
 
 FORCE_SECONDS: immutable(uint256)
 WINDOW_SECONDS: immutable(uint256)
@@ -253,6 +265,10 @@ _rates: HashMap[uint256, uint256]
 # By child and number of entries: the sum of their room. Entries from before this fork count as 0.
 _rooms: HashMap[uint256, HashMap[uint256, uint256]]
 # end fork
+# fork applications
+# By child: whether its genesis holds Portal.
+has_portal: public(HashMap[uint256, bool])
+# end fork
 
 @deploy
 def __init__(values: uint256[7]):
@@ -275,10 +291,20 @@ def create() -> uint256:
     """
 # end until
 # fork safeguards
+# until applications
 def create(rate: uint256 = 0) -> uint256:
     """
     @notice Start a child with the call's value as the bond, and return its number.
     @param rate The work per second that the child may commit. `create()` gives the first limits and genesis.
+    """
+# end until
+# end fork
+# fork applications
+def create(rate: uint256 = 0, portal: bool = False) -> uint256:
+    """
+    @notice Start a child with the call's value as the bond, and return its number.
+    @param rate The work per second that the child may commit. `create()` gives the first limits and genesis.
+    @param portal Whether the child's genesis holds Portal.
     """
 # end fork
     child: uint256 = self.count + 1
@@ -289,6 +315,9 @@ def create(rate: uint256 = 0) -> uint256:
     self.count = child
     self._appoint(child, msg.value)
     self.children[child].created = block.number
+    # fork applications
+    self.has_portal[child] = portal
+    # end fork
     # until safeguards
     genesis: Bytes[32] = raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True)
     self.children[child].last_hash = abi_decode(genesis, bytes32)
@@ -362,7 +391,17 @@ def _is_settled(child: uint256) -> bool:
 def _exists(child: uint256) -> bool:
     return child != 0 and child <= self.count
 
+# fork applications
+@internal
+@view
+def _genesis(child: uint256) -> bytes32:
+    if self._rates[child] != 0:
+        return PORTAL_GENESIS if self.has_portal[child] else GUARDED_GENESIS
+    return abi_decode(raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True), bytes32)
+
+# end fork
 # fork safeguards
+# until applications
 @internal
 @view
 def _genesis(child: uint256) -> bytes32:
@@ -370,6 +409,7 @@ def _genesis(child: uint256) -> bytes32:
         return GUARDED_GENESIS
     return abi_decode(raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True), bytes32)
 
+# end until
 @internal
 @view
 def _limits(child: uint256) -> Limits:
@@ -792,6 +832,22 @@ def force(child: uint256, raw: Bytes[RAW_BYTES_MAX], room: uint256):
     self._pay(msg.sender, change)
     # end fork
 
+# fork applications
+@external
+@payable
+def post(child: uint256, raw: Bytes[RAW_BYTES_MAX]):
+    """
+    @notice Queue a letter of Portal. Value above the price is sent back.
+    """
+    assert msg.sender == PORTAL, "ChainHub: only Portal posts letters"
+    assert self.has_portal[child], "ChainHub: the child has no Portal"
+    room: uint256 = LETTER_ROOM + len(raw)
+    fee: uint256 = self._fee(room, block.basefee)
+    change: uint256 = self._charge(child, fee, msg.value)
+    self._queue(child, Entry(kind=LETTER, sender=PORTAL, to=empty(address), amount=0, room=room, time=block.timestamp), fee, raw)
+    self._pay(PORTAL, change)
+
+# end fork
 @external
 # fork safeguards
 @payable
@@ -811,6 +867,13 @@ def claim(child: uint256, n: uint256, message: Message, path: bytes32[OUTBOX_DEP
     self.children[child].locked -= message.amount
     self.total_locked -= message.amount
     log Claimed(child=child, index=message.index, n=n, message=message)
+    # fork applications
+    # The target is a letter's hash. Any account can call Gateway, so the sender decides.
+    if message.sender == PORTAL and self.has_portal[child]:
+        assert msg.value == 0, "ChainHub: only a claim for a child takes value"
+        extcall Portal(PORTAL).arrive(child, convert(message.target, bytes32), value=message.amount)
+        return
+    # end fork
     if self._exists(message.target):
         # until safeguards
         self._lock(message.target, message.sender, message.to, message.amount)

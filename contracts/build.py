@@ -5,6 +5,8 @@ The artefacts are committed, so a node needs no compiler. ``--check`` verifies t
 A source file defines all versions of its contract. The lines from ``# fork NAME`` to ``# end fork`` exist
 only from that hard fork on. The lines between ``# until NAME`` and ``# end until`` exist only before it.
 Blocks of one kind do not nest. ``--show NAME`` prints one version, such as ``Settlement.wages``.
+
+The line ``# include PATH`` stands for the text of that file, so the artefact's source hash covers it.
 """
 
 import argparse
@@ -24,11 +26,13 @@ COMPILER = "0.4.3"
 DEPLOYED_BY_USERS = {"FeedMirror"}
 FORK_BLOCK = re.compile(r"^ *# fork (\S+)\n.*?^ *# end fork\n", re.MULTILINE | re.DOTALL)
 UNTIL_BLOCK = re.compile(r"^ *# until (\S+)\n(.*?)^ *# end until\n", re.MULTILINE | re.DOTALL)
+INCLUDE = re.compile(r"^# include (\S+)\n", re.MULTILINE)
 
 
 def versions(source: Path) -> dict[str, str]:
     """Return the text of each version by its artefact's name: ``NAME`` first, then ``NAME.FORK``."""
     text = source.read_text(encoding="utf-8")
+    text = INCLUDE.sub(lambda line: (CONTRACTS / line[1]).read_text(encoding="utf-8"), text)
     marked = {*FORK_BLOCK.findall(text), *(fork for fork, _ in UNTIL_BLOCK.findall(text))}
     if unknown := marked - set(FORKS):
         sys.exit(f"{source.name}: unknown fork {min(unknown)}: add it to noria.execution.spec.forks")

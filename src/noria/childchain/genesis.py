@@ -6,7 +6,8 @@ import json
 from typing import Final
 
 from noria._core import child_specification
-from noria.execution.system_contracts import BURNED, GATEWAY, artifact
+from noria.execution.dev.contracts import well_known_contracts
+from noria.execution.system_contracts import BURNED, GATEWAY, MEMBERS, PORTAL, PORTAL_TOKEN, artifact
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
 
@@ -18,6 +19,11 @@ GUARDED_GENESIS: Final = Hash32(
     bytes.fromhex("9e267d608e791557e7652add2a7b348406ac724cbd748404a1a09a48c4cd4229")
 )
 """The same for ``create(rate)``. Its state also has ``WrongChain`` at each of `MAIN_CONTRACTS`."""
+PORTAL_GENESIS: Final = Hash32(
+    bytes.fromhex("e025f87a10b65239b303b9e5e91b98e5040607aff671debf9f56d612760e5db9")
+)
+"""The same for ``create(rate, true)``. It adds `Portal`, its tokens' code, the ``CREATE2`` deployer,
+Multicall3, and ``WrongChain`` at the address of ``Members``."""
 MAIN_CONTRACTS: Final = frozenset(Address(BURNED[:-1] + bytes([n])) for n in range(1, 15)) - {GATEWAY}
 """The addresses of the main chain's contracts. This set is part of a genesis, and must never change."""
 
@@ -41,11 +47,16 @@ def child_engine_json(chain_id: int, genesis: Hash32 = FIRST_GENESIS) -> bytes:
     first = child_specification(chain_id, artifact("Gateway").code)
     if genesis == FIRST_GENESIS:
         return first
-    if genesis != GUARDED_GENESIS:
+    if genesis not in (GUARDED_GENESIS, PORTAL_GENESIS):
         raise ValueError(f"the child starts at the unknown genesis 0x{genesis.hex()}: update Noria")
     specification = json.loads(first)
-    guard = {"nonce": "0x1", "code": artifact("WrongChain").runtime_bytecode}
-    specification["alloc"] |= {format_data(address): guard for address in sorted(MAIN_CONTRACTS)}
+    guard = artifact("WrongChain").code
+    codes = dict.fromkeys(sorted(MAIN_CONTRACTS), guard)
+    if genesis == PORTAL_GENESIS:
+        codes |= {PORTAL: artifact("ChildPortal").code, PORTAL_TOKEN: artifact("PortalToken").code}
+        codes |= {MEMBERS: guard, **well_known_contracts()}
+    for address, code in codes.items():
+        specification["alloc"][format_data(address)] = {"nonce": "0x1", "code": format_data(code)}
     return json.dumps(specification).encode()
 
 

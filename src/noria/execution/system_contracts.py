@@ -69,6 +69,9 @@ MEMBERS: Final = Address(_NAMESPACE + b"\x00\x0f")
 PORTAL: Final = Address(_NAMESPACE + b"\x00\x10")
 """Requests, messages and tokens, on the main chain and on its children, from the fork ``applications`` on."""
 
+PORTAL_TOKEN: Final = Address(_NAMESPACE + b"\x00\x11")
+"""The code of all tokens that `PORTAL` creates on a child."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,

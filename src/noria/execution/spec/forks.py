@@ -25,6 +25,7 @@ from noria.execution.system_contracts import (
     MINER_REGISTRY,
     ORACLE_FEED,
     ORACLE_HUB,
+    PORTAL,
     REPORTER_REGISTRY,
     REWARD_POOL,
     SETTLEMENT,
@@ -130,7 +131,14 @@ FORKS: Final = {
         }
     ),
     NATIVE: Fork(contracts={MEMBERS: "Members"}),
-    APPLICATIONS: Fork(contracts={ORACLE_HUB: "OracleHub.applications"}, precompiles=("execute.letters",)),
+    APPLICATIONS: Fork(
+        contracts={
+            PORTAL: "Portal",
+            CHAIN_HUB: "ChainHub.applications",
+            ORACLE_HUB: "OracleHub.applications",
+        },
+        precompiles=("execute.letters",),
+    ),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 

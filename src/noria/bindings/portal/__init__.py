@@ -1,0 +1,1 @@
+"""`Portal` on the main chain and on children: its letters, calls, views and events."""

@@ -1,0 +1,79 @@
+"""Call data for `Portal`, and the gas and money that the calls need. A `base_fee` is in wei per gas."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from noria.bindings.portal.events import Asked
+from noria.bindings.portal.letters import Letter, LetterKind
+from noria.execution.contract import Portal
+from noria.primitives.types import Address, Hash32, Wei
+
+FULFILMENT_GAS: Final = 180_000
+"""The callback gas that `Portal` orders from the hub for itself. A relayed request orders only this."""
+EXPIRY_SECONDS: Final = 2 * 86_400
+"""The age at which a child's request can expire."""
+_COURIER_GAS: Final = 1_400_000
+_FORWARD_GAS: Final = 1_000_000
+_GWEI: Final = 10**9
+
+
+def ask_call(source: Hash32, input: bytes, callback_gas: int, refund_to: Address) -> bytes:
+    """Send a request, with the transaction's value as its budget."""
+    return Portal.encode("ask", source, input, callback_gas, refund_to)
+
+
+def relay_call(child: int, asked: Asked) -> bytes:
+    """Pay for a child's request on the main chain. Value above the price and `forward_reward` comes back."""
+    fields = (asked.requester, asked.counter, asked.source, asked.input, asked.callback_gas, asked.time)
+    return Portal.encode("relay", child, *fields)
+
+
+def expire_call(id: Hash32) -> bytes:
+    """End a request that got no answer."""
+    return Portal.encode("expire", id)
+
+
+def send_call(chain: int, to: Address, data: bytes, callback_gas: int) -> bytes:
+    """Send a message. The value pays the entry on the main chain, and is the reward on a child."""
+    return Portal.encode("send", chain, to, data, callback_gas)
+
+
+def send_token_call(chain: int, token: Address, to: Address, amount: int) -> bytes:
+    """Send tokens, with a value as in `send_call`. On the main chain, `Portal` needs an allowance."""
+    return Portal.encode("sendToken", chain, token, to, amount)
+
+
+def deliver_call(letter: Letter, *, first_only: bool = False) -> bytes:
+    """Deliver a letter. To forward it to a child, its reward and the value must cover the entry's price.
+
+    With `first_only`, the call reverts if the callback has failed before.
+    """
+    return Portal.encode("deliver", letter.encode(), *[True] * first_only)
+
+
+def collect_call(who: Address) -> bytes:
+    """Pay an account what it refused before."""
+    return Portal.encode("collect", who)
+
+
+def deliver_gas_limit(letter: Letter) -> int:
+    """Return enough gas for the first ``deliver`` on a letter's target chain, unless a token is wasteful."""
+    if letter.kind == LetterKind.TOKENS:
+        return 450_000
+    return letter.gas * 64 // 63 + 200_000 + 40 * len(letter.data)
+
+
+def hub_callback_gas(callback_gas: int) -> int:
+    """Return the callback gas whose price `OracleHub` charges for ``ask`` on the main chain."""
+    return callback_gas * 64 // 63 + FULFILMENT_GAS
+
+
+def forward_reward(base_fee: int) -> Wei:
+    """Return what ``relay`` takes besides the hub's price. Whoever forwards the answer gets it."""
+    return Wei(_FORWARD_GAS * max(_GWEI, base_fee))
+
+
+def courier_allowance(callback_gas: int, base_fee: int) -> Wei:
+    """Return what a child's request costs besides the part of the hub's price that does not come back."""
+    return Wei((_COURIER_GAS + callback_gas) * max(_GWEI, base_fee))
