@@ -60,9 +60,14 @@ def child_engine_json(chain_id: int, genesis: Hash32 = FIRST_GENESIS) -> bytes:
     return json.dumps(specification).encode()
 
 
-def wrong_chain_problem(to: bytes | None, value: int) -> str | None:
-    """Return why a child's transaction would lose its money. The first genesis cannot make it revert."""
-    if not value or to not in MAIN_CONTRACTS:
+def wrong_chain_problem(to: bytes | None, value: int, genesis: bytes = FIRST_GENESIS) -> str | None:
+    """Return why a child's transaction would lose its money. An older genesis cannot make it revert."""
+    if value and to == PORTAL and genesis != PORTAL_GENESIS:
+        return (
+            "this child has no Portal, and nobody can spend money at its address: use a child that was "
+            "started with the fork applications"
+        )
+    if not value or (to not in MAIN_CONTRACTS and to != MEMBERS):
         return None
     return (
         f"{format_data(to)} is a contract of the main chain, and nobody can spend money there on a child: "

@@ -200,7 +200,7 @@ def _check(session: Session, transaction: Transaction) -> None:
             f"the transaction has {len(transaction.raw)} bytes, and a forced one at most {MAX_FORCED_BYTES}: "
             "split the call"
         )
-    if problem := wrong_chain_problem(transaction.to, transaction.value):
+    if problem := wrong_chain_problem(transaction.to, transaction.value, session.replica.engine.genesis_hash):
         raise ChildError(problem)
     _check_gas(transaction.gas_limit)
     check_child_transaction(transaction)

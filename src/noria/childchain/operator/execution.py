@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from noria._core import Engine, InvalidTransaction, Transaction, check_child_transaction
-from noria.childchain.genesis import wrong_chain_problem
+from noria.childchain.genesis import FIRST_GENESIS, wrong_chain_problem
 from noria.childchain.operator.building import Branch
 from noria.childchain.operator.trial_budget import TrialBudget
 from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
@@ -24,6 +24,7 @@ class ChildMempool(Mempool):
     """A mempool that also enforces a child's replay protection, and `min_tip` in wei per gas."""
 
     min_tip = 0
+    genesis: bytes = FIRST_GENESIS
 
     def add(self, transaction: Transaction, *, account: tuple[int, int], base_fee: int, now: float) -> int:
         """Add a transaction, as `Mempool.add`."""
@@ -31,7 +32,7 @@ class ChildMempool(Mempool):
             check_child_transaction(transaction)
         except InvalidTransaction as error:
             raise RejectedTransaction(*error.args) from None
-        if problem := wrong_chain_problem(transaction.to, transaction.value):
+        if problem := wrong_chain_problem(transaction.to, transaction.value, self.genesis):
             raise RejectedTransaction("wrong-chain", problem)
         # The tip cap alone proves nothing: a low fee cap would reduce what the operator receives.
         tip = transaction.effective_tip(base_fee)
@@ -53,6 +54,7 @@ class ChildExecution(ExecutionChain):
         limits = MempoolLimits.for_dev(engine.chain_id, MAX_WORK)
         super().__init__(engine, None, limits=limits)
         self.mempool = ChildMempool(limits)
+        self.mempool.genesis = engine.genesis_hash
         self.on_pending: Callable[[], None] = lambda: None
         self.trials = TrialBudget()
 

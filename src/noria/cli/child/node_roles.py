@@ -23,6 +23,7 @@ from noria.childchain.follower.service import Follower
 from noria.childchain.hub.limits import RATE_MAX, RATE_MIN, Limits
 from noria.childchain.hub.prices import bond_to_take, challenge_deposit, force_fee
 from noria.childchain.hub.views import (
+    has_applications,
     has_safeguards,
     read_child,
     read_count,
@@ -81,8 +82,9 @@ async def start(
                     await _check_nothing_to_resume(access, key.address, record.parent)
                 await _provide(access, key.address, bond, "the bond")
             epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
+            portal = await has_applications(access)
             number = await create_child(
-                access, key, bond, record, WaitPrinter(), epoch_seconds=epoch, rate=new_rate
+                access, key, bond, record, WaitPrinter(), epoch_seconds=epoch, rate=new_rate, portal=portal
             )
             remember_child(child := KnownChild(access.genesis_root, number, reference))
         state = await state_of(access, child)
