@@ -24,6 +24,7 @@ from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.replica.chain import Replica
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
 
 POLL_SECONDS: Final = 1.0
 LOCAL_INCLUSION_SECONDS: Final = 3
@@ -112,9 +113,13 @@ class Session:
 
     async def call_hub(self, action: str, data: bytes, value: int = 0) -> TransactionResult:
         """Send a transaction to the hub and wait for its block."""
+        return await self.call_main(action, CHAIN_HUB, data, value)
+
+    async def call_main(self, action: str, to: Address, data: bytes, value: int = 0) -> TransactionResult:
+        """Send a transaction on the main chain and wait for its block."""
         self.report(Step(action, "a main-chain block must include it", self._inclusion_seconds()))
         try:
-            return await self._sender.send_call(CHAIN_HUB, data, value)
+            return await self._sender.send_call(to, data, value)
         except InsufficientFunds as error:
             raise InsufficientFunds(
                 f"on the main chain, {error} (on a local or group network: `noria wallet faucet`)"
