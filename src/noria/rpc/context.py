@@ -23,6 +23,7 @@ from noria.rpc.workers import Workers
 if TYPE_CHECKING:
     from noria.node.dev.forking.forked_state import ForkedState
     from noria.node.dev.node import DevNode
+    from noria.node.dev.oracle import StandIn
     from noria.rpc.backend import Backend
     from noria.rpc.config import RpcConfig
     from noria.rpc.registry import Registry
@@ -88,6 +89,11 @@ class Services:
     def fork(self) -> ForkedState | None:
         """The forked state, if the chain has one."""
         return None if self.dev is None or self.dev.node is None else self.dev.node.fork
+
+    @property
+    def stand_in(self) -> StandIn | None:
+        """The stand-in for the oracle's panel, if the chain has one."""
+        return None if self.dev is None or self.dev.node is None else self.dev.node.stand_in
 
     async def state(self, ref: BlockRef) -> bytes:
         """Like `state_hash`, but return the handle of a development node's pending block."""

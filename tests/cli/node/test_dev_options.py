@@ -3,10 +3,13 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-from tests.cli.command import assert_one_line_error, noria, noria_dev, rpc
+from noria.oracle.sources.file import read_source
+from tests.cli.command import assert_one_line_error, file_with, noria, noria_dev, rpc
+from tests.oracle.https import HttpsServer
 
 pytestmark = pytest.mark.slow
 
@@ -109,3 +112,35 @@ with LocalExecutor(1) as executor:
     assert "raise `ulimit -v`" in subprocess.check_output(
         [sys.executable, "-c", program], text=True, timeout=120
     )
+
+
+@pytest.mark.long
+def test_the_stand_in_answers_the_commands_and_refuses_feeds(tmp_path, dev_keys):
+    source = Path(__file__).parents[3] / "examples/oracle/weather.json"
+    key = file_with(tmp_path / "key", dev_keys[0].private_key.hex())
+    with HttpsServer(tmp_path, ["weather.test"]) as site:
+        site.pages["/now"] = b'{"celsius": -3.5}'
+        host = f"weather.test=127.0.0.1:{site.port}"
+        options = ("--oracle", "--source", source, "--oracle-host", host, "--oracle-roots", site.roots)
+        with noria_dev("--quiet", *options) as node:
+            assert node.lines[0].split() == ["Source", f"0x{read_source(source).name.hex()}", str(source)]
+            assert site.requests == []
+            common = (source, "--arg", "city=Oslo", "--node", node.url, "--host", host, "--root", site.roots)
+            common += ("--private-key-file", key)
+            asked = noria("oracle", "ask", *common)
+            assert asked.stdout.strip() == "-3.5", asked
+            opened = noria("oracle", "feed", *common, "--panel", "--fund", "1 NOR")
+            assert_one_line_error(opened, 1, "serves no feeds")
+            assert node.stop() == (0, "", "")
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (["--source", "rain.json"], "add --oracle"),
+        (["--oracle", "--source", "missing.json"], "cannot read missing.json"),
+        (["--oracle", "--oracle-host", "api.test"], "cannot map"),
+    ],
+)
+def test_wrong_options_of_the_stand_in_are_named(options, words):
+    assert_one_line_error(noria("dev", "--port", "0", *options), 2, words)

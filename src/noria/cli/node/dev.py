@@ -6,7 +6,7 @@ import os
 import re
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 import uvloop
@@ -22,14 +22,19 @@ from noria.node.errors import InvalidConfiguration
 from noria.node.logs import configure_logging
 from noria.primitives.types import NOR
 
+if TYPE_CHECKING:
+    from noria.node.dev.oracle import StandInConfig
+
 LARGEST_CHAIN_ID: Final = 2**63 - 37
 _fork_option: Final = partial(typer.Option, rich_help_panel="Forking")
 _rule_option: Final = partial(typer.Option, rich_help_panel="Rules and fees")
+_oracle_option: Final = partial(typer.Option, rich_help_panel="Oracle")
 EXAMPLES: Final = examples(
     "noria dev",
     "noria dev --port 0 --block-time 2",
     "noria dev --data-dir ./chain --accounts 3",
     "noria dev --chain-id 31337",
+    "noria dev --oracle --source rain.json --source damage.py:price",
     "noria dev --fork-url http://127.0.0.1:8545 --fork-block-number 12 --port 8546",
 )
 
@@ -231,6 +236,26 @@ def dev(
         typer.Option("--steps-tracing", "--tracing", "--no-rate-limit", "--no-rpc-rate-limit", hidden=True),
     ] = False,
     order: Annotated[str, typer.Option(hidden=True)] = "fees",
+    oracle: Annotated[
+        bool, _oracle_option("--oracle", help="Answer the oracle's requests in place of a panel.")
+    ] = False,
+    source: Annotated[
+        list[str] | None,
+        _oracle_option(
+            metavar="FILE",
+            help="Publish this source or FILE.py:function, and print its name. May be repeated.",
+        ),
+    ] = None,
+    oracle_host: Annotated[
+        list[str] | None,
+        _oracle_option(
+            metavar="NAME=IP:PORT",
+            help="Fetch a host's pages from this address, even a private one. May be repeated.",
+        ),
+    ] = None,
+    oracle_roots: Annotated[
+        Path | None, _oracle_option(metavar="FILE", help="Root certificates (PEM) for mapped hosts.")
+    ] = None,
 ) -> None:
     """Run a development chain with funded accounts.
 
@@ -251,6 +276,8 @@ def dev(
     ):
         if clash:
             raise BadArgument(f"{names} exclude each other: omit one")
+    if not oracle and (source or oracle_host or oracle_roots):
+        raise BadArgument("--source, --oracle-host and --oracle-roots need a panel: add --oracle")
     if order != "fees":
         raise BadArgument("the mempool orders transactions by their fees only: omit --order")
     if fork_header and not fork_url:
@@ -291,9 +318,29 @@ def dev(
             ),
             gas_price=0 if gas_price is None and no_priority_fee else gas_price,
             auto_impersonate=auto_impersonate,
+            oracle=_stand_in(source or [], oracle_host or [], oracle_roots) if oracle else None,
         )
         server = rpc_settings(host, port, cors_origin, allowed_host)
     uvloop.run(serve(node, server, quiet, load_state, dump_state))
+
+
+def _stand_in(references: list[str], hosts: list[str], roots: Path | None) -> StandInConfig:
+    from noria.cli.oracle.loading import load_source
+    from noria.cli.oracle.trial import packaged_programs
+    from noria.node.dev.oracle import StandInConfig
+    from noria.oracle.fetching.settings import FetchSettings
+    from noria.work.runtimes import ensure_installed
+
+    sources = [(reference, load_source(reference)) for reference in references]
+    for reference, source in sources:
+        with bad_argument(ValueError, prefix=f"{reference}: "):
+            source.check_public()
+        if source.computation is not None and source.computation.function is not None:
+            ensure_installed(source.computation.runtime)
+        elif source.function is not None:
+            ensure_installed()
+    fetching = FetchSettings.from_environment(hosts=hosts, roots=roots)
+    return StandInConfig(fetching, sources, packaged_programs())
 
 
 def _header(text: str) -> tuple[str, str]:

@@ -14,6 +14,7 @@ import structlog
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.cli.node.dev_state_files import dump_file, load_file
 from noria.cli.shared.version import client_version
+from noria.execution.dev.contracts import STAND_IN_ROSTER
 from noria.execution.events import HeadEvent
 from noria.node.dev.node import DevConfig, DevNode
 from noria.primitives.addresses import checksum_address
@@ -57,6 +58,8 @@ async def serve(
     async with DevNode(node_config) as node:
         if load is not None:
             await load_file(node.chain, load, is_replaced=load == dump)
+            if node.stand_in is not None:
+                await node.stand_in.prepare()
         if node.chain.mempool.limits.transaction_gas_cap is None:
             gas = min(max(node.spec.gas_limit, rpc_config.call_gas_cap), CALL_GAS_MAX)
             rpc_config = replace(rpc_config, call_gas_cap=gas)
@@ -68,6 +71,8 @@ async def serve(
         async with RpcServer(backend, rpc_config) as server:
             if not quiet:
                 _print_banner(node, server, rpc_config.host)
+            for name, source in node_config.oracle.sources if node_config.oracle else ():
+                print(f"Source     0x{source.name.hex()}  {name}")
             print(f"Listening on {server.listening}", flush=True)
             watcher = None if quiet else loop.create_task(_log_blocks(node), name="block-log")
             await stop.wait()
@@ -100,8 +105,12 @@ def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
         f"Storage    {storage}",
         *([f"Fork       block {node.fork.block.number} of {node.fork.node.origin}"] if node.fork else []),
         *([f"Enclaves   {SIMULATED_NOTICE}"] if node.spec.simulated_enclaves else []),
-        "",
     ]
+    if node.stand_in is not None:
+        lines.append("Oracle     this node stands in for the panel: it answers requests, but serves no feeds")
+    elif not node.fork and node.chain.engine.code(head.hash, STAND_IN_ROSTER):
+        lines.append("Oracle     this chain takes requests, but nobody answers them: add --oracle")
+    lines.append("")
     if host not in LOCAL_HOSTS:
         lines += [f"Warning: any machine that can reach {host} can spend from these accounts", ""]
     print("\n".join(lines))

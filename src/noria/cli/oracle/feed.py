@@ -23,7 +23,7 @@ from noria.cli.oracle.feed_options import (
 from noria.cli.oracle.session import run_as
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption, parse_arg_options
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import BadArgument
+from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
@@ -106,6 +106,11 @@ def feed(
 
     async def open_feed(account: OracleAccount) -> None:
         members = await require_panel(account.access) if panel else None
+        if members is not None and members.is_stand_in:
+            raise CommandError(
+                "`noria dev --oracle` answers requests, but serves no feeds: sign the feed yourself with "
+                "--signer me, or use `noria network up --oracle`"
+            )
         note(f"terms: {describe_terms(terms)}")
         note(f"trust: {describe_trust(definition, members)}")
         note(f"note: {REVERTS}")

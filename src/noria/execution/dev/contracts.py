@@ -10,6 +10,8 @@ from noria.primitives.types import Address
 CREATE2_DEPLOYER: Final = Address(bytes.fromhex("4e59b44847b379578588920ca78fbf26c0b4956c"))
 """Takes ``salt ‖ init code``, deploys the code with ``CREATE2`` and returns its address."""
 MULTICALL3: Final = Address(bytes.fromhex("ca11bde05977b3631167028862be2a173976ca11"))
+STAND_IN_ROSTER: Final = Address(b"noria/dev/roster/1".ljust(20, b"\0"))
+"""Holds the panel's members on a chain that has run with ``--oracle``."""
 
 _CREATE2_DEPLOYER_CODE: Final = bytes.fromhex(
     "7f" + "ff" * 31 + "e03601600081602082378035828234f58015156039578182fd5b8082525050506014600cf3"

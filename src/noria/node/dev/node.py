@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import msgspec
 import structlog
@@ -33,10 +33,14 @@ from noria.node.storage.data_dir import save_spec, saved_spec, store_path
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Wei
 
+if TYPE_CHECKING:
+    from noria.node.dev.oracle import StandIn, StandInConfig
+
 BLOCK_TIME_MAX_SECONDS: Final = 86_400
 _FORK_WITH_FOLDER: Final = (
     "a fork cannot be stored: omit --data-dir, and save its changes with anvil_dumpState"
 )
+_FORK_WITH_ORACLE: Final = "the stand-in for the panel needs a chain of its own: omit --oracle to fork"
 
 _log = structlog.get_logger(__name__)
 
@@ -86,6 +90,8 @@ class DevConfig:
         HTTP headers for the server of `fork_url`, and the longest wait for one answer.
     fork_cache
         Whether to keep the fetched state of `fork_block_number` on disk.
+    oracle
+        The settings of the stand-in for the oracle's panel. With ``None`` the chain has no panel.
     """
 
     data_dir: Path | None = None
@@ -110,6 +116,7 @@ class DevConfig:
     rules: DevRules = field(default_factory=DevRules)
     gas_price: int | None = None
     auto_impersonate: bool = False
+    oracle: StandInConfig | None = None
 
     def __post_init__(self) -> None:
         """Raise `InvalidConfiguration` if a value is out of bounds."""
@@ -136,6 +143,8 @@ class DevConfig:
             raise InvalidConfiguration("a block to fork needs the node that has it: add --fork-url")
         if self.fork_url is not None and self.data_dir is not None:
             raise InvalidConfiguration(_FORK_WITH_FOLDER)
+        if self.fork_url is not None and self.oracle is not None:
+            raise InvalidConfiguration(_FORK_WITH_ORACLE)
 
 
 class DevNode:
@@ -154,6 +163,8 @@ class DevNode:
         The funded accounts and their publicly known keys.
     fork
         The forked state, if the chain has one.
+    stand_in
+        Answers the oracle's requests, if the configuration asks for that.
     logs_blocks
         Whether the user wants a log line for each block.
 
@@ -168,6 +179,7 @@ class DevNode:
         self.config = config
         self.accounts: list[DevAccount] = dev_accounts(config.accounts, config.mnemonic)
         self.fork: ForkedState | None = None
+        self.stand_in: StandIn | None = None
         self.logs_blocks = True
         self._fork_url = config.fork_url
         self._rules = config.rules
@@ -246,6 +258,11 @@ class DevNode:
         )
         await chain.start()
         self._chain = chain
+        if self.config.oracle is not None:
+            from noria.node.dev.oracle import StandIn
+
+            self.stand_in = StandIn(chain, self.config.oracle)
+            await self.stand_in.prepare()
         _log.info(
             "node_started",
             chain_id=spec.chain_id,
@@ -256,6 +273,9 @@ class DevNode:
 
     async def stop(self) -> None:
         """Finish pending writes, close the store and remove the folder if it is temporary."""
+        stand_in, self.stand_in = self.stand_in, None
+        if stand_in is not None:
+            await stand_in.stop()
         chain, self._chain = self._chain, None
         fork, self.fork = self.fork, None
         if fork is not None:
@@ -284,7 +304,7 @@ class DevNode:
         Raises
         ------
         InvalidConfiguration
-            If a block but no node is known, or if a stored chain would become a fork.
+            If a block but no node is known, or if a stored chain or one with a stand-in would become a fork.
         UpstreamFailure
             If the node does not supply the block.
         """
@@ -293,6 +313,8 @@ class DevNode:
             raise InvalidConfiguration("a block to fork needs the node that has it: add jsonRpcUrl")
         if url is not None and self._temporary is None:
             raise InvalidConfiguration(_FORK_WITH_FOLDER)
+        if url is not None and self.stand_in is not None:
+            raise InvalidConfiguration(_FORK_WITH_ORACLE)
         if url is not None:
             url, number = _start_of(url, number)
         # A request that times out must not leave the engine and the fork out of step.
@@ -302,6 +324,9 @@ class DevNode:
         async with self._resetting:
             if url is None and self.fork is None:
                 await self.chain.reset()
+                if self.stand_in is not None:
+                    self.stand_in.chosen.clear()
+                    await self.stand_in.prepare()
                 return
             store, fork = Path(tempfile.mkdtemp(prefix="store-", dir=self._temporary)), None
             try:

@@ -54,7 +54,8 @@ async def require_panel(access: ChainAccess) -> Panel:
     if max(count, upcoming) < PANEL_MIN:
         raise NoPanel(
             f"a panel needs {PANEL_MIN} reporters, and this chain has {max(count, upcoming)}: run miners "
-            "with --oracle (`noria network up --oracle`), or sign a feed yourself with --signer me"
+            "with --oracle (`noria network up --oracle`), test requests on `noria dev --oracle`, "
+            "or sign a feed yourself with --signer me"
         )
     calendar, now = await read_calendar(access), (await access.head()).timestamp
     draw = calendar.term_start(calendar.term(now) + (count < PANEL_MIN)) + calendar.epoch_seconds

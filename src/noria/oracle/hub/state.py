@@ -14,6 +14,8 @@ LATEST_SLOT: Final = 0
 """The storage slot of a feed's latest round."""
 EXPIRY_SECONDS: Final = 75
 """However fast the blocks come, a request stays open for this long, so that its last try can end."""
+ENDLESS: Final = 2**48 - 1
+"""The end of the panel that ``noria dev --oracle`` writes into the hub. No draw gives it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +150,11 @@ class Panel:
     def quorum(self) -> int:
         """The number of observations in a report."""
         return quorum(len(self.signers))
+
+    @property
+    def is_stand_in(self) -> bool:
+        """Whether a development node signs for all members. It serves no feeds."""
+        return self.valid_until == ENDLESS
 
 
 @dataclass(frozen=True, slots=True)

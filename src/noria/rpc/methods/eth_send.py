@@ -40,6 +40,8 @@ async def _after_automine(context: Context, outcomes: list[Outcome]) -> list[Out
     with chain.awaiting(accepted), suppress(NoriaError, InvalidTimestamp, TimeoutError):
         async with asyncio.timeout(_longest_wait(context)):
             await chain.include(accepted)
+            if stand_in := context.node.stand_in:
+                await stand_in.answer()
     base_fee = chain.next_base_fee
 
     def final(tx_hash: bytes) -> Outcome:

@@ -111,7 +111,10 @@ def _answer(result: CallResult) -> str:
 
 def failed_execution(result: CallResult) -> RpcError:
     """Return the error for a failed execution: 3 for a revert, otherwise -32000 with geth's message."""
-    return reverted(result.output) if result.status == "revert" else server_error(result.error)
+    error = reverted(result.output) if result.status == "revert" else server_error(result.error)
+    if error.message.startswith("execution reverted: OracleHub: no panel"):
+        error.message += "; to test without reporters, start `noria dev --oracle`"
+    return error
 
 
 def _call_each(

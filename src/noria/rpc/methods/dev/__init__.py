@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.rpc.methods.dev import accounts, editing, mining, node_info, rewinding
+from noria.rpc.methods.dev import accounts, editing, mining, node_info, oracle, rewinding
 from noria.rpc.registry import Registry
 
 registry: Final = Registry()
 
-for _module in (accounts, editing, mining, node_info, rewinding):
+for _module in (accounts, editing, mining, node_info, oracle, rewinding):
     registry.include(_module.registry)

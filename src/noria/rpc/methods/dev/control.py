@@ -33,3 +33,9 @@ def dev_chain(context: Context) -> DevChain:
     if context.node.dev_chain is None:
         raise server_error("not a development node")
     return context.node.dev_chain
+
+
+async def restore_panel(context: Context) -> None:
+    """Give a replaced state the stand-in's panel and sources again, if the node has one."""
+    if stand_in := context.node.stand_in:
+        await stand_in.prepare()

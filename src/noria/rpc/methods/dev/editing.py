@@ -12,7 +12,7 @@ from noria.execution.dev.dumps import InvalidDump, dump_state, load_state
 from noria.primitives.hexes import format_data
 from noria.rpc.context import Context
 from noria.rpc.errors import invalid_params, server_error
-from noria.rpc.methods.dev.control import control, dev_chain
+from noria.rpc.methods.dev.control import control, dev_chain, restore_panel
 from noria.rpc.params import (
     BOOLEAN,
     DATA,
@@ -141,4 +141,5 @@ async def load(context: Context, state: DataArg) -> bool:
         await load_state(dev_chain(context), state)
     except InvalidDump as error:
         raise invalid_params(f"invalid argument 0: {error}") from None
+    await restore_panel(context)
     return True

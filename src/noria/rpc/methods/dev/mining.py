@@ -82,15 +82,21 @@ async def mine(context: Context, options: _MineArg = (None, 1)) -> str:
     """Mine one block, or several; the first gets the given timestamp in seconds."""
     timestamp, blocks = options
     if blocks:
+        await _await_answers(context)
         await dev_chain(context).mine(timestamp)
-        await dev_chain(context).mine_blocks(blocks - 1)
+        await mine_blocks(context, blocks - 1)
     return "0x0"
 
 
 @registry.method("anvil_mine", NOTHING, also=["hardhat_mine"])
 async def mine_blocks(context: Context, blocks: _BlocksArg = 1, interval: _IntervalArg = None) -> None:
     """Mine blocks, and advance the clock by the interval in seconds before each."""
-    await dev_chain(context).mine_blocks(blocks, interval)
+    await (context.node.stand_in or dev_chain(context)).mine_blocks(blocks, interval)
+
+
+async def _await_answers(context: Context) -> None:
+    if stand_in := context.node.stand_in:
+        await stand_in.answer()
 
 
 @control(registry, "anvil_getAutomine", BOOLEAN)
@@ -106,6 +112,7 @@ async def set_automine(context: Context, enabled: BoolArg) -> None:
     if enabled != chain.automine:
         chain.set_mining(automine=enabled)
         await chain.include([transaction.hash for transaction in chain.mempool])
+        await _await_answers(context)
 
 
 @control(registry, "anvil_getIntervalMining", nullable({"type": "number"}))

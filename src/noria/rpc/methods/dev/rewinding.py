@@ -15,7 +15,7 @@ from noria.primitives.hexes import format_data
 from noria.rpc.context import Context
 from noria.rpc.errors import ParamError, invalid_params, limit_exceeded, server_error
 from noria.rpc.methods.dev.accounts import send
-from noria.rpc.methods.dev.control import control, dev_chain, dev_state
+from noria.rpc.methods.dev.control import control, dev_chain, dev_state, restore_panel
 from noria.rpc.methods.eth_send import send_raw_transaction
 from noria.rpc.params import (
     BOOLEAN,
@@ -95,6 +95,7 @@ async def rollback(context: Context, depth: CountArg = 1) -> None:
     """Remove the newest blocks with their transactions, and set the clock back."""
     chain = dev_chain(context)
     await _roll_back(chain, _ancestor(chain, depth))
+    await restore_panel(context)
 
 
 @control(registry, "anvil_reorg")
@@ -120,6 +121,7 @@ async def reorganise(context: Context, depth: CountArg, transactions: _PlacedArg
         raise
     finally:
         chain.set_mining(automine=automine, block_time_seconds=block_time)
+    await restore_panel(context)
 
 
 async def _mine_up_to(chain: DevChain, number: int) -> None:

@@ -1,0 +1,233 @@
+"""``noria dev --oracle``: the node answers the oracle's requests in place of a panel."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import structlog
+
+from noria._core import NoriaError, Transaction, build_transaction
+from noria.bindings.access import ChainAccessError
+from noria.bindings.access_json import call_object
+from noria.bindings.execution_access import ExecutionAccess
+from noria.execution.dev.chain import DevChain
+from noria.execution.errors import InvalidTimestamp
+from noria.execution.system_contracts import ORACLE_HUB
+from noria.node.errors import InvalidConfiguration
+from noria.oracle.fetching.fetcher import Fetcher
+from noria.oracle.fetching.settings import FetchSettings
+from noria.oracle.hub import views
+from noria.oracle.hub.calls import publish_call
+from noria.oracle.hub.state import Request
+from noria.oracle.observer import observe
+from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
+from noria.oracle.sources.document import InvalidSource, SourceDocument, parse_published
+from noria.oracle.stand_in import SENDER, InvalidAnswer, Result, chosen_result, panel_edits
+from noria.oracle.terms import Kind
+from noria.primitives.subscriptions import SubscriptionClosed
+from noria.primitives.types import Address, Hash32
+from noria.work.ids import ProgramId
+
+ROUNDS_MAX: Final = 32
+"""Most rounds of answers in a row, because callbacks can ask again without end."""
+ANSWERS_MAX: Final = 64
+"""Most answers of one round."""
+_FAILURES_MAX: Final = 3
+_SILENCE: Final = chosen_result(Kind.TEXT, b"", b"expired")
+"""What a callback gets where reporters would sign nothing."""
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class StandInConfig:
+    """The rules for fetching, the sources to publish as the user named them, and uninstalled programs."""
+
+    fetching: FetchSettings = field(default_factory=FetchSettings)
+    sources: Sequence[tuple[str, SourceDocument]] = ()
+    programs: Mapping[ProgramId, Path] | None = None
+
+
+class StandIn:
+    """Answers the requests that are open at the head, so it follows reverts and restarts by itself."""
+
+    def __init__(self, chain: DevChain, config: StandInConfig) -> None:
+        self._chain, self._config = chain, config
+        self._access = _InlineAccess(chain)
+        self._fetcher, self._sandbox = Fetcher(config.fetching), FunctionSandbox(programs=config.programs)
+        self._lock = asyncio.Lock()
+        self.chosen: dict[tuple[Hash32, bytes | None], Result] = {}
+        self._results: dict[Request, tuple[Result, set[bytes]]] = {}
+        """For each open request, its result and the transactions that have carried it."""
+        self._paused_at: bytes | None = None
+        self._feeds: set[Address] = set()
+        self._follower = asyncio.create_task(self._follow(), name="stand-in")
+
+    async def stop(self) -> None:
+        """Stop answering, and close the connections and workers."""
+        self._follower.cancel()
+        await asyncio.gather(self._follower, return_exceptions=True)
+        self._fetcher.close()
+        await asyncio.to_thread(self._sandbox.close)
+
+    async def prepare(self) -> None:
+        """Give a new or replaced state its panel and the sources, or raise `InvalidConfiguration`."""
+        chain, access = self._chain, self._access
+        async with self._lock:
+            if not await views.has_oracle(access):
+                raise InvalidConfiguration(
+                    "this chain has no oracle: omit --oracle, or start one with a gas limit of at least 2^24"
+                )
+            if not any(await views.read_genesis_root(access)):
+                await chain.mine()
+            await chain.edit(await panel_edits(access))
+            for name, source in self._config.sources:
+                if await views.read_source(access, source.name) is None:
+                    data = publish_call(source.terms, source.data)
+                    await chain.include(await self._offer([(data, 300_000 + 300 * len(data))]))
+                    if chain.mempool.by_sender(SENDER.address):
+                        await chain.mine()
+                if await views.read_source(access, source.name) is None:
+                    raise InvalidConfiguration(f"this chain does not accept {name}: start a new chain")
+        await self.answer()
+
+    async def choose(self, source: Hash32, args: bytes | None, answer: bytes | None, error: bytes) -> None:
+        """Fix a source's result for one input or for all, or release it. Raise `InvalidAnswer`."""
+        published = await views.read_source(self._access, source)
+        if published is None:
+            raise InvalidAnswer("this source is not published: use --source or `noria oracle publish`")
+        if answer is None and not error:
+            self.chosen.pop((source, args), None)
+        else:
+            self.chosen[source, args] = chosen_result(published.terms.kind, answer or b"", error)
+        async with self._lock:
+            self._results.clear()
+
+    async def answer(self) -> None:
+        """Put the answers to the open requests into the mempool. With automine, mine them too."""
+        chain = self._chain
+        async with self._lock:
+            if chain.head.hash == self._paused_at:
+                return
+            try:
+                for done in range(ROUNDS_MAX + 1):
+                    if done == ROUNDS_MAX and await views.read_open_requests(self._access):
+                        self._paused_at = chain.head.hash
+                        _log.warning("oracle_paused", reason="requests keep coming; a new block continues")
+                        return
+                    hashes = await self._round()
+                    await chain.include(hashes)
+                    if not any(map(chain.engine.transaction_location, hashes)):
+                        return
+            except (ChainAccessError, InvalidTimestamp, NoriaError) as error:
+                _log.error("oracle_failed", error=str(error))
+
+    async def mine_blocks(self, count: int, interval: int | None = None) -> None:
+        """Like `DevChain.mine_blocks`, but each answer is in the block after its request."""
+        chain = self._chain
+        await self.answer()
+        while count > 0:
+            some = 1 if len(chain.mempool) > chain.mempool.gapped else count
+            await chain.mine_blocks(some, interval)
+            await self.answer()
+            count -= some
+
+    async def _follow(self) -> None:
+        while True:
+            with suppress(SubscriptionClosed):
+                async with self._chain.events.subscribe_heads() as heads:
+                    async for _ in heads:
+                        heads.drain()
+                        await self.answer()
+                    return
+
+    async def _round(self) -> list[bytes]:
+        chain, access = self._chain, self._access
+        for feed in await views.read_served_feeds(access):
+            if feed.address not in self._feeds:
+                self._feeds.add(feed.address)
+                _log.warning(
+                    "feed_not_served", feed=feed.address, reason="the stand-in answers only requests"
+                )
+        requests = await views.read_open_requests(access)
+        self._results = {each: self._results[each] for each in requests if each in self._results}
+        for request in requests[:ANSWERS_MAX]:
+            if request not in self._results:
+                self._results[request] = await self._result(request), set()
+        # The head may have changed while the sources ran.
+        ready = [
+            (request, *found)
+            for request in await views.read_open_requests(access)
+            if (found := self._results.get(request))
+            and sum(chain.engine.transaction_location(each) is not None for each in found[1]) < _FAILURES_MAX
+        ]
+        if not ready or (panel := await views.read_panel(access)) is None:
+            return await self._offer([])
+        self._reach(max(result.time(request) for request, result, _ in ready))
+        root = await views.read_genesis_root(access)
+        hashes = await self._offer([result.call(request, panel.number, root) for request, result, _ in ready])
+        for (_, _, sent), tx_hash in zip(ready, hashes, strict=True):
+            sent.add(tx_hash)
+        return hashes
+
+    async def _result(self, request: Request) -> Result:
+        asked = await views.read_asked(self._access, request)
+        published = None if asked is None else await views.read_source(self._access, asked.source)
+        try:
+            if asked is None or published is None:
+                raise CannotObserve("the request's log is missing, as in a dump: ask again")
+            if chosen := self.chosen.get((asked.source, asked.args)) or self.chosen.get((asked.source, None)):
+                return chosen
+            source = parse_published(published.terms, published.document)
+            reading = await observe(source, asked.args, request.time, self._fetcher.fetch, self._sandbox)
+        except (CannotObserve, InvalidSource) as error:
+            _log.warning("request_failed", request=request.id, error="expired", reason=str(error))
+            return _SILENCE
+        if reading.error is not None:
+            _log.warning(
+                "request_failed", request=request.id, error=reading.error.decode(), reason=reading.detail
+            )
+        text = reading.error or reading.text or b""
+        return Result(reading.value, text, reading.error is not None, reading.record_id)
+
+    def _reach(self, time: int) -> None:
+        """Let the next block have at least this time."""
+        clock, parent = self._chain.clock, self._chain.head.timestamp
+        if clock.next_timestamp(parent) < time:
+            clock.continue_from(max(time, clock.now()))
+        # The developer has fixed the next block's time or the interval.
+        if clock.next_timestamp(parent) < time:
+            clock.set_next(time, parent=parent)
+
+    async def _offer(self, calls: Sequence[tuple[bytes, int]]) -> list[bytes]:
+        """Make these calls of the hub, with their gas limits, the sender's only waiting transactions."""
+        chain = self._chain
+        first = chain.engine.account(chain.head.hash, SENDER.address).nonce
+        wanted = [self._signed(nonce, *call) for nonce, call in enumerate(calls, first)]
+        hashes = [each.hash for each in wanted]
+        chain.drop([each for each in chain.mempool.by_sender(SENDER.address) if each.hash not in hashes])
+        if new := [each for each in wanted if chain.mempool.get(each.hash) is None]:
+            for outcome in await chain.submit_decoded(new):
+                if isinstance(outcome, Exception):
+                    _log.warning("oracle_transaction_refused", reason=str(outcome))
+        return hashes
+
+    def _signed(self, nonce: int, data: bytes, gas: int) -> Transaction:
+        fee = 2 * self._chain.next_base_fee
+        numbers = {"chainId": self._access.chain_id, "nonce": nonce, "gas": gas, "maxFeePerGas": fee}
+        request = call_object(SENDER.address, ORACLE_HUB, data, 0) | {"maxPriorityFeePerGas": "0x0"}
+        request |= {name: hex(number) for name, number in numbers.items()}
+        return build_transaction(msgspec.json.encode(request), private_key=SENDER.secret)
+
+
+class _InlineAccess(ExecutionAccess):
+    """Reads without suspending, so that the head cannot change between the views behind one answer."""
+
+    async def _read(self, function: Any, *arguments: Any, **named: Any) -> Any:
+        return function(*arguments, **named)
