@@ -60,7 +60,7 @@ def test_each_module_of_a_copy_imports_in_its_folder(name: str, tmp_path: Path) 
 
 def test_the_oracle_example_has_the_interfaces() -> None:
     copy = files_of("oracle")
-    for name in ("IOracle.sol", "AggregatorV3Interface.sol"):
+    for name in ("IOracle.sol", "AggregatorV3Interface.sol", "IPortal.sol", "IPortal.vyi", "MockPortal.sol"):
         assert copy[Path("interfaces", name)] == (REPOSITORY / "contracts/interfaces" / name).read_bytes()
 
 

@@ -1,13 +1,23 @@
 """Hardhat, viem and Foundry, unchanged. Running on anvil too shows that the tests expect its behaviour."""
 
 import json
+import os
+import shutil
+import sys
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from benchmarks.client import result
 from benchmarks.peers import ROOT, PeerMissing, run_anvil, run_noria
 from benchmarks.tools import CHAIN_OPTIONS, Project
+from noria.cli.example import example
 from noria.execution.dev.contracts import MULTICALL3, well_known_contracts
+from noria.work.folders import cache_folder
+from tests.cli.command import hex_strings, noria_dev
+from tests.client.runtime import python_runtime
+from tests.oracle.https import HttpsServer
 
 pytestmark = pytest.mark.conformance
 
@@ -102,3 +112,29 @@ def test_foundry(project, node, dev_keys):
 def test_multicall_matches_its_source(project):
     built = project.run("node", str(ROOT / "contracts/development/build.mjs"))
     assert bytes.fromhex(built) == well_known_contracts()[MULTICALL3]
+
+
+@pytest.fixture(scope="module")
+def insurer(project):
+    """A copy of the example, as a user of the wheel gets it."""
+    python_runtime()
+    example("insurer", project.folder / "insurer")
+    shutil.copytree(ROOT / "tests/peers/tools/portal", project.folder / "insurer", dirs_exist_ok=True)
+    return project.folder / "insurer"
+
+
+def test_the_insurer_and_the_mock_under_forge(project, insurer):
+    inside = replace(project, folder=insurer, path=f"{Path(sys.executable).parent}{os.pathsep}{project.path}")
+    command = ("forge", "test", "--ffi", "--offline", "--use", str(project.folder / "solc.cjs"))
+    assert "11 tests passed, 0 failed" in inside.run(*command, NORIA_CACHE=str(cache_folder()))
+
+
+def test_the_insurer_with_viem_on_the_stand_in(project, insurer, tmp_path):
+    with HttpsServer(tmp_path, ["weather.test"]) as site:
+        site.pages["/rain"] = b'{"mm": 21}'
+        sources = ("--source", insurer / "rain.json", "--source", insurer / "damage.py:price")
+        fetching = ("--oracle-host", f"weather.test=127.0.0.1:{site.port}", "--oracle-roots", site.roots)
+        with noria_dev("--quiet", "--oracle", *CHAIN_OPTIONS, *sources, *fetching) as node:
+            rain, model = hex_strings(node.lines, 64)
+            report = project.test("insurer/insurer.js", node.url, RAIN=rain, MODEL=model)
+    assert (len(report.passed), report.failed) == (3, []), report.text

@@ -62,7 +62,13 @@ def test_a_contract_reads_a_feed_through_the_interface(world):
 
 
 @pytest.mark.parametrize(
-    ("interface", "contract"), [("IOracle", "OracleHub"), ("AggregatorV3Interface", "OracleFeed")]
+    ("interface", "contract"),
+    [
+        ("IOracle", "OracleHub"),
+        ("AggregatorV3Interface", "OracleFeed"),
+        ("IPortal", "Portal"),
+        ("IPortal", "ChildPortal"),
+    ],
 )
 def test_the_solidity_interfaces_match_the_contracts(interface, contract):
     abi = {each["name"]: each for each in artifact(contract).abi if each["type"] == "function"}
