@@ -210,7 +210,7 @@ class Child(Chain, hub.Child):
             for at, raw in enumerate(raws)
         ]
         low = MerkleTree(8, (message.leaf for message in messages))
-        root, above = low.root, [bytes(32)] * (OUTBOX_DEPTH - 8)
+        root, above = low.root(), [bytes(32)] * (OUTBOX_DEPTH - 8)
         for height, sibling in enumerate(above, 8):
             root = keccak256(sibling + root if first >> height & 1 else root + sibling)
         n = self.commit(outbox_root=root).batch.n
