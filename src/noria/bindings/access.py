@@ -21,9 +21,12 @@ class ChainAccessError(Exception):
     ----------
     is_final
         Whether the node gave a definitive answer. If False, a retry may succeed.
+    oldest_block
+        The first block that the node keeps, if it has removed the requested one. Otherwise None.
     """
 
     is_final: bool = False
+    oldest_block: int | None = None
 
 
 class NotANode(ChainAccessError):

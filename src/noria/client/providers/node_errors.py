@@ -45,8 +45,6 @@ class CallFailed(ChainAccessError):
         False if the node may answer later: it is busy, or does not have a block yet.
     is_known
         Whether the node has the transaction already.
-    oldest_block
-        The first block that the node keeps, if it has removed the requested one. Otherwise None.
     """
 
     def __init__(self, method: str, code: int, message: str, data: object) -> None:

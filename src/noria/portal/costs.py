@@ -1,0 +1,54 @@
+"""What a courier spends on a request or a letter, at the main chain's present prices."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from noria.bindings.access import ChainAccess
+from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forward_reward
+from noria.bindings.portal.letters import MAIN, TEXT_BYTES_MAX, Letter, LetterKind
+from noria.childchain.hub import views as hub
+from noria.childchain.hub.prices import force_fee
+from noria.childchain.rules import LETTER_ROOM
+from noria.oracle.hub.views import read_price
+from noria.primitives.types import NOR, Hash32, Wei
+
+SOURCE_FEE_MAX: Final = Wei(NOR // 100)
+"""The courier of an operator relays no request whose source's author charges more."""
+CARRYING_GAS: Final = 250_000
+"""Claims a letter and delivers it, without its bytes and its callback."""
+TOKEN_GAS: Final = 100_000
+_GAS_PER_BYTE: Final = 40
+_ANSWER_BYTES: Final = TEXT_BYTES_MAX + 15 * 32
+_GWEI: Final = 10**9
+
+
+async def entry_price(main: ChainAccess, child: int, size: int, base_fee: int) -> Wei:
+    """Return the fee and the surcharge of the entry for a letter of `size` bytes."""
+    room = LETTER_ROOM + size
+    return await hub.read_price(main, child, room, base_fee) or force_fee(room, base_fee)
+
+
+async def request_cost(main: ChainAccess, child: int, source: Hash32, callback_gas: int) -> Wei:
+    """Return the least budget that repays the courier of a child's request. The source must be published."""
+    base_fee = (await main.head()).base_fee
+    entry = await entry_price(main, child, _ANSWER_BYTES, base_fee)
+    surcharge = max(entry - force_fee(LETTER_ROOM + _ANSWER_BYTES, base_fee), 0)
+    price = await read_price(main, source, FULFILMENT_GAS, base_fee)
+    return Wei(price + courier_allowance(callback_gas, base_fee) + surcharge)
+
+
+async def relay_value(main: ChainAccess, source: Hash32) -> Wei:
+    """Return enough value for ``relay``, even if the base fee doubles."""
+    base_fee = 2 * (await main.head()).base_fee
+    return Wei(await read_price(main, source, FULFILMENT_GAS, base_fee) + forward_reward(base_fee))
+
+
+async def letter_cost(main: ChainAccess, letter: Letter) -> Wei:
+    """Return the least reward for which a courier claims and delivers a letter from a child."""
+    base_fee, size = (await main.head()).base_fee, len(letter.encode())
+    gas = (
+        CARRYING_GAS + _GAS_PER_BYTE * size + (TOKEN_GAS if letter.kind == LetterKind.TOKENS else letter.gas)
+    )
+    entry = 0 if letter.target == MAIN else await entry_price(main, letter.target, size, base_fee)
+    return Wei(gas * max(_GWEI, base_fee) + entry)

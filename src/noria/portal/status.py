@@ -1,0 +1,197 @@
+"""The place of a request or a letter on its way, and the step that moves it on."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum, auto
+from typing import Any
+
+from noria.bindings.access import EventLog
+from noria.bindings.portal import events
+from noria.bindings.portal.letters import MAIN, Letter, LetterKind
+from noria.childchain.messages import Message
+from noria.primitives.addresses import checksum_address
+from noria.primitives.hexes import format_data
+from noria.primitives.types import Hash32
+
+
+class Stage(StrEnum):
+    """Where a request or a letter is."""
+
+    UNKNOWN_SOURCE = auto()
+    FEE_TOO_HIGH = auto()
+    BUDGET_TOO_LOW = auto()
+    NO_PANEL = auto()
+    NO_OPERATOR = auto()
+    NOT_RELAYED = auto()
+    WITH_PANEL = auto()
+    NOT_COMMITTED = auto()
+    IN_WINDOW = auto()
+    NOT_CLAIMED = auto()
+    REWARD_TOO_LOW = auto()
+    NOT_FORWARDED = auto()
+    IN_INBOX = auto()
+    ARRIVED = auto()
+    REFUSED = auto()
+    CALLBACK_FAILED = auto()
+    DONE = auto()
+    OUT_OF_SIGHT = auto()
+    """The rest is on a child that was not read, or in blocks that the node has removed."""
+
+
+class Action(StrEnum):
+    """A transaction that any account can send."""
+
+    RELAY = auto()
+    FINALIZE = auto()
+    CLAIM = auto()
+    FORWARD = auto()
+    DELIVER = auto()
+    RETRY = auto()
+    EXPIRE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """An event of `Portal` on a chain."""
+
+    chain: int
+    event: events.PortalEvent
+    log: EventLog
+
+    def __str__(self) -> str:
+        match self.event:
+            case events.Asked():
+                return "asked"
+            case events.Relayed(child=child, hub_id=number):
+                return f"relayed from child {child} to the panel, as request {number}"
+            case events.Written(letter=Letter(kind=LetterKind.ANSWER)):
+                return "result stored"
+            case events.Written(letter=letter):
+                return f"{letter.kind.name.lower()} sent to {chain_name(letter.target)}"
+            case events.Arrived(child=child):
+                return f"claimed from child {child}"
+            case events.Forwarded(child=child):
+                return f"forwarded to child {child}"
+            case events.Closed(expired=expired):
+                return "expired" if expired else "paid for"
+        return "delivered" if self.event.success else "callback failed"
+
+    def fields(self) -> dict[str, Any]:
+        """Return the step as JSON."""
+        place = {"block": self.log.block_number, "transaction": format_data(self.log.transaction)}
+        return {"what": str(self), "chain": self.chain, **place}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Status:
+    """What the chains say about an id. Chains are `MAIN` or a child's number, and times are Unix seconds.
+
+    Attributes
+    ----------
+    reason
+        One sentence for users, without any text that others have written.
+    home
+        The chain on which the request or the letter began, if it is known.
+    action, chain, value
+        The next transaction, its chain, and enough wei for it; the excess returns. Without an action, `chain`
+        is where the request or letter is.
+    is_covered
+        False if the operator's courier skips it, because it would lose money or the call would fail.
+    message
+        The message in the outbox that carries a child's letter.
+    until
+        The expected end of a period that must pass.
+    expires, can_expire
+        From when a child's open request can expire, and whether that time has come.
+    """
+
+    id: Hash32
+    stage: Stage = Stage.OUT_OF_SIGHT
+    reason: str = ""
+    home: int | None = None
+    action: Action | None = None
+    chain: int = MAIN
+    value: int = 0
+    is_covered: bool = True
+    request: events.Asked | None = None
+    hub_id: int | None = None
+    letter: Letter | None = None
+    message: Message | None = None
+    reward: int = 0
+    closed: events.Closed | None = None
+    until: int | None = None
+    expires: int | None = None
+    can_expire: bool = False
+    trail: tuple[Step, ...] = ()
+
+    @property
+    def is_done(self) -> bool:
+        """Whether nothing more can happen."""
+        return self.stage == Stage.DONE
+
+    @property
+    def kind(self) -> str:
+        """``request``, ``message``, ``tokens``, or ``letter`` if only its delivery was seen."""
+        if self.request or self.hub_id:
+            return "request"
+        return self.letter.kind.name.lower() if self.letter else "letter"
+
+    @property
+    def refund(self) -> int | None:
+        """All of a closed request's budget that came back."""
+        return max(self.request.budget - self.closed.cost, 0) if self.request and self.closed else None
+
+    def command(self, child: str | None = None) -> str | None:
+        """Return the command that moves things on. `child` replaces the number of the child in it."""
+        number = self.home or (self.letter.target if self.letter else MAIN)
+        if self.stage == Stage.OUT_OF_SIGHT and self.chain:
+            return f"noria oracle request {format_data(self.id)} --chain {self.chain}"
+        if self.action is None and self.stage != Stage.NO_OPERATOR and not self.can_expire:
+            return f"noria oracle explain {self.hub_id}" if self.stage == Stage.WITH_PANEL else None
+        return f"noria child deliver {format_data(self.id)}" + (
+            f" --chain {child or number}" if number else ""
+        )
+
+    def fields(self) -> dict[str, Any]:
+        """Return the status as JSON. What is unknown or does not apply is None."""
+        request, letter = self.request, self.letter
+        answer, tokens = letter and letter.answer, letter and letter.tokens
+        sent = None if self.kind == "request" else letter
+        sender = request.requester if request else letter and (letter.sender if sent else letter.recipient)
+        return {
+            "id": format_data(self.id),
+            "kind": self.kind,
+            "stage": self.stage.value,
+            "reason": self.reason,
+            "done": self.is_done,
+            "covered": self.is_covered,
+            "action": self.action and self.action.value,
+            "chain": self.chain,
+            "command": self.command(),
+            "until": self.until,
+            "expires": self.expires,
+            "from": self.home,
+            "to": sent and sent.target,
+            "sender": sender and checksum_address(sender),
+            "recipient": sent and checksum_address(sent.recipient),
+            "gas": request.callback_gas if request else letter and letter.gas,
+            "source": request and format_data(request.source),
+            "input": request and format_data(request.input),
+            "hubId": self.hub_id,
+            "answer": format_data(answer.answer) if answer and not answer.error else None,
+            "error": format_data(answer.error) if answer and answer.error else None,
+            "budgetWei": request and str(request.budget),
+            "costWei": self.closed and str(self.closed.cost),
+            "refundWei": None if self.refund is None else str(self.refund),
+            "data": format_data(sent.data) if sent and not tokens else None,
+            "token": tokens and checksum_address(tokens.main_token),
+            "tokenName": tokens.name.decode(errors="replace") if tokens and tokens.name else None,
+            "amount": tokens and str(tokens.amount),
+            "steps": [step.fields() for step in self.trail],
+        }
+
+
+def chain_name(chain: int) -> str:
+    """Name a chain in a sentence."""
+    return f"child {chain}" if chain else "the main chain"

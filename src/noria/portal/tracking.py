@@ -1,0 +1,315 @@
+"""Finds out, from the chains alone, where a request, a message or a token transfer is, and why it waits.
+
+The contracts' state decides each stage. Logs only supply the data, so a node that has removed old blocks
+gives less detail, but no wrong stage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Any, Final
+
+from noria.bindings.access import CallReverted, ChainAccess
+from noria.bindings.portal import views
+from noria.bindings.portal.calls import EXPIRY_SECONDS, deliver_call
+from noria.bindings.portal.events import Arrived, Asked, Closed, Delivered, Forwarded, Relayed, Written
+from noria.bindings.portal.letters import MAIN, Letter, LetterKind
+from noria.bindings.portal.views import LetterState
+from noria.childchain.hub import views as hub
+from noria.childchain.hub.periods import window_end
+from noria.execution.system_contracts import PORTAL
+from noria.oracle.hub import views as oracle
+from noria.portal import costs
+from noria.portal.status import Action, Stage, Status, Step, chain_name
+from noria.portal.trails import Trail, find_batch, find_entry, find_message
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Hash32
+
+COPIES_MAX: Final = 64
+"""So many events of an id are compared, if none of them is its beginning."""
+_WAITING: Final = (Stage.ARRIVED, Stage.IN_INBOX)
+_ORDER: Final = (Asked, Relayed, Written, Arrived, Forwarded, Closed, Delivered)
+_REMOVED: Final = "is in blocks that the node has removed, or that were not searched"
+
+
+async def locate(
+    id: Hash32, chains: Mapping[int, ChainAccess], since: Mapping[int, int] = MappingProxyType({})
+) -> Status | None:
+    """Return the status of an id, or None if these chains' logs do not have it.
+
+    Parameters
+    ----------
+    chains
+        The main chain at `MAIN`, and any children by their numbers.
+    since
+        The first block to search on a chain. The default is the oldest that its node keeps.
+
+    Raises
+    ------
+    ChainAccessError
+        If a chain is unavailable.
+    """
+    trails = {
+        number: Trail(access, number, id, since.get(number, 0), (await access.head()).number)
+        for number, access in chains.items()
+    }
+    return await _Search(id, chains, since, trails).run()
+
+
+class _Search:
+    """Follows an id from its beginning. `_status` collects what is known so far."""
+
+    def __init__(
+        self,
+        id: Hash32,
+        chains: Mapping[int, ChainAccess],
+        since: Mapping[int, int],
+        trails: dict[int, Trail],
+    ) -> None:
+        self._id, self._chains, self._main, self._trails = id, chains, chains[MAIN], trails
+        self._first = since.get(MAIN, 0)
+        self._status = Status(id=id)
+        self._arrivals: list[Step] = []
+
+    async def run(self) -> Status | None:
+        unread = list(self._trails.values())
+        while unread and not any(map(_is_beginning, self._steps())):
+            unread = [trail for trail in unread if await trail.extend()]
+        # A false child can copy an id. Without its beginning, the letter that still waits comes first.
+        starts = list(filter(_is_beginning, self._steps()))[:1] or self._steps()[-COPIES_MAX:]
+        if not (found := [await self._follow(start) for start in starts]):
+            return None
+        status = max(found, key=lambda each: (each.stage in _WAITING, each.stage != Stage.OUT_OF_SIGHT))
+        own = status.letter and status.letter.hash
+        steps = [step for step in self._steps() if own is None or getattr(step.event, "hash", own) == own]
+        return replace(status, trail=tuple(sorted(steps, key=lambda step: _ORDER.index(type(step.event)))))
+
+    async def _follow(self, start: Step) -> Status:
+        self._status = Status(id=self._id)
+        match start.event:
+            case Asked():
+                return await self._request(start.chain)
+            case Relayed(child=child) | Written(letter=Letter(kind=LetterKind.ANSWER, target=child)):
+                return await self._request(child)
+            case Written(letter=letter):
+                self._note(home=letter.source)
+                return await self._letter(letter, start)
+        return await self._without_beginning(start)
+
+    def _steps(self) -> list[Step]:
+        return [step for trail in self._trails.values() for step in trail.steps] + self._arrivals
+
+    def _note(self, **facts: Any) -> None:
+        self._status = replace(self._status, **facts)
+
+    def _at(self, stage: Stage, reason: str, action: Action | None = None, **facts: Any) -> Status:
+        return replace(self._status, stage=stage, reason=reason, action=action, **facts)
+
+    # ------------------------------------------------------------ requests
+
+    async def _request(self, home: int) -> Status:
+        trail = self._trails.get(home)
+        asked = trail and await trail.find(Asked)
+        relay = await views.read_relay(self._main, self._id) if home else None
+        hub_id = relay.hub_id if relay else None if home else int.from_bytes(self._id)
+        self._note(home=home, request=asked and asked[0], hub_id=hub_id)
+        if relay:
+            await self._trails[MAIN].find(Relayed)
+        if home and trail:
+            if (opened := await views.read_request(self._chains[home], self._id)) is None:
+                return await self._closed(home, trail)
+            # The clock of an idle child stands still.
+            now = max([(await self._chains[chain].head()).timestamp for chain in (MAIN, home)])
+            self._note(expires=opened.time + EXPIRY_SECONDS, can_expire=now >= opened.time + EXPIRY_SECONDS)
+        if hub_id is None:
+            return await self._unrelayed(home)
+        if (waiting := await oracle.read_request(self._main, hub_id)) is not None:
+            head = await self._main.head()
+            if waiting.can_expire(head.number + 1, head.timestamp):
+                return self._at(Stage.WITH_PANEL, "the panel has not answered in time", Action.EXPIRE)
+            end = f"any account can expire it from main-chain block {waiting.expires_block:,}"
+            if not await oracle.read_valid_panels(self._main):
+                return self._at(Stage.NO_PANEL, f"no panel is valid; {end}")
+            return self._at(Stage.WITH_PANEL, f"the panel has it; without an answer, {end}")
+        if (written := await self._trails[MAIN].find(Written)) is None:
+            return self._at(Stage.OUT_OF_SIGHT, f"the result {_REMOVED}")
+        return await self._letter(written[0].letter, written[1])
+
+    async def _unrelayed(self, child: int) -> Status:
+        if (asked := self._status.request) is None:
+            return self._at(Stage.OUT_OF_SIGHT, f"the request {_REMOVED}")
+        if (source := await oracle.read_source(self._main, asked.source)) is None:
+            reason = "its source is not published on the main chain: `noria oracle publish` does that"
+            return self._at(Stage.UNKNOWN_SOURCE, reason, is_covered=False)
+        if not await oracle.read_valid_panels(self._main):
+            return self._at(Stage.NO_PANEL, "the main chain has no valid panel, so nobody can relay it")
+        self._note(value=await costs.relay_value(self._main, asked.source))
+        cost = await costs.request_cost(self._main, child, asked.source, asked.callback_gas)
+        if source.terms.fee > costs.SOURCE_FEE_MAX:
+            fee, most = map(exact_amount, (source.terms.fee, costs.SOURCE_FEE_MAX))
+            reason = f"the source's fee of {fee} is above the {most} that a courier advances"
+            return self._at(Stage.FEE_TOO_HIGH, reason, Action.RELAY, is_covered=False)
+        if asked.budget < cost:
+            reason = f"its budget of {exact_amount(asked.budget)} is below the cost of {exact_amount(cost)}"
+            return self._at(Stage.BUDGET_TOO_LOW, reason, Action.RELAY, is_covered=False)
+        if (state := await hub.read_child(self._main, child)) is None or state.operator is None:
+            return self._at(Stage.NO_OPERATOR, f"child {child} has no operator to relay it", Action.RELAY)
+        return self._at(Stage.NOT_RELAYED, "no courier has relayed it to the main chain yet", Action.RELAY)
+
+    async def _closed(self, child: int, trail: Trail) -> Status:
+        if (closed := await trail.find(Closed)) is None:
+            reason = f"child {child} has no such open request: its block was replaced, or its end {_REMOVED}"
+            return self._at(Stage.OUT_OF_SIGHT, reason)
+        written = await (trail if closed[0].expired else self._trails[MAIN]).find(Written)
+        self._note(closed=closed[0])
+        if written is None:
+            return self._at(Stage.OUT_OF_SIGHT, f"it is closed, but its result {_REMOVED}")
+        self._note(letter=written[0].letter)
+        return await self._delivery(written[0].letter)
+
+    # ------------------------------------------------------------ letters
+
+    async def _without_beginning(self, step: Step) -> Status:
+        """Describe a letter whose first chain was not read."""
+        event, home = step.event, None
+        if isinstance(event, Forwarded) and (
+            entry := await find_entry(self._main, event.child, event.hash, step.log.block_number)
+        ):
+            if entry[1].kind == LetterKind.ANSWER:
+                return await self._request(event.child)
+            self._note(home=entry[1].source)
+            return await self._letter(entry[1], step)
+        if isinstance(event, Delivered) and step.chain == MAIN:
+            home = await self._arrival(event.hash)
+        if home is None or home in self._chains:
+            return self._at(Stage.OUT_OF_SIGHT, f"its beginning {_REMOVED}")
+        return self._at(Stage.OUT_OF_SIGHT, f"only child {home} has the letter's content", chain=home)
+
+    async def _arrival(self, letter_hash: Hash32, child: int | None = None) -> int | None:
+        trail = Trail(self._main, MAIN, letter_hash, self._first, (await self._main.head()).number)
+        found = await trail.find(Arrived, lambda event: child in (None, event.child))
+        self._arrivals += [found[1]] if found and found[1] not in self._arrivals else []
+        return found and found[0].child
+
+    async def _letter(self, letter: Letter, start: Step) -> Status:
+        self._note(letter=letter)
+        if letter.source == MAIN and letter.kind != LetterKind.ANSWER:
+            return await self._inbox(letter, start)
+        found = await views.read_status(self._main, letter.source, letter.hash)
+        if letter.source != MAIN and found.state != LetterState.UNKNOWN:
+            await self._arrival(letter.hash, letter.source)
+        if found.state == LetterState.UNKNOWN:
+            return await self._checked(letter, await self._outbox(letter, start.log.block_number))
+        self._note(reward=found.reward)
+        if letter.target == MAIN:
+            status = await self._delivery(letter)
+            return await self._checked(letter, status) if found.state == LetterState.WAITING else status
+        if found.state == LetterState.WAITING:
+            base_fee, size = (await self._main.head()).base_fee, len(letter.encode())
+            value = 2 * await costs.entry_price(self._main, letter.target, size, base_fee)
+            place = "it is answered" if letter.answer else "it is on the main chain"
+            reason = f"{place}, but nobody has forwarded it to child {letter.target} yet"
+            return await self._checked(
+                letter, self._at(Stage.NOT_FORWARDED, reason, Action.FORWARD, value=value)
+            )
+        forwarded = await self._trails[MAIN].find(Forwarded, lambda event: event.hash == letter.hash)
+        return await self._inbox(letter, forwarded and forwarded[1])
+
+    async def _checked(self, letter: Letter, status: Status) -> Status:
+        """Add why a courier leaves a child's letter where it is."""
+        if letter.source == MAIN or status.stage == Stage.OUT_OF_SIGHT:
+            return status
+        status_if_skipped = replace(status, is_covered=False, stage=Stage.REFUSED)
+        if letter.target != MAIN and not await hub.has_portal(self._main, letter.target):
+            reason = f"no child with Portal has the number {letter.target}, so the main chain refuses it"
+            return replace(status_if_skipped, reason=reason, action=None)
+        if letter.tokens and status.action == Action.DELIVER:
+            try:
+                await self._main.call(PORTAL, deliver_call(letter))
+            except CallReverted:
+                reason = "the token refuses the transfer, or the main chain holds too little for the child"
+                return replace(status_if_skipped, reason=reason)
+        if status.reward >= (cost := await costs.letter_cost(self._main, letter)):
+            return status
+        reason = (
+            f"its reward of {exact_amount(status.reward)} is below a courier's cost of {exact_amount(cost)}"
+        )
+        if status.action is None:
+            return replace(status, is_covered=False, reason=f"{status.reason}; also, {reason}")
+        return replace(status_if_skipped, stage=Stage.REWARD_TOO_LOW, reason=reason)
+
+    async def _outbox(self, letter: Letter, block: int) -> Status:
+        child = letter.source
+        state = await hub.read_child(self._main, child) if child in self._chains else None
+        if state is None or (message := await find_message(self._chains[child], letter, block)) is None:
+            return self._at(Stage.OUT_OF_SIGHT, "a chain has reorganised during the search: ask again")
+        self._note(message=message, reward=message.value)
+        if block > state.last and state.operator is None:
+            reason = f"child {child} has no operator, and no batch holds its block, so it was never sent"
+            return self._at(Stage.NOT_COMMITTED, reason, chain=child)
+        if block > state.last:
+            reason = f"it waits for the operator of child {child} to commit block {block:,} in a batch"
+            return self._at(Stage.NOT_COMMITTED, reason, chain=child)
+        batch = None
+        if state.final < state.batches:
+            batch = await find_batch(self._main, child, block, max(self._first, state.created))
+            if batch is None:
+                return self._at(Stage.OUT_OF_SIGHT, f"its batch {_REMOVED}")
+        if batch is None or batch.n <= state.final:
+            return self._at(
+                Stage.NOT_CLAIMED, "its batch is final, but nobody has claimed it yet", Action.CLAIM
+            )
+        head, end = await self._main.head(), window_end(await hub.read_parameters(self._main), batch)
+        if await hub.read_open_challenges(self._main, batch.hash):
+            return self._at(Stage.IN_WINDOW, f"its batch {batch.n} is challenged, and must be proven")
+        if end.has_passed(head):
+            reason = f"the window of its batch {batch.n} is over, but the batch is not final yet"
+            return self._at(Stage.IN_WINDOW, reason, Action.FINALIZE)
+        reason = f"it waits for the challenge window of batch {batch.n}"
+        return self._at(Stage.IN_WINDOW, reason, until=head.timestamp + end.seconds_left(head))
+
+    async def _inbox(self, letter: Letter, queued: Step | None) -> Status:
+        child = letter.target
+        self._note(chain=child)
+        access, state = self._chains.get(child), await hub.read_child(self._main, child)
+        if access and (await views.read_status(access, letter.source, letter.hash)).state:
+            return await self._delivery(letter)
+        entry = await find_entry(self._main, child, letter.hash, queued.log.block_number) if queued else None
+        if access is None and (entry is None or state is None or entry[0] < state.inbox):
+            return self._at(
+                Stage.OUT_OF_SIGHT, f"it has gone to child {child}, and only that chain knows the rest"
+            )
+        place = f"it is {f'entry {entry[0]} ' if entry else ''}in the inbox of child {child}"
+        if state is None or state.operator is None:
+            return self._at(Stage.NO_OPERATOR, f"{place}, which has no operator to take it")
+        return self._at(Stage.IN_INBOX, f"{place}; the operator takes it when its block is confirmed")
+
+    async def _delivery(self, letter: Letter) -> Status:
+        """Describe a letter that is on its target chain."""
+        chain, trail = letter.target, self._trails[letter.target]
+        state = (await views.read_status(self._chains[chain], letter.source, letter.hash)).state
+        self._note(chain=chain)
+        if state <= LetterState.WAITING:
+            reason = f"it has arrived on {chain_name(chain)}, but nobody has delivered it yet"
+            return self._at(Stage.ARRIVED, reason, Action.DELIVER)
+        is_done = state == LetterState.DONE
+        await trail.find(Delivered, lambda event: event.hash == letter.hash and event.success == is_done)
+        if letter.answer and (closed := await trail.find(Closed)):
+            self._note(closed=closed[0], expires=None, can_expire=False)
+        if not is_done:
+            reason = f"the recipient has no code, reverted, or needed more than {letter.gas:,} gas"
+            return self._at(Stage.CALLBACK_FAILED, f"the callback failed: {reason}", Action.RETRY)
+        if letter.answer:
+            return self._at(
+                Stage.DONE, f"the callback got {'an error' if letter.answer.error else 'the answer'}"
+            )
+        return self._at(Stage.DONE, f"it was delivered on {chain_name(chain)}")
+
+
+def _is_beginning(step: Step) -> bool:
+    """Return whether an event proves what its id stands for."""
+    if isinstance(step.event, Written):
+        return step.event.letter.source == step.chain
+    return isinstance(step.event, Asked | Relayed)
