@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from noria._core import InvalidBlock, keccak256
+from noria.execution.system_contracts import PORTAL
 from tests.cases import CASES
 from tests.childchain.engine.harness import (
     BOB,
@@ -17,6 +18,7 @@ from tests.childchain.engine.harness import (
     execute,
     forced,
     framed,
+    letter,
     transaction,
     word,
 )
@@ -112,7 +114,12 @@ def invent(random, model):
         )
     write = transaction(gas=200_000, data=arguments(random.randint(1, 6), random.choice([0, 2])))
     call = transaction(CAROL, nonce=1, gas=100_000, value=random.randrange(2), data=word(3))
-    proof = state.proof(model, accounts, [call]).with_entries([deposit(CAROL), forced(write)])
+    entries = [deposit(CAROL), forced(write)]
+    if random.random() < 0.3:
+        mark = keccak256(word(0) + keccak256(b"letter"))
+        accounts[PORTAL] = state.account(random.choice(odd_codes), storage([mark, 1]))
+        entries.append(letter(b"letter"))
+    proof = state.proof(model, accounts, [call]).with_entries(entries)
     return proof.with_previous(**{random.choice(["number", "gas_used", "time"]): number()})
 
 

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from noria.childchain.client.forcing import USUAL_ROOM
+from noria.childchain.genesis import PORTAL_GENESIS
 from noria.childchain.hub.prices import force_fee
 from noria.cli.child.node_roles import remainder
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, noria_dev, rpc
@@ -43,8 +44,10 @@ def refused(machine, code, words, *arguments):
 def test_a_newcomer_starts_a_child_and_recovers_its_only_bond(machine, tmp_path):
     refused(machine, 1, "send money", "start", "shop", "--bond", "1000000 NOR")
     refused(machine, 2, "choose 2000000 to 20000000", "start", "shop", "--rate", "5")
+    refused(machine, 2, "0 to 9999, or final", "start", "shop", "--confirmations", "soon")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
-    with running(machine, "start", "shop") as (_, shop):
+    with running(machine, "start", "shop", "--confirmations", "final") as (_, shop):
+        assert rpc(shop["url"], "eth_getBlockByNumber", "0x0", False)["hash"] == "0x" + PORTAL_GENESIS.hex()
         assert rpc(shop["url"], "eth_chainId") == hex(shop["chain_id"])
         assert "2,000,000 gas per second" in noria("child", "status", "shop", environment=machine).stdout
         refused(machine, 1, "has no ChainHub", "start", "till", "--parent", shop["url"])
