@@ -197,7 +197,7 @@ def localToken(main_token: address) -> address:
 @view
 def status(source: uint256, hash: bytes32) -> (uint256, uint256):
     """
-    @notice A letter's state, and the reward for delivering it, which is 0 on a child.
+    @notice A letter's state, and the reward for delivering it, which is 0 on a child. `source` must be the letter's.
     """
     return self._state(source, hash), 0
 
