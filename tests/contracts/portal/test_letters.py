@@ -1,12 +1,15 @@
 """Messages: their ways, their delivery, and what a false child can write."""
 
 from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from noria.bindings.access import CallReverted
+from noria.bindings.market.views import UndecodableReturnData
 from noria.bindings.portal import calls, views
-from noria.bindings.portal.events import Arrived, Delivered, Forwarded
+from noria.bindings.portal.events import Arrived, Delivered, Forwarded, decode_event
 from noria.bindings.portal.letters import Answer, Letter, LetterKind, Tokens
 from noria.bindings.portal.views import LetterState, LetterStatus
 from noria.childchain.hub import calls as hub_calls
@@ -281,3 +284,14 @@ def test_a_refused_payment_waits_for_collect(world, child):
     assert (world.balance(client), world.balance(PORTAL)) == (change, 0)
     with refused("nothing is owed"):
         world.transact(STRANGER, calls.collect_call(client))
+
+
+def test_the_bindings_refuse_what_a_false_node_sends(world, child):
+    letter = world.message(1, REFUND)
+    [log] = [log for log in world.logs if log.address == PORTAL]
+    assert (letter.answer, letter.tokens) == (None, None)
+    assert decode_event(replace(log, data=log.data.replace(b"hello", b"other"))) is None
+    for answer in (b"short", (4).to_bytes(32) * 2):
+        node = SimpleNamespace(call=AsyncMock(return_value=answer))
+        with pytest.raises(UndecodableReturnData, match="use another node"):
+            views.read_status(node, 0, letter.hash).send(None)

@@ -221,3 +221,8 @@ def test_a_callback_can_send_tokens(world, child, token):
     message = child.message(0, client, gas=1_000_000)
     child.bring(message)
     assert letter_of(world.deliver(message)).tokens.amount == 5
+
+
+def test_a_sender_cannot_choose_the_defaults_with_too_little_gas(world, child, token):
+    with refused("too little gas for the token"):
+        world.transact(ALICE, calls.send_token_call(1, token, REFUND, 1), BUDGET, gas=200_000)
