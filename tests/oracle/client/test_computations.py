@@ -18,7 +18,7 @@ from tests.client.runtime import python_runtime
 from tests.oracle.chain import oracle_chain
 from tests.oracle.computations.making import PRICE, function
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.slow
 TYPED = ("--arg", "mm=70", "--arg", "crop=wheat")
 ANSWER = encode(["int256"], [-10])
 

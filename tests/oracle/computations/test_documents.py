@@ -114,4 +114,4 @@ def test_records_never_change():
         )
         for runtime in ("python", "python-science")
     ]
-    assert [each.hex()[:16] for each in ids] == ["A", "B"]
+    assert [each.hex()[:16] for each in ids] == ["b0e4432ca282e9fc", "6af0b122dcc248ad"]

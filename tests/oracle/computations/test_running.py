@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 from eth_abi.abi import encode
 
-from noria.client.local_executor import LocalExecutor
+from noria.inference.engine.program import model_program
+from noria.inference.local_prompt import LocalPrompt
 from noria.oracle import observer_sandbox
 from noria.oracle.computations import reporting
 from noria.oracle.computations.authoring import program_source
@@ -15,7 +16,6 @@ from noria.oracle.computations.reporting import Computations
 from noria.oracle.extract import BAD_ARGUMENTS, BAD_RESULT, FUNCTION_FAILED, OUT_OF_FUEL
 from noria.oracle.observer import observe
 from noria.oracle.observer_sandbox import CannotObserve, Declined, FunctionSandbox
-from noria.work.attachments import Attachment, attach
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import pinned
 from tests.oracle.computations.making import PRICE, function, module
@@ -75,7 +75,6 @@ async def test_numpy_never_returns_a_doubtful_integer(tmp_path, sandbox, science
     assert (wrapped.error, "overflow" in wrapped.detail) == (BAD_RESULT.encode(), True)
 
 
-@pytest.mark.long
 async def test_a_module_gets_binary_input_and_leaves_no_compiled_code(tmp_path, sandbox, monkeypatch):
     monkeypatch.setenv("NORIA_CACHE", str(tmp_path))
     data = bytes(range(256)) * 4
@@ -83,7 +82,7 @@ async def test_a_module_gets_binary_input_and_leaves_no_compiled_code(tmp_path, 
     for code, reason in (
         (TRAP, FUNCTION_FAILED),
         (ECHO[:-3], FUNCTION_FAILED),
-        (attach(ECHO, [Attachment("model", bytes(32), 1)]), FUNCTION_FAILED),
+        (model_program(bytes(32), 1, bytes(32), 1), FUNCTION_FAILED),
         (ENDLESS, OUT_OF_FUEL),
         (FLOOD, OUT_OF_FUEL),
     ):
@@ -101,9 +100,10 @@ async def test_compiling_has_limits(tmp_path, sandbox, monkeypatch, limit, words
 
 async def test_a_model_answers_as_a_local_prompt_does(sandbox, tiny_model):
     source = program_source(tiny_model.program_id, {"system": "Be brief.", "max_tokens": 5}, is_model=True)
-    with LocalExecutor(1) as local:
-        messages = [("system", "Be brief."), ("user", "Rain?")]
-        expected = local.prompt("tiny", messages, max_tokens=5, temperature=0).result()
+    local = LocalPrompt("tiny", [("system", "Be brief."), ("user", "Rain?")], max_tokens=5, temperature=0)
+    expected = local.conclude(
+        await sandbox.run(local.unit.input, local.unit.fuel_limit, tiny_model.program_id)
+    )
     assert (await run(source, b"Rain?", sandbox)).text == expected.encode() != b""
     for data in (b"\xff", b"\x01" * 1024):
         assert (await run(source, data, sandbox)).error == BAD_ARGUMENTS.encode()
